@@ -2,7 +2,7 @@
 //! the rate that the cores can take.
 
 pub(crate) mod cost;
-mod rate;
+pub(crate) mod rate;
 
 use std::fmt::Write;
 

@@ -5,14 +5,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::cost;
 use crate::config::{Config, Feed, Interface, Record, Store};
 use crate::metrics::fields::counted;
-use crate::needs::Links;
 use crate::needs::steering::{self, Flow};
+use crate::needs::{Links, compressor};
 
 /// The costs were measured with so many sides.
 const MEASURED_SIDES: f64 = 2.0;
 /// The time that a key adds on the arbiter's core.
 const PUBLISH: u32 = cost::WITH_PUBLISH.saturating_sub(cost::TOGETHER);
 const RAW: u32 = cost::WITH_RAW.saturating_sub(cost::TOGETHER);
+
+/// The arbiter's time with a late, lossy line, divided by its time with clean lines.
+const LATE_LINE_FACTOR: f64 = 1.4;
+/// The traffic of [`LATE_LINE_FACTOR`].
+const LATE_LINE: &str = "side A lacks one packet in 1,000, and side B is 2,000 packets late";
+
+/// The highest rates of a layout, in million packets a second of all sides together.
+pub(crate) struct Limits {
+    pub clean: f64,
+    pub late_line: f64,
+}
 
 /// The workers of the capture, in the order of a packet's way.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,21 +43,21 @@ struct Load {
     ns: f64,
 }
 
-/// The steps of one packet, with their cores and costs.
-fn steps<'a>(config: &'a Config, flow: &Flow<'a>, queue_core: &'a str) -> Vec<(&'a str, Role, f64)> {
+/// The steps of one packet, with their cores and costs. The arbiter takes `factor` times as long as with clean lines.
+fn steps<'a>(config: &'a Config, flow: &Flow<'a>, queue_core: &'a str, factor: f64) -> Vec<(&'a str, Role, f64)> {
     let Flow { feed, core, .. } = *flow;
     let (queue, arbiter) = match queue_core == core {
         true => (cost::XDP, cost::TOGETHER),
         false => (cost::XDP + cost::QUEUE, cost::ARBITER),
     };
-    let mut steps = vec![(queue_core, Role::Queue, queue.into()), (core, Role::Arbiter, arbiter.into())];
+    let mut steps = vec![(queue_core, Role::Queue, queue.into()), (core, Role::Arbiter, factor * f64::from(arbiter))];
     if let Some(store) = config.stores.iter().find(|store| feed.store.as_ref() == Some(&store.name)) {
         // The arbiter's core fills the blocks, also for a store on another core.
         let has_raw = feed.record != Record::Merged;
         steps.extend(has_raw.then_some((core, Role::Arbiter, RAW.into())));
         steps.push(match store.core.is_empty() || store.core == core {
             true => (core, Role::Store, 0.0),
-            false => (&store.core, Role::Store, own_core_ns(store, has_raw).into()),
+            false => (&store.core, Role::Store, cost::STORE.into()),
         });
     }
     if feed.publish.is_some() {
@@ -57,22 +68,14 @@ fn steps<'a>(config: &'a Config, flow: &Flow<'a>, queue_core: &'a str) -> Vec<(&
     steps
 }
 
-fn own_core_ns(store: &Store, has_raw: bool) -> u32 {
-    match (store.zstd, has_raw) {
-        (0, _) => cost::STORE,
-        (_, false) => cost::ZSTD,
-        (_, true) => cost::ZSTD_WITH_RAW,
-    }
-}
-
 /// The load of each core, and the number of all packets. The groups are on the queues that `sluice steer` gives them.
-fn loads(config: &Config, queues: impl Fn(&Interface) -> u32) -> (BTreeMap<&str, Load>, usize) {
+fn loads(config: &Config, factor: f64, queues: impl Fn(&Interface) -> u32) -> (BTreeMap<&str, Load>, usize) {
     let (mut loads, mut packets) = (BTreeMap::<&str, Load>::new(), 0);
     for interface in &config.interfaces {
         let placed = steering::place(config, interface, queues(interface));
         let queue_of: BTreeMap<_, _> = placed.iter().map(|one| (one.flow.group, one.queue)).collect();
         for flow in steering::flows(config, interface) {
-            for (core, role, ns) in steps(config, &flow, steering::core_of(interface, queue_of[&flow.group])) {
+            for (core, role, ns) in steps(config, &flow, steering::core_of(interface, queue_of[&flow.group]), factor) {
                 let load = loads.entry(core).or_default();
                 load.roles.insert(role);
                 load.packets.insert(packets);
@@ -84,13 +87,27 @@ fn loads(config: &Config, queues: impl Fn(&Interface) -> u32) -> (BTreeMap<&str,
     (loads, packets)
 }
 
-/// The section `rate`. It is empty without a live feed.
-pub(super) fn rate(config: &Config) -> Vec<String> {
+/// As [`loads`], with the queues of this host.
+fn loads_here(config: &Config, factor: f64) -> (BTreeMap<&str, Load>, usize) {
     let links = Links::here(config);
-    let (loads, packets) = loads(config, |interface| match links.knows_queues(interface) {
+    loads(config, factor, |interface| match links.knows_queues(interface) {
         true => links.queues(interface) as u32,
         false => interface.cores.len() as u32,
-    });
+    })
+}
+
+/// Both are 0 without a live feed.
+pub(crate) fn limits(config: &Config) -> Limits {
+    let million = |factor| {
+        let (loads, packets) = loads_here(config, factor);
+        loads.values().map(|load| load.ns).max_by(f64::total_cmp).map_or(0.0, |most_ns| packets as f64 * 1e3 / most_ns)
+    };
+    Limits { clean: million(1.0), late_line: million(LATE_LINE_FACTOR) }
+}
+
+/// The section `rate`. It is empty without a live feed.
+pub(super) fn rate(config: &Config) -> Vec<String> {
+    let (loads, packets) = loads_here(config, 1.0);
     let busy: Vec<(&str, &Load)> =
         config.cores.iter().filter_map(|core| Some((core.name.as_str(), loads.get(core.name.as_str())?))).collect();
     let Some(most_ns) = busy.iter().map(|(_, load)| load.ns).max_by(f64::total_cmp) else { return Vec::new() };
@@ -100,17 +117,19 @@ pub(super) fn rate(config: &Config) -> Vec<String> {
         0 => String::new(),
         more => format!(" and {}", counted(more as u64, "more core")),
     };
-    let million = packets as f64 * 1e3 / most_ns;
+    let Limits { clean, late_line } = limits(config);
     lines.push(format!(
-        "at most {million:.1} million packets/s, all sides together; the limit is core {}{others}",
+        "at most {clean:.1} million packets/s, all sides together; the limit is core {}{others}",
         full[0]
     ));
+    lines.push(format!("{late_line:.1} million packets/s with a late, lossy line: {LATE_LINE}"));
+    lines.extend(compressor::stores(config).filter_map(|store| compressor_line(config, store)));
     lines.push(
         "this is arithmetic, not a measurement: evenly busy groups, on the queues that sluice steer gives them".into(),
     );
     lines.push("the costs were measured on a virtual machine, without a NIC's driver: see docs/benchmarks.md".into());
     if config.feeds.iter().any(|feed| has_other_work(config, feed)) {
-        lines.push("IPv6, zstd above 1 and a store for several cores take more time than these costs".into());
+        lines.push("IPv6 and a store for several cores take more time than these costs".into());
     }
     lines
 }
@@ -129,11 +148,24 @@ fn line(core: &str, load: &Load, packets: usize, most_ns: f64) -> String {
     )
 }
 
+/// The rate above which a live store grows faster. It is no limit of the capture.
+fn compressor_line(config: &Config, store: &Store) -> Option<String> {
+    let feeds = config.feeds.iter().filter(|feed| !feed.is_files() && feed.store.as_ref() == Some(&store.name));
+    let ns = |feed: &Feed| {
+        let messages = f64::from(cost::ZSTD) * MEASURED_SIDES / feed.sides.len() as f64;
+        let raw = if feed.record == Record::Merged { 0 } else { cost::ZSTD_WITH_RAW.saturating_sub(cost::ZSTD) };
+        messages + f64::from(raw)
+    };
+    let million = 1e3 / feeds.map(ns).max_by(f64::total_cmp)?;
+    let bound = if store.zstd > 1 { "less than" } else { "up to" };
+    let name = &store.name;
+    Some(format!("store {name} compresses {bound} {million:.1} million packets/s, and stores the rest uncompressed"))
+}
+
 fn has_other_work(config: &Config, feed: &Feed) -> bool {
-    let store = config.stores.iter().find(|store| feed.store.as_ref() == Some(&store.name));
     let is_shared = config.feeds.iter().any(|other| other.store == feed.store && other.core != feed.core);
     let has_ipv6 = feed.sides.iter().flat_map(|side| &side.groups).any(|group| group.starts_with('['));
-    has_ipv6 || store.is_some_and(|store| store.zstd > 1 || is_shared)
+    has_ipv6 || (feed.store.is_some() && is_shared)
 }
 
 #[cfg(test)]
@@ -156,7 +188,7 @@ mod tests {
             {feed}"#
         );
         let config = parse(&text).expect("parses");
-        let (loads, packets) = loads(&config, |interface| interface.cores.len() as u32);
+        let (loads, packets) = loads(&config, 1.0, |interface| interface.cores.len() as u32);
         assert_eq!(packets, 8);
         loads.into_iter().map(|(core, load)| (core.into(), load.ns.round() as u32)).collect()
     }
@@ -172,7 +204,7 @@ mod tests {
         assert_eq!(times(both, "core = \"z\"", ", core = \"s\""), named(&apart));
         let store_apart = [("s", 8 * STORE), ("x", 8 * (XDP + TOGETHER))];
         assert_eq!(times("[\"x\"]", "core = \"x\"", ", core = \"s\""), named(&store_apart));
-        let compressed = [("s", 8 * ZSTD_WITH_RAW), ("x", 8 * (XDP + TOGETHER + RAW))];
+        let compressed = [("s", 8 * STORE), ("x", 8 * (XDP + TOGETHER + RAW))];
         assert_eq!(times("[\"x\"]", "core = \"x\"\nrecord = \"both\"", ", core = \"s\", zstd = 1"), named(&compressed));
         let one_ring = format!("{parts}\npublish = \"/r\"\npublish_core = \"p\"");
         let published = [("p", 8 * PUBLISH), ("x", half + 4 * PUBLISH), ("y", half + 4 * PUBLISH)];
