@@ -2,6 +2,7 @@ example capture-10g
 start
 send enp65s0f0 233.215.21.4:10378 enp65s0f1 233.215.21.132:10378
 stored /var/lib/sluice/main
+eventually 'counted sluice_store_compressed_blocks_total'
 stop
 # At midnight there are two reports.
 cat /var/lib/sluice/reports/quality-*.txt | grep "^ *stored  *[1-9]"
