@@ -41,6 +41,11 @@ impl Cpus {
         self.allowed.len()
     }
 
+    /// The CPUs that the threads outside the cores inherit.
+    pub fn not_isolated(&self) -> Vec<usize> {
+        self.allowed.iter().copied().filter(|cpu| !self.isolated.contains(cpu)).collect()
+    }
+
     /// The CPU that stays free for the kernel and the control thread. These do not run on isolated CPUs.
     fn of_system(&self) -> Option<usize> {
         self.allowed.iter().find(|cpu| !self.isolated.contains(cpu)).or(self.allowed.first()).copied()

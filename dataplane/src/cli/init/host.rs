@@ -1,4 +1,4 @@
-//! The interfaces and CPUs of this host, as the doctor reads them.
+//! The interfaces, CPUs and memory of this host, as the doctor reads them.
 
 use std::collections::BTreeMap;
 
@@ -6,12 +6,20 @@ use super::cpus::Cpus;
 use super::notes::Notes;
 use crate::cli::Failure;
 use crate::doctor::{self, HostRequests, HostSnapshot, SyscallData};
+use crate::needs::verdict::Quotas;
 use crate::sys::net::interface::Interface;
+use crate::sys::process::{host, privilege};
 
 pub struct Host {
     /// That of side A, then that of side B if it has its own.
     pub interfaces: Vec<Nic>,
     pub cpus: Cpus,
+    pub quotas: Quotas,
+    /// The free memory without any limit, if it is known.
+    pub free_bytes: Option<u64>,
+    /// The memory that this process may lock.
+    pub lockable_bytes: u64,
+    pub is_root: bool,
 }
 
 pub struct Nic {
@@ -36,7 +44,14 @@ impl Host {
         let asked = HostRequests { interfaces: names.to_vec(), ..HostRequests::default() };
         let state = doctor::read(&HostSnapshot::live(), &SyscallData::live(&asked, false), &asked);
         let interfaces = names.iter().zip(&found).map(|(name, interface)| Nic::new(name, interface, notes)).collect();
-        Ok(Host { interfaces, cpus: Cpus::of(&state, names) })
+        Ok(Host {
+            interfaces,
+            cpus: Cpus::of(&state, names),
+            quotas: state.kernel.quotas,
+            free_bytes: host::host_memory(),
+            lockable_bytes: privilege::limits().locked_bytes,
+            is_root: privilege::is_root(),
+        })
     }
 }
 

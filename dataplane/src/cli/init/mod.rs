@@ -7,6 +7,7 @@ mod cpus;
 mod host;
 mod notes;
 mod plan;
+mod storing;
 mod text;
 mod traffic;
 
@@ -23,6 +24,7 @@ use super::feed::nothing::{Nothing, quoted};
 use super::feed::protocol::{self, Transport};
 use super::feed::sides::NamedGroups;
 use super::{Exit, Failure, Outcome};
+use crate::appliance::explain::rate;
 use crate::appliance::output::{self, clean};
 use crate::appliance::preflight;
 use crate::units::counted;
@@ -75,7 +77,10 @@ pub(super) fn run(args: Args) -> Outcome {
         return Err(Failure { message, exit: Exit::NothingFound });
     }
     let plan = Plan::new(channels, &host, traffic.peak_rate, store, &mut notes)?;
-    let text = text::configuration(&plan, &host, &files, &notes);
+    let draft = parse(&text::sections(&plan, &host, &[]))?;
+    let rate = text::rate(&rate::limits(&draft));
+    let storing = storing::choose(draft, &plan, &host, traffic.peak_bytes, &mut notes);
+    let text = text::head(&files, &rate, &notes) + &text::sections(&plan, &host, &storing);
     let warnings = check(&text, &plan)?;
 
     match out {
@@ -85,7 +90,7 @@ pub(super) fn run(args: Args) -> Outcome {
     notes.print();
     warnings.iter().for_each(|warning| eprintln!("sluice: {warning}"));
     match out {
-        Some(out) => output::print(&summary(&plan, &host, out))?,
+        Some(out) => output::print(&summary(&plan, &host, &rate, out))?,
         None => eprint!("Save this text as site.toml, or use --out. {}", next_commands(&plan, "site.toml")),
     }
     Ok(if traffic.is_complete { Exit::Done } else { Exit::Damage })
@@ -123,10 +128,17 @@ fn no_feed(mut nothing: Nothing, notes: &Notes) -> Exit {
     Exit::NothingFound
 }
 
+fn refused(what: &str) -> Failure {
+    Failure::usage(format!("the configuration has errors, so nothing was written: {what}"))
+}
+
+fn parse(text: &str) -> Result<config::Config, Failure> {
+    config::parse(text).map_err(|error| refused(error.message()))
+}
+
 /// Reads the text as `sluice check` does. Returns its warnings.
 fn check(text: &str, plan: &Plan) -> Result<Vec<config::Finding>, Failure> {
-    let refused = |what: &str| Failure::usage(format!("the configuration has errors, so nothing was written: {what}"));
-    let config = config::parse(text).map_err(|error| refused(error.message()))?;
+    let config = parse(text)?;
     // A configuration expands variables in a path.
     if let Some((path, _)) = plan.stores.iter().zip(&config.stores).find(|(path, read)| read.path != Path::new(path)) {
         return Err(Failure::usage(format!("--store {path}: \"$\" begins a variable in a path: choose another one")));
@@ -151,7 +163,7 @@ fn write_new(out: &Path, text: &str) -> Result<(), Failure> {
     })
 }
 
-fn summary(plan: &Plan, host: &Host, out: &Path) -> String {
+fn summary(plan: &Plan, host: &Host, rate: &str, out: &Path) -> String {
     let mut lines = vec![format!("Wrote {}:", out.display())];
     for feed in &plan.feeds {
         let sides = feed.sides.iter().zip(text::SIDES);
@@ -161,6 +173,7 @@ fn summary(plan: &Plan, host: &Host, out: &Path) -> String {
     }
     lines.extend(plan.stores.iter().map(|path| format!("  store  {path}")));
     lines.push(format!("  CPUs   {}", plan.cpus.iter().map(usize::to_string).collect::<Vec<_>>().join(", ")));
+    lines.push(format!("  rate   {rate}"));
     let lines: String = lines.iter().map(|line| clean(line) + "\n").collect();
     let file = out.display().to_string();
     lines + &next_commands(plan, &quoted(&if file.starts_with('-') { format!("./{file}") } else { file }))

@@ -97,6 +97,20 @@ impl Plan {
         }
         Ok(Plan { feeds, stores, cpus: host.cpus.choose(cores), has_parts: parts > 1, peak_rate })
     }
+
+    /// The share of the capture's packets that the busiest writer of a store keeps: one copy of each of its channels.
+    pub fn busiest_share(&self, store: usize) -> f64 {
+        let parts = if self.has_parts { self.cpus.len() } else { 1 };
+        let mut kept = vec![0; parts];
+        for feed in self.feeds.iter().filter(|feed| feed.store == store) {
+            for channel in 0..feed.channels() {
+                kept[channel % parts] += feed.sides.iter().map(|side| side.lines[channel].packets).max().unwrap_or(0);
+            }
+        }
+        let lines = self.feeds.iter().flat_map(|feed| &feed.sides).flat_map(|side| &side.lines);
+        let all: u64 = lines.map(|line| line.packets).sum();
+        kept.into_iter().max().unwrap_or(0) as f64 / all.max(1) as f64
+    }
 }
 
 /// `name`, `name-2`, `name-3`, …

@@ -3,6 +3,8 @@
 use super::host::{Host, Nic};
 use super::notes::Notes;
 use super::plan::{Feed, Plan, Side, numbered};
+use super::storing::Storing;
+use crate::appliance::explain::rate::Limits;
 use crate::appliance::output::clean;
 use crate::config::capture::protocols::{about_name, to_toml};
 use crate::units::counted;
@@ -76,11 +78,23 @@ fn store_name(index: usize) -> String {
     numbered("main", index)
 }
 
-pub fn configuration(plan: &Plan, host: &Host, files: &[String], notes: &Notes) -> String {
+pub fn rate(Limits { clean, late_line }: &Limits) -> String {
+    format!("at most {clean:.1} million packets/s, or {late_line:.1} million with a late, lossy line (estimated)")
+}
+
+/// The comments above the first section.
+pub fn head(files: &[String], rate: &str, notes: &Notes) -> String {
     let mut text = Text::default();
     text.comment(&format!("Written by \"sluice init\" from {}.", files.join(" and ")));
     text.comment("Groups without a packet in the capture are missing: compare with the exchange's list.");
+    text.comment(&format!("This layout takes {rate}."));
     notes.lines().for_each(|line| text.comment(&format!("Note: {line}")));
+    text.0
+}
+
+/// `storing` has an entry for each store, or none for the defaults.
+pub fn sections(plan: &Plan, host: &Host, storing: &[Storing]) -> String {
+    let mut text = Text::default();
     for (index, cpu) in plan.cpus.iter().enumerate() {
         text.section("core");
         text.key("name", &string(&core_name(index)), &why_core(plan, index));
@@ -97,6 +111,10 @@ pub fn configuration(plan: &Plan, host: &Host, files: &[String], notes: &Notes) 
         text.key("path", &string(path), "it grows without limit: retain = \"500GB\" deletes the oldest data");
         if !plan.has_parts {
             text.key("core", &string(&core_name(index)), "");
+        }
+        if let Some(own) = storing.get(index) {
+            text.key("zstd", &own.zstd.to_string(), &own.why_zstd);
+            text.key("blocks_in_flight", &own.blocks.to_string(), &own.why_blocks);
         }
     }
     if let Protocol::Described(described) = plan.feeds[0].protocol
@@ -202,13 +220,27 @@ mod tests {
     use crate::cli::init::channels::{Channel, Line};
     use crate::cli::init::cpus::Cpus;
     use crate::cli::init::plan::CORE_RATE;
+    use crate::cli::init::storing;
     use crate::config::capture::protocols::find;
     use crate::config::{self, Config};
 
-    /// The checked configuration and the notes for a CME feed on VLAN 100. Only the first `pairs` channels have a side B.
-    fn written(cpus: usize, queues: u32, [channels, pairs]: [u8; 2], peak_rate: u64) -> (Config, String) {
+    /// The records of one packet.
+    const PACKET_BYTES: u64 = 100;
+
+    fn host(cpus: usize, queues: u32) -> Host {
         let nic = |name: &str| Nic { name: name.into(), queues, vlans: [(100, format!("{name}.100"))].into() };
-        let host = Host { interfaces: vec![nic("eth1"), nic("eth2")], cpus: Cpus::plain(cpus) };
+        Host {
+            interfaces: vec![nic("eth1"), nic("eth2")],
+            cpus: Cpus::plain(cpus),
+            quotas: Default::default(),
+            free_bytes: None,
+            lockable_bytes: u64::MAX,
+            is_root: true,
+        }
+    }
+
+    /// The checked configuration and the notes for a CME feed on VLAN 100. Only the first `pairs` channels have a side B.
+    fn written(host: &Host, [channels, pairs]: [u8; 2], peak_rate: u64) -> (Config, String) {
         let line = |side, at| Line { group: ([239, side, 0, at], 1).into(), vlan: 100, senders: [].into(), packets: 1 };
         let channel = |at| Channel {
             protocol: find("cme-mdp3").expect("built in"),
@@ -217,10 +249,12 @@ mod tests {
             others: Vec::new(),
         };
         let mut notes = Notes::default();
-        let plan = Plan::new((0..channels).map(channel).collect(), &host, peak_rate, None, &mut notes).expect("a plan");
-        let config = config::parse(&configuration(&plan, &host, &[], &notes)).expect("parses");
+        let plan = Plan::new((0..channels).map(channel).collect(), host, peak_rate, None, &mut notes).expect("a plan");
+        let draft = config::parse(&sections(&plan, host, &[])).expect("parses");
+        let storing = storing::choose(draft, &plan, host, peak_rate * PACKET_BYTES, &mut notes);
+        let config = config::parse(&sections(&plan, host, &storing)).expect("parses");
         assert_eq!(config::check(&config), []);
-        assert_eq!(config::warn_whole(&config, &Vec::from_iter(0..cpus)), []);
+        assert_eq!(config::warn_whole(&config, &Vec::from_iter(0..host.cpus.count())), []);
         (config, notes.lines().collect())
     }
 
@@ -236,7 +270,7 @@ mod tests {
             (2, 2, 96, 6 * CORE_RATE, [1, 0, 1]),
             (1, 1, 1, 1, [1, 0, 1]),
         ] {
-            let (config, notes) = written(cpus, queues, [channels; 2], rate);
+            let (config, notes) = written(&host(cpus, queues), [channels; 2], rate);
             assert_eq!([config.cores.len(), config.feeds[0].cores.len(), config.interfaces[1].cores.len()], expected);
             assert_eq!(notes.contains("too slow"), cpus <= 8 && rate > 1, "{notes}");
             assert_eq!(config.feeds[0].sides[1].join.as_deref(), Some("eth2.100"));
@@ -244,10 +278,41 @@ mod tests {
     }
 
     #[test]
+    fn zstd_needs_a_free_cpu_and_its_quota() {
+        for (cpus, quota, zstd) in [(1, None, 0), (2, None, 1), (8, Some(199), 0), (8, Some(200), 1)] {
+            let mut host = host(cpus, 1);
+            host.quotas.cpu_percent = quota;
+            assert_eq!(written(&host, [1, 1], 1).0.stores[0].zstd, zstd, "{cpus} CPUs, {quota:?}");
+        }
+    }
+
+    #[test]
+    fn blocks_cover_a_second_of_one_side_as_far_as_the_host_can_lock_them() {
+        let blocks = |host: &Host, channels, rate| {
+            let (config, notes) = written(host, [channels; 2], rate);
+            (config.stores[0].blocks_in_flight, notes.contains("stalls"))
+        };
+        // One side brings 56.25 MB a second, which fill 215 blocks.
+        let rate = 1_000_000;
+        assert_eq!(blocks(&host(1, 1), 1, rate), (216, false));
+        assert_eq!(blocks(&host(2, 1), 1, rate), (288, false));
+        assert_eq!(blocks(&host(2, 1), 1, 1), (64, false));
+        assert_eq!(blocks(&host(2, 1), 1, 20 * rate), (4_096, true));
+        assert_eq!(blocks(&host(8, 4), 4, 4 * CORE_RATE), blocks(&host(8, 1), 1, CORE_RATE));
+
+        let config = written(&host(2, 1), [1, 1], rate).0;
+        let locked = crate::needs::locked(&config, &crate::needs::memory(&config, &crate::needs::Links::here(&config)));
+        assert_eq!(blocks(&Host { lockable_bytes: locked - 1, is_root: false, ..host(2, 1) }, 1, rate), (287, true));
+        assert_eq!(blocks(&Host { lockable_bytes: 8 << 20, is_root: false, ..host(2, 1) }, 1, rate), (288, false));
+        assert_eq!(blocks(&Host { lockable_bytes: 8 << 20, ..host(2, 1) }, 1, rate), (64, true));
+        assert_eq!(blocks(&Host { free_bytes: Some(locked), ..host(2, 1) }, 1, rate), (64, true));
+    }
+
+    #[test]
     fn a_channel_without_a_pair_needs_a_second_cpu() {
-        let (config, notes) = written(2, 1, [3, 2], 1);
+        let (config, notes) = written(&host(2, 1), [3, 2], 1);
         assert!(config.stores.len() == 2 && !notes.contains("left out"), "{notes}");
-        let (config, notes) = written(1, 1, [3, 2], 1);
+        let (config, notes) = written(&host(1, 1), [3, 2], 1);
         assert!(config.stores.len() == 1 && notes.contains("left out 239.1.0.2:1"), "{notes}");
     }
 }

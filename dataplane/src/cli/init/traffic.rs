@@ -20,6 +20,7 @@ use crate::feed::seen::Kind;
 use crate::units::{NANOS_PER_SECOND, Side, counted};
 use crate::wire::framing::segment::{Segment, SessionKey};
 use crate::wire::packet::{self, UdpView};
+use crate::wire::tri::RECORD_HEADER_BYTES;
 
 /// Most multicast groups. The XDP programs of two interfaces take no more.
 const GROUPS_MAX: usize = 8_192;
@@ -61,6 +62,8 @@ pub struct Traffic {
     pub groups: BTreeMap<SocketAddr, Group>,
     /// Most packets in a second, of all captures together.
     pub peak_rate: u64,
+    /// Most bytes in a second, if each of these packets became records of a store.
+    pub peak_bytes: u64,
     pub is_complete: bool,
 }
 
@@ -81,15 +84,16 @@ struct Reading {
 #[derive(Default)]
 struct Peak {
     period: i64,
-    packets: u64,
+    sum: u64,
     most: u64,
 }
 
 impl Peak {
-    fn count(&mut self, capture_ns: i64) {
+    fn count(&mut self, capture_ns: i64, amount: u64) {
         let period = capture_ns / (NANOS_PER_SECOND / PERIODS_PER_SECOND);
-        self.packets = if period == self.period { self.packets + 1 } else { 1 };
-        (self.period, self.most) = (period, self.most.max(self.packets));
+        self.sum = if period == self.period { self.sum + amount } else { amount };
+        self.period = period;
+        self.most = self.most.max(self.sum);
     }
 }
 
@@ -103,11 +107,16 @@ impl Traffic {
     ) -> Result<Result<Traffic, Box<Nothing>>, Failure> {
         let opened = files.chunks(1).map(|file| inputs::open(file, None)).collect::<Result<Vec<_>, _>>()?;
         let (mut reading, mut peak_rate, mut is_complete) = (Reading::new(files.len() == 2), 0, true);
+        let mut peak_bytes = 0;
         for ((file, input), side) in files.iter().zip(opened).zip([Side::A, Side::B]) {
             let (mut frames, mut peak) = (Frames::default(), Peak::default());
+            let mut of_bytes = Peak::default();
             let read = input.run(|from| {
-                if reading.frame(&from.packet, side, transport, &mut frames) && from.packet.stamped {
-                    peak.count(from.packet.capture_ns);
+                if let Some(bytes) = reading.frame(&from.packet, side, transport, &mut frames)
+                    && from.packet.stamped
+                {
+                    peak.count(from.packet.capture_ns, 1);
+                    of_bytes.count(from.packet.capture_ns, bytes);
                 }
             });
             if read.interrupted {
@@ -125,9 +134,10 @@ impl Traffic {
             }
             name_other_frames(file, &frames, notes);
             peak_rate += peak.most * PERIODS_PER_SECOND as u64;
+            peak_bytes += of_bytes.most * PERIODS_PER_SECOND as u64;
             is_complete &= read.complete();
         }
-        Ok(Ok(Traffic { groups: reading.finish(transport, named, notes)?, peak_rate, is_complete }))
+        Ok(Ok(Traffic { groups: reading.finish(transport, named, notes)?, peak_rate, peak_bytes, is_complete }))
     }
 }
 
@@ -151,10 +161,18 @@ impl Reading {
         Reading { has_two_files, groups, unicast: 0, is_over_limit: false, survey, proof, copies, places }
     }
 
-    /// Notes a frame of the capture `input`. Returns whether it has a packet of the feed.
-    fn frame(&mut self, packet: &FilePacket<'_>, input: Side, transport: Transport, frames: &mut Frames) -> bool {
+    /// Notes a frame of the capture `input`. Returns the bytes of its messages as records; `None` without a packet of the feed.
+    fn frame(
+        &mut self,
+        packet: &FilePacket<'_>,
+        input: Side,
+        transport: Transport,
+        frames: &mut Frames,
+    ) -> Option<u64> {
+        let mut record_bytes = 0;
         let mut datagram = None;
         frames.datagram(packet.data, packet.link, transport, true, |segment, view| {
+            record_bytes += segment.block.len() as u64 + u64::from(segment.count) * RECORD_HEADER_BYTES as u64;
             self.segment(segment, view, packet, input);
             datagram = Some(*view);
             Ok(())
@@ -170,7 +188,7 @@ impl Reading {
             group.sample_bytes += view.payload.len();
             group.samples.push(Sample::of(&view, packet.capture_ns));
         }
-        is_feed
+        is_feed.then_some(record_bytes)
     }
 
     fn segment(&mut self, mut segment: Segment<'_>, view: &UdpView<'_>, packet: &FilePacket<'_>, input: Side) {

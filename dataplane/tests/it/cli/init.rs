@@ -102,6 +102,27 @@ fn the_contents_pair_96_channels() {
     }
 }
 
+#[test]
+fn the_store_is_sized_for_one_copy_of_the_peak_and_compresses_if_it_can() {
+    let folder = Folder::new();
+    // 80,000 records of 42 bytes in a tenth of a second.
+    let side = |to: [u8; 4], number: u32| {
+        let packet =
+            |at: u32| mold::packet((2_000 * number + 100 * at).into(), 100, |number| number.to_le_bytes().to_vec());
+        Vec::from_iter((0..20).map(|at| Udp::to(to.into(), 14_310, &packet(at))))
+    };
+    folder.capture("a.pcap", |number| side([239, 1, 0, 1], number));
+    folder.capture("b.pcap", |number| side([239, 2, 0, 1], number));
+    for captures in ["a.pcap", "a.pcap b.pcap"] {
+        let (config, comments, _) = folder.init(captures);
+        let store = &config.stores[0];
+        assert!(comments.contains("peak of 38 MB/s") && comments.contains("with a late, lossy line"), "{comments}");
+        assert_eq!(store.zstd, i32::from(!comments.contains("no compression, because")));
+        let blocks = if store.zstd == 1 { 195 } else { 146 };
+        assert!(store.blocks_in_flight == blocks || comments.contains(&format!("needs {blocks} blocks")), "{comments}");
+    }
+}
+
 /// MIAX has no send times, so one packet of a group does not show the protocol.
 #[test]
 fn the_protocol_is_found_if_96_groups_send_in_turn() {

@@ -1,0 +1,100 @@
+//! Chooses `zstd` and `blocks_in_flight`, from the capture's peak and from what the host has left.
+
+use super::host::Host;
+use super::notes::Notes;
+use super::plan::Plan;
+use crate::config::{Config, Store};
+use crate::needs::verdict::{self, Memory};
+use crate::needs::{self, Kind, Links, compressor};
+use crate::store::plan::WAITING_ONE_IN;
+
+/// Most blocks of a store, as in a configuration.
+const BLOCKS_MAX: u64 = 4_096;
+/// Indexes and packet headers add at most one byte to so many bytes of records: 11 % were measured with OPRA.
+const RECORD_BYTES_PER_ADDED_BYTE: u64 = 8;
+
+/// The keys of a store, each with its comment.
+pub struct Storing {
+    pub zstd: i32,
+    pub why_zstd: String,
+    pub blocks: u32,
+    pub why_blocks: String,
+}
+
+/// One choice for each store. `config` is the plan with the defaults of both keys. `peak_bytes`: those of records in a second,
+/// if the copies of all sides were stored.
+pub fn choose(mut config: Config, plan: &Plan, host: &Host, peak_bytes: u64, notes: &mut Notes) -> Vec<Storing> {
+    let room = Room::new(&config, host);
+    config.stores.iter_mut().for_each(|store| store.zstd = 1);
+    let refusal = why_no_zstd(&config, host);
+    let zstd = i32::from(refusal.is_none());
+    let why_zstd = refusal.unwrap_or("a thread on a free CPU compresses; while it is behind, blocks stay plain".into());
+    config.stores.iter_mut().for_each(|store| store.zstd = zstd);
+    let mut chosen = Vec::new();
+    for index in 0..config.stores.len() {
+        let record_bytes = (peak_bytes as f64 * plan.busiest_share(index)) as u64;
+        let rate = record_bytes + record_bytes / RECORD_BYTES_PER_ADDED_BYTE;
+        let wanted = blocks_for_a_second(&config.stores[index], rate);
+        let blocks = room.grow(&mut config, index, wanted.min(BLOCKS_MAX) as u32);
+        let peak = format!("the capture's peak of {} MB/s for a core", rate.div_ceil(1_000_000).max(1));
+        let mut why_blocks = format!("the disk can stall for a second at {peak}");
+        if u64::from(blocks) < wanted {
+            let limit = if u64::from(blocks) == BLOCKS_MAX { "raise block" } else { "this host cannot lock so many" };
+            why_blocks = format!("a disk that stalls for a second at {peak} needs {wanted} blocks: {limit}");
+            notes.warn(&why_blocks);
+        }
+        chosen.push(Storing { zstd, why_zstd: why_zstd.clone(), blocks, why_blocks });
+    }
+    chosen
+}
+
+fn why_no_zstd(config: &Config, host: &Host) -> Option<String> {
+    if config.stores.iter().any(|store| compressor::cpus(config, store, &host.cpus.not_isolated()).is_empty()) {
+        return Some("no compression, because this host has no free CPU for it".into());
+    }
+    let wanted = host.quotas.wanted_cpu_percent(config, host.cpus.count())?;
+    Some(format!("no compression, because a CPU quota below {wanted} % would then pause the capture"))
+}
+
+/// `rate`: bytes a second. When the stall begins, one block is open, and others can wait for the compressor.
+fn blocks_for_a_second(store: &Store, rate: u64) -> u64 {
+    let blocks = rate.div_ceil(store.block.0) + 1;
+    blocks + if store.zstd > 0 { blocks.div_ceil(WAITING_ONE_IN as u64 - 1) } else { 0 }
+}
+
+/// The memory that `run` will have.
+struct Room<'a> {
+    host: &'a Host,
+    links: Links,
+    lockable_bytes: u64,
+}
+
+impl Room<'_> {
+    fn new<'a>(config: &Config, host: &'a Host) -> Room<'a> {
+        let links = Links::here(config);
+        let pinned = needs::total(&needs::memory(config, &links), |kind| kind == Kind::Locked);
+        // A user who cannot even lock the defaults starts sluice with sudo or as a service. Both remove the limit.
+        let needs_sudo = !host.is_root && pinned > host.lockable_bytes;
+        Room { host, links, lockable_bytes: if needs_sudo { u64::MAX } else { host.lockable_bytes } }
+    }
+
+    fn holds(&self, config: &Config) -> bool {
+        let rows = needs::memory(config, &self.links);
+        // Locked blocks must leave room for all that is allocated later.
+        let most = needs::total(&rows, |_| true);
+        needs::locked(config, &rows) <= self.lockable_bytes
+            && self.host.quotas.memory(most) == Memory::Fits
+            && self.host.free_bytes.is_none_or(|free| verdict::memory(most, free) == Memory::Fits)
+    }
+
+    /// Raises the blocks of a store towards `wanted`, as far as they fit. Returns their number.
+    fn grow(&self, config: &mut Config, store: usize, wanted: u32) -> u32 {
+        let least = config.stores[store].blocks_in_flight;
+        let added = Vec::from_iter(least + 1..=wanted).partition_point(|blocks| {
+            config.stores[store].blocks_in_flight = *blocks;
+            self.holds(config)
+        });
+        config.stores[store].blocks_in_flight = least + added as u32;
+        config.stores[store].blocks_in_flight
+    }
+}
