@@ -44,6 +44,7 @@ class Settings:
     hours: Hours | None = None
     retains_all: bool = False
     nap: str = "5ms"
+    zstd: int = 0
 
     def toml(self) -> str:
         """Write the configuration. Its memory is small, and its time limits suit a busy host."""
@@ -64,6 +65,8 @@ class Settings:
             blocks_in_flight=8,
             flush="5ms",
             rotate="50ms" if self.rotates else "1h",
+            # An earlier release refuses zstd on the core of an arbiter.
+            zstd=0 if self.release else self.zstd,
             **one_core,
             **({} if self.retains_all else {"retain_age": f"{RETAIN_SECONDS}s"}),
             **({"upload": UPLOAD, "upload_manifest": True} if self.uploads else {}),

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from enum import Flag, auto
 from random import Random
 
+from blocks import decompressed
 from wire import Header, Protocol
 
 SIDES = "AB"
@@ -156,8 +157,8 @@ class Exchange:
         self.runs[channel] = Run(channel, self.runs[channel].index + 1, 1)
 
     def found_in(self, data: bytes) -> list[Message]:
-        """Give the messages whose labels are in these bytes."""
-        return [self.messages[int(index)] for index in LABEL.findall(data)]
+        """Give the messages whose labels are in the bytes of this segment."""
+        return [self.messages[int(index)] for index in LABEL.findall(decompressed(data))]
 
     def lose_segment(self, data: bytes, cause: Cause) -> None:
         """Excuse the messages of a segment. The proof of earlier losses can go with it."""

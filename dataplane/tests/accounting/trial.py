@@ -109,7 +109,7 @@ def _venue(seed: int) -> Venue:
 def describe(seed: int, events: list[Event]) -> str:
     """Name the protocols and the first settings."""
     first = first_settings(seed, events)
-    day = f"{first.protocol}, sides {first.sides}, cores {first.cores}"
+    day = f"{first.protocol}, sides {first.sides}, cores {first.cores}, zstd {first.zstd}"
     return "; ".join(dict.fromkeys(f"week of {_venue(seed).name}" if name in OUTAGES else day for name, _ in events))
 
 
@@ -126,6 +126,8 @@ def first_settings(seed: int, events: list[Event]) -> Settings:
         rotates=random.random() < 0.7,
         uploads=random.random() < 0.2 or any(event.name in UPLOADS for event in events),
         sides=random.choice((SIDES, SIDES, SIDES, SIDES, "A")),
+        # Level 19 is slow, so its stores can have both kinds of blocks.
+        zstd=random.choice((0, 0, 1, 19)),
     )
 
 
