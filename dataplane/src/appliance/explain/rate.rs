@@ -14,9 +14,7 @@ const MEASURED_SIDES: f64 = 2.0;
 const PUBLISH: u32 = cost::WITH_PUBLISH.saturating_sub(cost::TOGETHER);
 const RAW: u32 = cost::WITH_RAW.saturating_sub(cost::TOGETHER);
 
-/// The arbiter's time with a late, lossy line, divided by its time with clean lines.
-const LATE_LINE_FACTOR: f64 = 1.4;
-/// The traffic of [`LATE_LINE_FACTOR`].
+/// The traffic of [`cost::LATE_LINE_FACTOR`].
 const LATE_LINE: &str = "side A lacks one packet in 1,000, and side B is 2,000 packets late";
 
 /// The highest rates of a layout, in million packets a second of all sides together.
@@ -102,7 +100,7 @@ pub(crate) fn limits(config: &Config) -> Limits {
         let (loads, packets) = loads_here(config, factor);
         loads.values().map(|load| load.ns).max_by(f64::total_cmp).map_or(0.0, |most_ns| packets as f64 * 1e3 / most_ns)
     };
-    Limits { clean: million(1.0), late_line: million(LATE_LINE_FACTOR) }
+    Limits { clean: million(1.0), late_line: million(cost::LATE_LINE_FACTOR) }
 }
 
 /// The section `rate`. It is empty without a live feed.
