@@ -1,4 +1,4 @@
-"""Trials that keep a core busy for millions of frames, behind the stand-in card: of sluice, of DPDK and of the floor."""
+"""Trials that keep a core busy for millions of frames, behind the stand-in card: of sluice, DPDK and the floor."""
 
 import functools
 import subprocess
@@ -74,7 +74,9 @@ def lost_messages(sent: Digest, path: Path) -> int:
     """Return how many sent messages a capture file lacks. 0 means that it has each sent packet, byte for byte."""
     stored = card.digest_of(path)
     if stored.messages >= sent.messages and bytes(stored) != bytes(sent):
-        raise RuntimeError(f"{path.name} has other packets than were sent: {stored.messages} of {sent.messages} messages")
+        raise RuntimeError(
+            f"{path.name} has other packets than were sent: {stored.messages} of {sent.messages} messages"
+        )
     return int(sent.messages - stored.messages)
 
 

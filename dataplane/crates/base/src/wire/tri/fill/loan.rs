@@ -3,15 +3,11 @@
 //! A lane writes records behind the end of the block. They count only after the lane has checked the whole packet.
 
 use super::{Fill, LastTime, RESERVE_BYTES, Stream, StreamName, copy_body};
-use crate::sync::prefetch::prefetch_after;
 use crate::units::{SIDES_MAX, Side, StreamId};
 use crate::wire::framing::envelope::{Delimiter, Envelope};
 use crate::wire::framing::segment::Messages;
 use crate::wire::tri::headers::{CHUNK_BYTES_MAX, DERIVED_ROOM, Headers, derived};
 use crate::wire::tri::{CHUNK_BYTES, RECORD_HEADER_BYTES, RangeClass, RecordHeader, RecordKind, RecordMeta};
-
-/// Each record loads the line so far after it. A write that waits for memory stops all later ones.
-pub const AHEAD_BYTES: usize = 480;
 
 /// The open block of a writer.
 pub struct Block<'a> {
@@ -92,13 +88,12 @@ impl<'a> FreeSpace<'a> {
         Some(body)
     }
 
-    /// Writes a whole record. `None` if it does not fit.
+    /// Writes a whole record, and returns its body. `None` if it does not fit.
     #[inline(always)]
-    pub fn copy(&mut self, sequence: u64, body: &[u8]) -> Option<()> {
+    pub fn copy(&mut self, sequence: u64, body: &[u8]) -> Option<&'a [u8]> {
         let place = self.record(sequence, body.len())?;
-        prefetch_after(place, AHEAD_BYTES);
         copy_body(place, body);
-        Some(())
+        Some(place)
     }
 }
 

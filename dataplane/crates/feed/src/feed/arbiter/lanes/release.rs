@@ -4,9 +4,11 @@
 //! next pass continues with the others.
 
 use super::Pass;
+use super::steps::AHEAD_BYTES;
 use crate::feed::arbiter::publish::PublishedMessage;
 use crate::feed::arbiter::reorder_window::SlotPool;
 use crate::feed::arbiter::{Arbiter, Sink, Stream};
+use crate::sync::prefetch::prefetch_after;
 use crate::wire::tri::clock_flag;
 use crate::wire::tri::fill::loan::{NewPacket, PacketHeader};
 
@@ -78,7 +80,7 @@ fn release_packet(stream: &mut Stream, pool: &mut SlotPool, pass: &mut Pass<'_, 
             |space| {
                 packet.each_message(
                     #[inline(always)]
-                    |sequence, body| space.copy(sequence, body),
+                    |sequence, body| space.copy(sequence, body).map(|place| prefetch_after(place, AHEAD_BYTES)),
                 )
             },
         )?;

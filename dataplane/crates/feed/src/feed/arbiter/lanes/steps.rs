@@ -14,7 +14,10 @@ use crate::sync::prefetch::prefetch_after;
 use crate::wire::framing::envelope::Envelope;
 use crate::wire::framing::segment::{Protocol, Segment};
 use crate::wire::tri::NO_TIME;
-use crate::wire::tri::fill::loan::{AHEAD_BYTES, NewPacket, PacketHeader};
+use crate::wire::tri::fill::loan::{NewPacket, PacketHeader};
+
+/// Each record loads the line so far after it. A write that waits for memory stops all later ones.
+pub(super) const AHEAD_BYTES: usize = 480;
 
 /// A packet that has passed the checks of its lane. A step that is not inlined reads its header again, which is cheaper than passing it.
 #[derive(Clone, Copy)]
