@@ -278,7 +278,7 @@ fn capture(world: &World, seed: u64, layout: &str, has_lanes: bool) -> (Lines, u
     hand.has_lanes = has_lanes;
     while released < world.frames.len() {
         // Timers are due at the same frames in both runs: they have a turn before the frames come.
-        hand.now = Some(start_ns + world.frames[released].1.capture_ns - EPOCH_NS);
+        hand.now = Some(start_ns + world.frames[released].1.capture_ns - world.frames[0].1.capture_ns);
         hand.until_released(&facts, 1);
         for (side, _) in world.frames[released..].iter().take(random.random_range(1..150)) {
             facts[side % ports].released.fetch_add(1, Ordering::Relaxed);

@@ -7,7 +7,9 @@ const PACKETS: usize = 3_000;
 const PACE_NS: i64 = 40_000;
 /// The late line is about 50 packets of each feed behind.
 const LAG_NS: i64 = 2 * NANOS_PER_MILLI;
-/// It stalls from this time on, in some worlds.
+/// Lanes do not serve a new stream until `hold` is over. So the first packet of each feed comes so long before the others.
+const OPENING_NS: i64 = 60 * NANOS_PER_MILLI;
+/// The late line stalls from this time on, in some worlds.
 const STALL_AT_NS: i64 = 60 * NANOS_PER_MILLI;
 
 /// What a world has in addition to that, and to its end marks.
@@ -56,7 +58,7 @@ impl Trouble {
             Trouble::DeadLine => return None,
             _ => 0,
         };
-        Some((sent_ns + LAG_NS).max(if stall_ns > 0 { STALL_AT_NS + stall_ns } else { 0 }))
+        Some((sent_ns + LAG_NS).max(if stall_ns > 0 { STALL_AT_NS + stall_ns } else { i64::MIN }))
     }
 }
 
@@ -89,7 +91,7 @@ fn world(seed: u64, trouble: Trouble) -> World {
     let mut losing = [[0; 2]; 2];
     for number in 0..2 * PACKETS {
         let source = &mut sources[number % 2];
-        let sent_ns = number as i64 * PACE_NS / 2;
+        let sent_ns = if number < 2 { -OPENING_NS } else { number as i64 * PACE_NS / 2 };
         for (side, payloads) in packets(source, random, trouble, sent_ns).into_iter().enumerate() {
             let header = UdpHeader {
                 src_mac: [2; 6],
