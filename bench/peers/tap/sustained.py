@@ -1,6 +1,7 @@
 """Trials that keep a core busy for millions of frames, behind the stand-in card: of sluice, DPDK and the floor."""
 
 import functools
+import mmap
 import subprocess
 import time
 from dataclasses import dataclass, field, replace
@@ -21,6 +22,8 @@ FIRST_LAP_RATE = 500_000
 DOWN_SECONDS = 3.5
 # The exit code of sluice here: it has received frames that its XDP program never counted.
 UNBALANCED = 5
+# More than the files of any trial.
+WARM_BYTES = 600 << 20
 SIDE_A = 0
 SIDE_B = 1
 # Later versions have changed the arguments of the pcapng library.
@@ -95,6 +98,8 @@ class Sustained:
 
     def _measure(self, own: Card, laps: range, ports: Ports, rate: float) -> Figures:
         """Measure the laps that count, and stop the program."""
+        # A virtual machine returns free pages to its host. Writing a file to such pages would stall like a slow disk.
+        mmap.mmap(-1, WARM_BYTES, mmap.MAP_SHARED | mmap.MAP_POPULATE).close()
         process = own.process
         core_before_ns = process.core_ns()
         process_before_ns = process.cpu_ns()
