@@ -20,7 +20,8 @@ const LATE_LINE: &str = "side A lacks one packet in 1,000, and side B is 2,000 p
 /// The highest rates of a layout, in million packets a second of all sides together.
 pub(crate) struct Limits {
     pub clean: f64,
-    pub late_line: f64,
+    /// `None` if no live feed has a second side.
+    pub late_line: Option<f64>,
 }
 
 /// The workers of the capture, in the order of a packet's way.
@@ -48,6 +49,7 @@ fn steps<'a>(config: &'a Config, flow: &Flow<'a>, queue_core: &'a str, factor: f
         true => (cost::XDP, cost::TOGETHER),
         false => (cost::XDP + cost::QUEUE, cost::ARBITER),
     };
+    let factor = if feed.sides.len() > 1 { factor } else { 1.0 };
     let mut steps = vec![(queue_core, Role::Queue, queue.into()), (core, Role::Arbiter, factor * f64::from(arbiter))];
     if let Some(store) = config.stores.iter().find(|store| feed.store.as_ref() == Some(&store.name)) {
         // The arbiter's core fills the blocks, also for a store on another core.
@@ -94,13 +96,14 @@ fn loads_here(config: &Config, factor: f64) -> (BTreeMap<&str, Load>, usize) {
     })
 }
 
-/// Both are 0 without a live feed.
+/// The rate is 0 without a live feed.
 pub(crate) fn limits(config: &Config) -> Limits {
     let million = |factor| {
         let (loads, packets) = loads_here(config, factor);
         loads.values().map(|load| load.ns).max_by(f64::total_cmp).map_or(0.0, |most_ns| packets as f64 * 1e3 / most_ns)
     };
-    Limits { clean: million(1.0), late_line: million(cost::LATE_LINE_FACTOR) }
+    let has_two_sides = config.feeds.iter().any(|feed| !feed.is_files() && feed.sides.len() > 1);
+    Limits { clean: million(1.0), late_line: has_two_sides.then(|| million(cost::LATE_LINE_FACTOR)) }
 }
 
 /// The section `rate`. It is empty without a live feed.
@@ -120,7 +123,9 @@ pub(super) fn rate(config: &Config) -> Vec<String> {
         "at most {clean:.1} million packets/s, all sides together; the limit is core {}{others}",
         full[0]
     ));
-    lines.push(format!("{late_line:.1} million packets/s with a late, lossy line: {LATE_LINE}"));
+    lines.extend(
+        late_line.map(|million| format!("{million:.1} million packets/s with a late, lossy line: {LATE_LINE}")),
+    );
     lines.extend(compressor::stores(config).filter_map(|store| compressor_line(config, store)));
     lines.push(
         "this is arithmetic, not a measurement: evenly busy groups, on the queues that sluice steer gives them".into(),
@@ -155,9 +160,9 @@ fn compressor_line(config: &Config, store: &Store) -> Option<String> {
         messages + f64::from(raw)
     };
     let million = 1e3 / feeds.map(ns).max_by(f64::total_cmp)?;
-    let bound = if store.zstd > 1 { "less than" } else { "up to" };
-    let name = &store.name;
-    Some(format!("store {name} compresses {bound} {million:.1} million packets/s, and stores the rest uncompressed"))
+    let Store { name, zstd, .. } = store;
+    let slower = if *zstd > 1 { format!("; its level {zstd} is slower") } else { String::new() };
+    Some(format!("store {name}: with a free CPU, zstd = 1 compresses up to {million:.1} million packets/s{slower}"))
 }
 
 fn has_other_work(config: &Config, feed: &Feed) -> bool {

@@ -187,7 +187,7 @@ fn compressor_cpus(config: &Config, start: &Start, problems: &mut HostProblems) 
     let lacks_cpu = |store: &&Store| compressor::cpus(config, store, &start.used_cpus(config)).is_empty();
     for Store { name, zstd, .. } in compressor::stores(config).filter(lacks_cpu) {
         let what = format!(
-            "is {zstd}, but {} has no free CPU for the compressor, so all blocks stay uncompressed: leave one CPU without a core, or set zstd = 0",
+            "is {zstd}, but {} has no free CPU for the compressor, so all blocks stay uncompressed: leave one CPU without a core, also within taskset or CPUAffinity=, or set zstd = 0",
             start.name()
         );
         problems.warnings.push(Finding { key: format!("store \"{name}\": zstd"), what });

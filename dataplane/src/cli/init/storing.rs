@@ -39,7 +39,11 @@ pub fn choose(mut config: Config, plan: &Plan, host: &Host, peak_bytes: u64, not
         let peak = format!("the capture's peak of {} MB/s for a core", rate.div_ceil(1_000_000).max(1));
         let mut why_blocks = format!("the disk can stall for a second at {peak}");
         if u64::from(blocks) < wanted {
-            let limit = if u64::from(blocks) == BLOCKS_MAX { "raise block" } else { "this host cannot lock so many" };
+            let limit = if u64::from(blocks) == BLOCKS_MAX {
+                "raise block"
+            } else {
+                "add memory, or raise the limit of locked memory"
+            };
             why_blocks = format!("a disk that stalls for a second at {peak} needs {wanted} blocks: {limit}");
             notes.warn(&why_blocks);
         }

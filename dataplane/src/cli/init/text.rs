@@ -79,7 +79,8 @@ fn store_name(index: usize) -> String {
 }
 
 pub fn rate(Limits { clean, late_line }: &Limits) -> String {
-    format!("at most {clean:.1} million packets/s, or {late_line:.1} million with a late, lossy line (estimated)")
+    let late_line = late_line.map(|million| format!(", or {million:.1} million with a late, lossy line"));
+    format!("at most {clean:.1} million packets/s{} (estimated)", late_line.unwrap_or_default())
 }
 
 /// The comments above the first section.
