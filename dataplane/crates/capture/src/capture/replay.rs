@@ -306,15 +306,15 @@ fn merge(arbiter: &mut Arbiter, image: &Image, (packets, payloads): (&[Packet], 
         let bytes = if packet.link == LinkType::Ethernet { image.frame(packet) } else { &[] };
         *copies = [0, 1].map(|side| LentFrame::new(bytes, packet.capture_ns, side));
     }
-    let (frames, protocol) = (&frames[..2 * packets.len()], image.protocol);
+    let (frames, protocol) = (&mut frames[..2 * packets.len()], image.protocol);
     let mut pass = Pass::of_files(protocol, i64::MIN, &[Usual::Any], None);
     let (mut done, mut opened) = (0, None);
     loop {
-        done += arbiter.pass(&frames[done..], &mut pass);
+        done += arbiter.pass(&mut frames[done..], &mut pass);
         arbiter.emit_all(pass.now, sink);
         let Some(frame @ &LentFrame { capture_ns, input, .. }) = frames.get(done) else { break };
         let (side, is_new) = (Side(input as u8), opened.replace(done) != Some(done));
-        if !is_new || arbiter.open_lane(frame, protocol, Path { side, ..Path::default() }, 0).is_none() {
+        if !is_new || arbiter.open_lane(frame, protocol, Path { side, ..Path::default() }).is_none() {
             let segment = protocol.parse(payloads[done / 2]).expect("parsed at the load");
             arbiter.on_segment(&Arrival { side, capture_ns, segment }, capture_ns, sink);
             done += 1;

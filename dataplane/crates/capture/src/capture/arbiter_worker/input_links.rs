@@ -140,7 +140,7 @@ impl ArbiterWorker {
                 let is_ethernet =
                     Untagged::of(frame.bytes).is_some_and(|it| offset_in(frame.bytes, it.payload()) == payload_offset);
                 let was_tried = opened_at.replace(taken) == Some(taken);
-                let path = Path { side, group, place: NO_PLACE };
+                let path = Path { side, group, place: NO_PLACE, shift_ns: 0 };
                 if was_tried || !is_ethernet || reached.open(&frame, path).is_none() {
                     break;
                 }

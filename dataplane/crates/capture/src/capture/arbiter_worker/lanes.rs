@@ -267,7 +267,7 @@ impl Reached<'_> {
         let credit = self.worker.lanes.credit.checked_sub(FRAMES_PER_OPENING)?;
         // Only the other paths note the time of the feed's first message.
         (self.worker.outlet.stamps.first_ns != 0).then_some(())?;
-        self.worker.arbiter.open_lane(frame, self.worker.protocol, path, 0)?;
+        self.worker.arbiter.open_lane(frame, self.worker.protocol, path)?;
         self.worker.lanes.credit = credit;
         Some(())
     }

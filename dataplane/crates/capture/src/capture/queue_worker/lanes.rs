@@ -155,7 +155,7 @@ impl LaneUse {
         (gate.names(view.src) && heard.times().is_some()).then_some(())?;
         let to = &cursor.destinations.list[destination];
         let place = (self.first_places[cursor.queue] + destination) as u16;
-        Some((to.feed, Path { side: to.side, group: to.group, place }))
+        Some((to.feed, Path { side: to.side, group: to.group, place, shift_ns: 0 }))
     }
 
     /// Adds the frames of the last rounds to the counters of their groups and queues.

@@ -39,7 +39,7 @@ impl Merge<'_> {
         let mut frames = [LentFrame::new(&[], 0, 0); LENT_MAX];
         loop {
             let count = gather(&mut cursors, self.layout.offset.order_ns, &mut frames);
-            self.merge_frames(&frames[..count], inputs);
+            self.merge_frames(&mut frames[..count], inputs);
             if count < LENT_MAX || self.feeder.sink.output.error.is_some() {
                 break;
             }
@@ -54,11 +54,11 @@ impl Merge<'_> {
     }
 
     /// Each frame takes an open lane, opens one, or takes the general path.
-    fn merge_frames(&mut self, mut frames: &[LentFrame<'_>], inputs: &[Input<'_>]) {
+    fn merge_frames(&mut self, mut frames: &mut [LentFrame<'_>], inputs: &[Input<'_>]) {
         let mut has_opened = false;
         while self.feeder.sink.output.error.is_none() {
             let taken = self.pass(frames);
-            frames = &frames[taken..];
+            frames = &mut frames[taken..];
             let Some(frame) = frames.first() else { return };
             let at = usize::from(frame.input % FILES);
             let Input::Captures(files) = &inputs[at] else { unreachable!("only captures have a cursor") };
@@ -74,13 +74,13 @@ impl Merge<'_> {
                 self.set_time(at, packet.capture_ns);
                 self.frame(at, packet, files);
                 self.store_unplaced(inputs);
-                frames = &frames[1..];
+                frames = &mut frames[1..];
             }
         }
     }
 
     /// Lets the open lanes take the first frames. Returns their number.
-    fn pass(&mut self, frames: &[LentFrame<'_>]) -> usize {
+    fn pass(&mut self, frames: &mut [LentFrame<'_>]) -> usize {
         let Feeder { arbiter, sink, now, .. } = &mut self.feeder;
         let Some(protocol) = self.lane_protocol else { return 0 };
         let checksums = self.checksums.as_ref().map_or(&[Usual::Any][..], |checksums| &checksums.usual);
@@ -89,7 +89,7 @@ impl Merge<'_> {
         loop {
             let Some(block) = sink.output.lend() else { break };
             let mut pass = Pass { shifts_ns, ..Pass::of_files(protocol, *now, checksums, block) };
-            taken += arbiter.pass(&frames[taken..], &mut pass);
+            taken += arbiter.pass(&mut frames[taken..], &mut pass);
             let Pass { new, latest_ns, frames_of_sides, .. } = pass;
             *now = pass.now;
             drop(pass);
@@ -113,12 +113,8 @@ impl Merge<'_> {
         let Feeder { arbiter, sink, .. } = &mut self.feeder;
         self.paths[at].take((packet, 0), self.layout.protocol, |Known { group, side }, segment, _| {
             let place = self.checksums.as_ref().map_or(Some(0), |checksums| checksums.steady_place(at, packet))?;
-            arbiter.open_lane(
-                frame,
-                segment.session.protocol,
-                Path { side, group, place },
-                sink.shifts.own(side, 0),
-            )?;
+            let path = Path { side, group, place, shift_ns: sink.shifts.own(side, 0) };
+            arbiter.open_lane(frame, segment.session.protocol, path)?;
             self.lane_protocol = Some(segment.session.protocol);
             Some(())
         })

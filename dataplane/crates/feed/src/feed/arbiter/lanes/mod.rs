@@ -40,6 +40,8 @@ pub struct Path {
     pub group: u16,
     /// The caller's number for it: an index of [`Pass::checksums`].
     pub place: u16,
+    /// The entry of its side in [`Pass::shifts_ns`].
+    pub shift_ns: i64,
 }
 
 /// One pass over some frames: what they share, and where their new messages go.
@@ -156,17 +158,15 @@ pub(super) struct Lanes {
 
 impl Arbiter {
     /// Opens the lane that a frame continues. `None` if the frame needs the general path.
-    ///
-    /// The capture clock of its side is `shift_ns` ahead of the arbiter's.
     #[inline(never)]
-    pub fn open_lane(&mut self, frame: &LentFrame<'_>, protocol: Protocol, path: Path, shift_ns: i64) -> Option<()> {
+    pub fn open_lane(&mut self, frame: &LentFrame<'_>, protocol: Protocol, path: Path) -> Option<()> {
         let (untagged, side) = (Untagged::of(frame.bytes)?, path.side);
         let segment = segment(protocol, untagged.payload())?;
         let at =
             self.index.find(&segment.session.in_group(path.group)).filter(|_| side.index() < self.settings.sides)?;
         self.count_lanes(at);
         let (limits, runs) = (self.limits(at, side)?, &self.sessions[at].session.runs);
-        let claim = PacketRange::of(&segment, frame.capture_ns.wrapping_sub(shift_ns))?;
+        let claim = PacketRange::of(&segment, frame.capture_ns.wrapping_sub(path.shift_ns))?;
         let stream = &mut self.streams[limits.stream as usize];
         let is_in_order = runs.is_next(side, &claim, limits.ahead_ns)
             && claim.first >= limits.passed_from

@@ -17,10 +17,10 @@ impl Arbiter {
     ///
     /// If the arbiter then [has output](Arbiter::has_output), the caller must take that before any other call.
     /// Counters and reports include the frames after the next [`Arbiter::count_groups`] or [`Arbiter::finish`].
-    pub fn pass(&mut self, mut frames: &[LentFrame<'_>], pass: &mut Pass<'_, '_>) -> usize {
+    pub fn pass(&mut self, frames: &mut [LentFrame<'_>], pass: &mut Pass<'_, '_>) -> usize {
         let mut counts = pass.frames_of_sides;
         let count = |_: &LentFrame<'_>, taken: Taken| counts[taken.side.index() % SIDES_MAX] += 1;
-        let taken = self.take_and_release::<true>(&mut frames, pass, count);
+        let taken = self.take_and_release::<true>(&mut &*frames, pass, count);
         pass.frames_of_sides = counts;
         taken
     }

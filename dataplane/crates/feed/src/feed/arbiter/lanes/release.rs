@@ -16,12 +16,14 @@ impl Arbiter {
     /// Whether the last pass has left something that only a sink can take: a held packet at the end of a block, or an end mark.
     /// The caller must then call [`Arbiter::emit_packet`] and make another pass, or else call [`Arbiter::emit_all`].
     #[inline]
+    #[doc(hidden)]
     pub fn has_output(&self) -> bool {
         self.lanes.filled.is_some()
     }
 
     /// Gives the first packet of [that output](Arbiter::has_output) to the sink.
     #[inline(never)]
+    #[doc(hidden)]
     pub fn emit_packet<S: Sink>(&mut self, now: i64, sink: &mut S) {
         let Some(at) = self.lanes.filled else { return };
         let newest = self.sessions[at].session.runs.as_slice().len() - 1;
@@ -34,6 +36,7 @@ impl Arbiter {
     }
 
     /// Gives all of [that output](Arbiter::has_output) to the sink.
+    #[doc(hidden)]
     pub fn emit_all<S: Sink>(&mut self, now: i64, sink: &mut S) {
         while self.has_output() {
             self.emit_packet(now, sink);
