@@ -16,9 +16,9 @@ pub const QUEUE: u32 = 132;
 pub const ARBITER: u32 = 149;
 /// The time of a store's own core.
 pub const STORE: u32 = 14;
-/// The time of a store's own core, with `zstd = 1`.
+/// The time of a store's own core and its compressor, with `zstd = 1`.
 pub const ZSTD: u32 = 162;
-/// The time of a store's own core, with `zstd = 1` and `record = "both"`.
+/// The time of a store's own core and its compressor, with `zstd = 1` and `record = "both"`.
 pub const ZSTD_WITH_RAW: u32 = 464;
 /// The core's time with a late, lossy line ÷ its time with clean lines, from the record of the sustained rate.
-pub const LATE_LINE_FACTOR: f64 = 1.40;
+pub const LATE_LINE_FACTOR: f64 = 1.42;
