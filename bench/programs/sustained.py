@@ -15,10 +15,13 @@ from tap.wire import Wire, enter_namespaces
 
 
 def report(case: str, found: Figures) -> None:
-    """Print a line for each figure of a trial."""
-    figures = [("rate", "million/s", found["frames_per_second"] / 1e6), ("lost", "messages", found["lost_messages"])]
-    if case in LOADS:
-        figures.append(("core", "ns", found["core_ns"]))
+    """Print a line for each figure of a trial. A highest rate counts only if each message was stored."""
+    figures = [("lost", "messages", found["lost_messages"])]
+    rate = ("rate", "million/s", found["frames_per_second"] / 1e6)
+    if case in HALF_RATE_LOADS:
+        figures.append(rate)
+    elif not found["lost_messages"]:
+        figures += [rate, ("core", "ns", found["core_ns"])]
     for name, unit, value in figures:
         figure = {"name": f"sustained/{case}/{name}", "unit": unit, "samples": [round(value, 2)]}
         print("figure", json.dumps(figure), flush=True)

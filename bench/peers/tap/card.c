@@ -31,6 +31,7 @@ enum {
     LATE_NS_MAX = 1000000,
     // A full ring of 32,768 frames lasts for more than 2 ms. So the program never runs dry while the card sleeps.
     SLEEP_US = 250,
+    // Descriptors are given out from 0, and a capture opens only some dozens before its sockets.
     SOCKETS_MAX = 1024,
 };
 

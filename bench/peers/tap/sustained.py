@@ -28,6 +28,7 @@ SIDE_A = 0
 SIDE_B = 1
 # Later versions have changed the arguments of the pcapng library.
 DPDK_VERSION = "22.11"
+# Pages of 2 MiB, for the buffer pools of both ports in dpdk.c.
 DPDK_HUGE_PAGES = 512
 DPDK_PACKAGES = "libdpdk-dev librte-net-af-xdp23"
 
