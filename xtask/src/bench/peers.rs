@@ -315,11 +315,9 @@ fn rendered() -> Result<Vec<(&'static str, String)>, String> {
     let mut files = vec![("bench/peers.md", page::page(&peers)), (costs::CONSTANTS, constants)];
     files.extend(summary::chart(&peers).map(|chart| (summary::CHART, chart)));
     let pages = [
-        ("README.md", vec![sustained::readme(&peers) + &summary::readme(&peers)]),
-        (
-            "docs/benchmarks.md",
-            vec![sustained::cases(&peers), summary::costs(&peers), summary::delays(&peers), costs.page()],
-        ),
+        ("README.md", vec![sustained::readme(&peers) + &summary::readme(&peers).unwrap_or_default()]),
+        ("docs/benchmarks.md", vec![sustained::cases(&peers), summary::costs(&peers), summary::delays(&peers)]),
+        ("bench/figures.md", vec![costs.page()]),
     ];
     for (name, parts) in pages {
         let text = summary::inserted(&shell::read(&shell::root().join(name))?, &parts);

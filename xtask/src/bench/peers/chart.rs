@@ -1,4 +1,4 @@
-//! The chart of the README: two panels with a bar for each capture program.
+//! The chart of docs/benchmarks.md: two panels with a bar for each capture program.
 
 use std::fmt::Write;
 

@@ -65,16 +65,9 @@ impl<'a> Table<'a> {
         });
         Some([vec![work.into()], ours.into(), vec![format!("{other}: {}", shown(best))]].concat())
     }
-
-    fn rate_and_cost(&self) -> [Option<Vec<String>>; 2] {
-        [
-            self.compared("highest rate of frames without loss", RATE),
-            self.compared("receive cost of a frame, kernel and process", COST),
-        ]
-    }
 }
 
-const HEADS: [&str; 4] = ["live capture", "sluice, default keys", "with `huge_pages`", "best other program"];
+const HEADS: [&str; 4] = ["live capture", "sluice, default settings", "with `huge_pages`", "best other program"];
 
 pub fn chart(records: &[Record]) -> Option<String> {
     let live = Table::newest(records, "live")?;
@@ -91,16 +84,18 @@ pub fn chart(records: &[Record]) -> Option<String> {
     Some(chart::svg(panels, &rows))
 }
 
-pub fn readme(records: &[Record]) -> String {
-    let Some(live) = Table::newest(records, "live") else { return String::new() };
-    let note = "Ratios compare with the last column. Here the same frames pass the kernel, from two tap devices. \
-        **sluice stores one copy of each message, and the other programs store both.** With those, the IP stack also gets each frame. \
-        One CPU sends, does the kernel's receive work, and limits sluice's rate.";
-    format!(
-        "\n![Highest rate and receive cost of each capture program: medians, with the range of the trials]({CHART})\n\n{}{}\n\n",
-        rows(&HEADS, live.rate_and_cost().into_iter().flatten()),
-        wrapped(note)
-    )
+/// The README's comparison with tcpdump and its kind. It has no rate, because a reader would take the sender's limit for that of sluice.
+pub fn readme(records: &[Record]) -> Option<String> {
+    let live = Table::newest(records, "live")?;
+    let ours_ns = live.median("sluice", COST)?;
+    let (other, other_ns) = live.best_other(COST)?;
+    let text = format!(
+        "When the same frames [pass through the kernel](docs/benchmarks.md#capture) from tap devices, a frame costs {} ns of CPU time \
+        with sluice, and {} ns with {other}, the best of the other capture programs. There the sending CPU limits sluice's rate.",
+        grouped(ours_ns.round() as u64),
+        grouped(other_ns.round() as u64)
+    );
+    Some(format!("\n{}\n\n", wrapped(&text)))
 }
 
 /// Rates and costs for docs/benchmarks.md.
@@ -108,7 +103,8 @@ pub fn costs(records: &[Record]) -> String {
     let [live, paced] = ["live", "paced"].map(|name| Table::newest(records, name));
     let mut lines = Vec::new();
     if let Some(live) = &live {
-        lines.extend(live.rate_and_cost());
+        lines.push(live.compared("highest rate of frames without loss", RATE));
+        lines.push(live.compared("receive cost of a frame, kernel and process", COST));
         lines.push(live.compared("the process alone, at the highest rate", PROCESS));
     }
     if let Some(paced) = &paced {
@@ -154,12 +150,13 @@ mod tests {
             cell("floor", 2e6, 1.0),
         ];
         let records = [Record::of(json!({"cells": cells, "controls": []}), "a.json".into()).expect("a record")];
-        for text in [readme(&records), costs(&records)] {
-            assert!(text.contains("| 1.00 million/s (2.00 ×) | – | tcpdump: 0.50 million/s |"), "{text}");
-            assert!(text.contains("| 600 ns (0.40 ×) | – | xdpdump: 1,500 ns |"), "{text}");
-        }
+        let text = costs(&records);
+        assert!(text.contains("| 1.00 million/s (2.00 ×) | – | tcpdump: 0.50 million/s |"), "{text}");
+        assert!(text.contains("| 600 ns (0.40 ×) | – | xdpdump: 1,500 ns |"), "{text}");
+        let text = readme(&records).expect("a paragraph").replace('\n', " ");
+        assert!(text.contains("600 ns of CPU time with sluice, and 1,500 ns with xdpdump"), "{text}");
         assert!(chart(&records).is_some_and(|chart| chart.contains(">xdpdump<") && !chart.contains("floor")));
-        assert_eq!((readme(&[]), costs(&[]), chart(&[])), (String::new(), String::new(), None));
+        assert_eq!((readme(&[]), costs(&[]), chart(&[])), (None, String::new(), None));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The figures from behind the stand-in card: the README's first table, the cases of docs/benchmarks.md, and a constant of `--explain`.
+//! The figures from behind the stand-in card: the README's table, the cases of docs/benchmarks.md, and a constant of `--explain`.
 
 use super::page::{Record, rows, wrapped};
 use super::summary::{RATE, Table};
@@ -10,10 +10,10 @@ const LATE: &str = "sluice, late";
 type Row = (&'static str, &'static str);
 
 const README: &[Row] = &[
-    ("sluice", "**sluice**, default keys"),
+    ("sluice", "**sluice**, default settings"),
     (LATE, "**sluice**, if line A loses one packet in 1,000 and line B is 2,000 packets late"),
     ("sluice, one_cpu", "**sluice**, if the core's CPU must also write the files"),
-    ("floor", "the floor: a loop that only copies frames from AF_XDP into a file"),
+    ("floor", "a loop that only copies frames from AF_XDP into a file"),
     ("DPDK", "DPDK: its AF_XDP driver and its pcapng library"),
 ];
 const CASES: &[Row] = &[
@@ -40,12 +40,14 @@ pub fn readme(records: &[Record]) -> String {
     let line = |&(tool, words): &Row| {
         let rate = table.median(tool, RATE)?;
         let ratio = table.median("DPDK", RATE).map_or("–".into(), |dpdk| format!("{:.1} ×", rate / dpdk));
-        Some(vec![words.into(), millions(&table, tool)?, ratio])
+        let [busier, _] = loads(&table, tool)?;
+        let limit = format!("{} CPU, {:.0} % busy", busier.cpu, busier.percent);
+        Some(vec![words.into(), millions(&table, tool)?, ratio, limit])
     };
-    let heads = ["sustained rate of one core, without loss", "frames a second", "÷ DPDK"];
-    let note = "A stand-in for a zero-copy card writes real IEX frames of lines A and B into each program's AF_XDP rings, so no driver \
-        and no XDP program runs. Files are in memory. sluice merges the lines and stores one copy, and the kernel writes its files on \
-        the card's CPU. The other two store both copies, check nothing, and write on their own CPU.";
+    let heads = ["sustained rate of one core, without loss", "frames a second", "÷ DPDK", "limited by"];
+    let note = "A thread on the second CPU stands in for a zero-copy card: it writes real IEX frames of lines A and B into each program's \
+        AF_XDP rings, so no driver and no XDP program runs. Files are in memory. sluice merges the lines and stores one copy, which the \
+        kernel writes on the second CPU. The other two programs store both copies, check nothing, and write on their own CPU.";
     format!("\n{}{}\n", rows(&heads, README.iter().filter_map(line)), wrapped(note))
 }
 
@@ -55,7 +57,8 @@ pub fn cases(records: &[Record]) -> String {
     let line = |&(tool, words): &Row| {
         let median = |figure| table.median(tool, figure);
         let time = format!("{:.0} ns ({:.2} ×)", median("core_ns")?, median("cost_ratio")?);
-        let limit = limit(median("program_cpu_percent")?, median("card_cpu_percent")?);
+        let [busier, other] = loads(&table, tool)?;
+        let limit = format!("{}: {:.0} % busy, {} {:.0} %", busier.cpu, busier.percent, other.cpu, other.percent);
         Some(vec![words.into(), millions(&table, tool)?, time, limit])
     };
     let heads = ["case", "frames a second", "the core's time for a frame", "the CPU that was the limit"];
@@ -72,12 +75,16 @@ pub fn constant(records: &[Record]) -> Result<String, String> {
     ))
 }
 
-/// Names the busier CPU.
-fn limit(program_percent: f64, card_percent: f64) -> String {
-    match program_percent >= card_percent {
-        true => format!("the core's: {program_percent:.0} % busy, the card's {card_percent:.0} %"),
-        false => format!("the card's: {card_percent:.0} % busy, the core's {program_percent:.0} %"),
-    }
+struct Load {
+    cpu: &'static str,
+    percent: f64,
+}
+
+/// The loads of both CPUs. The busier one comes first, because it limits the rate.
+fn loads(table: &Table<'_>, tool: &str) -> Option<[Load; 2]> {
+    let core = Load { cpu: "the core's", percent: table.median(tool, "program_cpu_percent")? };
+    let card = Load { cpu: "the card's", percent: table.median(tool, "card_cpu_percent")? };
+    Some(if core.percent >= card.percent { [core, card] } else { [card, core] })
 }
 
 #[cfg(test)]
@@ -97,7 +104,7 @@ mod tests {
         let records = [Record::of(facts, "a.json".into()).expect("a record")];
         let text = readme(&records) + &cases(&records);
         for part in [
-            "default keys | 7.0 million | 3.5 × |",
+            "default settings | 7.0 million | 3.5 × | the card's CPU, 99 % busy |",
             "| clean lines | 7.0 million | 100 ns (1.00 ×) | the card's: 99 % busy, the core's 90 % |",
             "| 2.0 million | 100 ns (1.00 ×) | the core's: 90 % busy, the card's 20 % |",
         ] {
