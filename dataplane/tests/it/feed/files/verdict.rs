@@ -41,7 +41,7 @@ fn session(group: u8, lost: &[u64]) -> Vec<Timed> {
 /// The manual's command for a store.
 fn nightly_job(store: &str, day: &str) -> String {
     let mut commands =
-        include_str!("../../../../../docs/store.md").lines().filter_map(|line| line.strip_prefix("sluice "));
+        include_str!("../../../../../docs/complete.md").lines().filter_map(|line| line.strip_prefix("sluice "));
     let command = commands.find(|command| command.starts_with(&format!("{store} --check"))).expect("in the manual");
     command.replace(['"', '{', '}'], "").replace("$DAY", day)
 }
