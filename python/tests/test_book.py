@@ -34,7 +34,8 @@ Quote = tuple[Decimal | None, ...]
 
 def blocks(heading: str) -> list[str]:
     """Return the code blocks of a section of the manual."""
-    section = (ROOT / "docs/book.md").read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
+    manual = (ROOT / "docs/book.md").read_text() + (ROOT / "docs/reference/book.md").read_text()
+    section = manual.split(f"\n## {heading}\n")[1].split("\n## ")[0]
     return re.findall(r"```\w+\n(.*?)```", section, re.DOTALL)
 
 
@@ -176,12 +177,12 @@ class Manual(Case):
             (1108, int(time_ns), Decimal(price), int(size), *standing(quotes, int(sequence) - 1), "complete")
             for sequence, time_ns, price, size, _ in trades
         ]
-        shell, _, query = blocks("Trades with their quotes")
+        shell, _, query = blocks("Trades with their quotes")[:3]
         self.check(shell, query, want)
 
     def test_trades_of_cme_have_the_quotes_of_another_decoder(self) -> None:
         (self.folder / "es.pcap").write_bytes(with_definition(self.capture))
-        _, shell, query = blocks("Trades with their quotes")
+        _, shell, query = blocks("Trades with their quotes")[:3]
         want = [(*trade, "complete") for trade in es_trades(self.capture)]
         self.assertGreater(len(want), 800)
         self.check(shell, f"from ({query}) where instrument = {ES}", want)

@@ -32,7 +32,8 @@ class Tables(Case):
         path = f"{Path(PROGRAM).parent}:{Path(sys.executable).parent}:{os.environ['PATH']}"
         environment = {**os.environ, "PATH": path, "MPLBACKEND": "Agg", "MPLCONFIGDIR": str(self.folder)}
         outputs = []
-        for language, text in re.findall(r"```(sh|python)\n(.*?)```", (ROOT / "docs/tables.md").read_text(), re.DOTALL):
+        manual = (ROOT / "docs/tables.md").read_text() + (ROOT / "docs/reference/tables.md").read_text()
+        for language, text in re.findall(r"```(sh|python)\n(.*?)```", manual, re.DOTALL):
             words = ["sh", "-ec", text] if language == "sh" else [sys.executable, "-P", "-c", text]
             ended = subprocess.run(words, cwd=self.folder, env=environment, capture_output=True, text=True)
             self.assertEqual(ended.returncode, 0, ended.stderr)

@@ -53,7 +53,7 @@ fn an_export_has_all_messages_of_a_packet() {
 /// 4.1: the sides have the same messages in different packets.
 #[test]
 fn the_description_of_the_manual_merges_the_sides_by_message() {
-    let manual = include_str!("../../../../../../../docs/feeds.md");
+    let manual = include_str!("../../../../../../../docs/reference/feeds.md");
     let form = manual.split("```").find(|block| block.contains("otc-messages")).expect("the description");
     let folder = tempfile::tempdir().expect("room");
     let file = folder.path().join("otc.toml");
