@@ -85,7 +85,7 @@ fn a_channel_that_a_wrong_protocol_does_not_fit_is_kept() {
     }
 }
 
-/// The steps of docs/troubleshoot.md#unplaced-packets.
+/// The steps of docs/reference/capture.md#recover-unplaced-messages.
 #[test]
 fn a_store_with_a_wrong_protocol_is_made_again_with_the_right_one() {
     let folder = Folder::new();
