@@ -299,7 +299,7 @@ fn a_server_overwrites_no_segment_that_was_copied_in_while_it_runs() {
 #[test]
 fn the_manual_backs_up_a_live_server_and_restores_it() {
     let Some(site) = Site::new() else { return };
-    let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/ledger.md");
+    let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/ledger-node.md");
     let manual = fs::read_to_string(manual).expect("the manual");
     let section = manual.split_once("## Backup and restore").expect("the section").1;
     let steps: Vec<&str> = section.split("```").nth(1).expect("commands").split("\n# ").skip(1).collect();
