@@ -1,7 +1,7 @@
-//! Runs the examples of the README, the start page and the page on repairs word for word, and compares their output.
+//! Runs the examples of the README and the guides word for word, and compares their output.
 //!
-//! An example is a `console` block. A line with `$ ` is a command. Each line below it must be in its output, in this order.
-//! There, `…` stands for any text.
+//! An example is a `console` block. A line with `$ ` is a command, and `> ` continues it.
+//! Each line below it must be in its output, in this order. There, `…` stands for any text.
 
 use std::fmt::Write;
 use std::fs;
@@ -11,11 +11,12 @@ use std::process::{Command, Stdio};
 use crate::appliance::workspace;
 use crate::support::{data, netns};
 
+const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 /// Longest time for all commands of a page, in seconds.
 const PATIENCE: &str = "120";
 
 struct Example<'a> {
-    command: &'a str,
+    command: String,
     shown: Vec<&'a str>,
 }
 
@@ -23,9 +24,14 @@ fn examples(page: &str) -> Vec<Example<'_>> {
     let blocks = page.split("```console\n").skip(1).map(|rest| rest.split("```").next().expect("a block"));
     let mut examples: Vec<Example<'_>> = Vec::new();
     for line in blocks.flat_map(str::lines).filter(|line| !line.trim().is_empty()) {
-        match line.strip_prefix("$ ") {
-            Some(command) => examples.push(Example { command, shown: Vec::new() }),
-            None => examples.last_mut().expect("a block begins with a command").shown.push(line),
+        if let Some(command) = line.strip_prefix("$ ") {
+            examples.push(Example { command: command.into(), shown: Vec::new() });
+            continue;
+        }
+        let example = examples.last_mut().expect("a block begins with a command");
+        match line.strip_prefix("> ") {
+            Some(rest) => write!(example.command, "\n{rest}").expect("a string"),
+            None => example.shown.push(line),
         }
     }
     examples
@@ -46,8 +52,8 @@ fn fits(shown: &str, printed: &str) -> bool {
 fn run(page: &str, folder: &Path) {
     let examples = examples(page);
     assert!(!examples.is_empty(), "the page has no example");
-    // The default store is below /var/lib. Only this shell sees the mount.
-    let mut script = String::from("mount -t tmpfs none /var/lib\n");
+    // These folders get the default store, the rings and the names of network namespaces. Only this shell sees the mounts.
+    let mut script = String::from("for folder in /var/lib /dev/shm /run; do mount -t tmpfs none $folder; done\n");
     for (at, example) in examples.iter().enumerate() {
         // The test is root already.
         writeln!(script, "{{ {}\n}} >output.{at} 2>&1", example.command.replace("sudo ", "")).expect("a string");
@@ -78,27 +84,77 @@ fn a_changed_figure_does_not_fit() {
     assert!(!fits("lost 27", "lost 270") && !fits("a … c", "a b c d") && !fits("b …", "a b c"));
 }
 
+fn read(page: &str) -> String {
+    fs::read_to_string(Path::new(ROOT).join(page)).expect("a page of the manual")
+}
+
+fn alone(page: &str) {
+    let text = read(page);
+    netns::run(move || run(&text, workspace().path()));
+}
+
+/// For a page that uses the files from the first section of the start page.
+fn after_start(page: &str) {
+    let start = read("docs/start.md");
+    let (first_section, _) = start.split_once("## Get trades").expect("a section");
+    let text = [first_section, &read(page)].concat();
+    netns::run(move || run(&text, workspace().path()));
+}
+
+/// Makes a test for each page, and the list `PAGES`.
+macro_rules! pages {
+    ($($test:ident: $run:ident($page:literal),)*) => {
+        const PAGES: &[&str] = &[$($page),*];
+        $(#[test]
+        fn $test() {
+            $run($page);
+        })*
+    };
+}
+
+pages! {
+    readme: alone("README.md"),
+    archive: after_start("docs/archive.md"),
+    book: alone("docs/book.md"),
+    capture: after_start("docs/capture.md"),
+    capture_files: after_start("docs/capture-files.md"),
+    complete: after_start("docs/complete.md"),
+    feeds: alone("docs/feeds.md"),
+    ledger: alone("docs/ledger.md"),
+    repair: after_start("docs/repair.md"),
+    replay: alone("docs/replay.md"),
+    rings: alone("docs/rings.md"),
+    start: alone("docs/start.md"),
+    store: after_start("docs/store.md"),
+    two_hosts: alone("docs/two-hosts.md"),
+}
+
 #[test]
-fn the_examples_of_the_readme_print_what_it_shows() {
+fn each_guide_with_examples_has_a_test() {
+    for entry in fs::read_dir(Path::new(ROOT).join("docs")).expect("the manual") {
+        let page = format!("docs/{}", entry.expect("an entry").file_name().display());
+        let has_examples = page.ends_with(".md") && !examples(&read(&page)).is_empty();
+        assert_eq!(PAGES.contains(&page.as_str()), has_examples, "{page}");
+    }
+}
+
+/// The guides generate their input, but a user begins with a capture of the exchange.
+#[test]
+fn the_first_commands_work_on_a_real_capture() {
+    const EXAMPLES: &str = "```console
+$ sluice day.pcap.gz
+Complete: iex-tp, 1 channel, 1 side, 2018-01-27T13:00:15.910..17:38:37.381 UTC.
+$ sluice init day.pcap.gz --interface eth1 --out site.toml
+  feed   iex-tp: 1 channel, side A on eth1
+$ sluice run site.toml --for 2s
+…running; stop with SIGINT or SIGTERM…
+```";
     let Some(data) = data().map(|data| data.canonicalize().expect("it exists")) else { return };
     netns::run(move || {
         let folder = workspace();
         let day = data.join("iex/20180127_IEXTP1_TOPS1.6.pcap.gz");
         std::os::unix::fs::symlink(day, folder.path().join("day.pcap.gz")).expect("a link");
         netns::ip("link add eth1 up type veth");
-        run(include_str!("../../../../README.md"), folder.path());
+        run(EXAMPLES, folder.path());
     });
-}
-
-#[test]
-fn the_examples_of_the_start_page_print_what_it_shows() {
-    netns::run(|| run(include_str!("../../../../docs/start.md"), workspace().path()));
-}
-
-#[test]
-fn one_command_of_the_manual_makes_an_incomplete_store_complete() {
-    let page = include_str!("../../../../docs/repair.md");
-    assert_eq!(examples(page).len(), 2);
-    let (start, _) = include_str!("../../../../docs/start.md").split_once("## Get trades").expect("a section");
-    netns::run(move || run(&[start, page].concat(), workspace().path()));
 }
