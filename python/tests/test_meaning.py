@@ -158,7 +158,7 @@ class Recipe(Case):
         run("feed", "arbitrate", DATA / "iex/20180127_IEXTP1_TOPS1.6.pcap.gz", "--out", self.folder / "day")
         run("feed", "arbitrate", DATA / "iex/DEEP10.first-7884.pcap.gz", "--out", self.folder / "deep")
         names: dict[str, Any] = {}
-        for code, price in zip(blocks("IEX's trades with their quotes"), ("price", "px_00"), strict=True):
+        for code, price in zip(blocks("IEX's trades with their quotes in pandas"), ("price", "px_00"), strict=True):
             with contextlib.chdir(self.folder), caught():
                 exec(code, names)
                 want = quoted_trades(names["store"])
@@ -170,3 +170,13 @@ class Recipe(Case):
             ):
                 self.assertEqual(got, right)
         self.assertRaisesRegex(ValueError, 'the table "quote"', sluice.store(self.folder / "day").table, "book")
+
+    def test_the_join_in_sql_finds_the_same_quotes(self) -> None:
+        run("feed", "arbitrate", DATA / "iex/20180127_IEXTP1_TOPS1.6.pcap.gz", "--out", self.folder / "day")
+        for table in "trade", "quote":
+            run("store", "export", self.folder / "day", "--table", table, "--out", self.folder / f"{table}s.parquet")
+        query = blocks("IEX's trades with their quotes")[1].split('"""')[1]
+        with contextlib.chdir(self.folder), duckdb.connect() as engine:
+            rows = engine.sql(query).select("coalesce(bid * 10000, -1), coalesce(ask * 10000, -1)").fetchall()
+        for got, right in zip(rows, quoted_trades(sluice.store(self.folder / "day")), strict=True):
+            self.assertEqual(got, right[2:])

@@ -103,7 +103,7 @@ const NEEDS: &[Need] = &[
         Probe::Program("debootstrap"),
         "makes the minimal Debian of the installation test",
     ),
-    need(Group::Package, "openssl", Probe::Program("openssl"), "makes the certificates of the installation test"),
+    need(Group::Package, "openssl", Probe::Program("openssl"), "makes the certificates of tests"),
     need(Group::Package, "rpm", Probe::Program("rpmbuild"), "makes the RPM"),
     need(Group::Image, "buildah", Probe::Program("buildah"), "makes the image"),
     need(Group::Image, "busybox-static", Probe::File(&["/usr/share/doc/busybox-static"]), "the image's shell"),
