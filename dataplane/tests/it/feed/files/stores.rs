@@ -50,6 +50,16 @@ fn one_store_repairs_another() {
 }
 
 #[test]
+fn a_merge_of_stores_invents_no_delay_of_the_publisher() {
+    let folder = Folder::new();
+    folder.ends(0, "feed generate --protocol tops --messages 1k --out day.pcapng");
+    let samples = |command: &str| folder.ends(0, command).each("send_minus_message")[0]["samples"].as_u64();
+    assert!(samples("feed arbitrate day.pcapng --out one --json") > Some(0));
+    folder.ends(0, "feed arbitrate day.pcapng --out two");
+    assert_eq!(samples("feed arbitrate one two --json"), Some(0));
+}
+
+#[test]
 fn the_export_of_a_repaired_store_is_that_of_a_store_without_a_loss() {
     let folder = Folder::new();
     let day = |lost: &[u64]| {

@@ -1,7 +1,7 @@
 //! What the short path needs of a packet.
 
 use crate::feed::fingerprint::fingerprint;
-use crate::wire::framing::segment::{Messages, Protocol, Segment, SegmentKind};
+use crate::wire::framing::segment::{Framing, Messages, Protocol, Segment, SegmentKind};
 
 /// Where the message time lies in an IEX message body: type u8, flags u8, then i64.
 const MESSAGE_TIME_OFFSET: usize = 2;
@@ -28,6 +28,10 @@ pub(in crate::feed::arbiter) fn prints_of(segment: &Segment<'_>) -> impl Iterato
 #[inline(always)]
 pub(in crate::feed::arbiter) fn age_ns(segment: &Segment<'_>) -> Option<i64> {
     let send_ns = segment.send_ns.filter(|_| segment.session.protocol == Protocol::IexTp)?;
+    if let Framing::Whole(_) = segment.framing {
+        // A message from a store has no length before it, and need not have been the first of its packet.
+        return None;
+    }
     let [low, high, _, _, time @ ..] = *segment.block.first_chunk::<{ 2 + MESSAGE_TIME_OFFSET + 8 }>()?;
     let has_time = usize::from(u16::from_le_bytes([low, high])) >= MESSAGE_TIME_OFFSET + time.len();
     has_time.then(|| send_ns.wrapping_sub(i64::from_le_bytes(time)))
