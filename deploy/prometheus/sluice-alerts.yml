@@ -250,7 +250,7 @@ groups:
         annotations:
           summary: "feed {{ $labels.feed }} on {{ $labels.instance }} does not accept new sessions"
           description: >-
-            {{ $value | humanize }} messages were rejected, because streams_max is reached. The packets
+            {{ $value | humanize }} messages entered no stream, because streams_max is reached. The packets
             of new sessions are only stored as unplaced. First raise the limit in the configuration, then restart sluice.
           runbook: /usr/share/doc/sluice/docs/troubleshoot.md#no-packets
 
@@ -272,7 +272,7 @@ groups:
             network path.
           runbook: /usr/share/doc/sluice/docs/troubleshoot.md#no-packets
 
-      # List groups that are quiet by design in the key quiet. With group_timeout, SluiceUnhealthy fires too.
+      # List groups that are quiet by design in the setting quiet. With group_timeout, SluiceUnhealthy fires too.
       - alert: SluiceGroupSilent
         expr: min_over_time(sluice_capture_group_silent[1m]) == 1
         for: 1m
@@ -292,8 +292,8 @@ groups:
         annotations:
           summary: "side {{ $labels.side }} of feed {{ $labels.feed }} on {{ $labels.instance }} is missing over 1 % of the messages"
           description: >-
-            It is a weak second copy. First run "sluice stat": it shows the losses of each group, and those of this
-            host. Then check the network path of this side.
+            It is a weak second copy. First run "sluice stat --details": it shows the losses of each group, and those
+            of this host. Then check the network path of this side.
           runbook: /usr/share/doc/sluice/docs/troubleshoot.md#gaps-on-one-side
 
       # One message in a thousand: a healthy side loses far fewer, and the other side can still replace them.
@@ -312,7 +312,7 @@ groups:
           summary: "side {{ $labels.side }} of feed {{ $labels.feed }} on {{ $labels.instance }} loses {{ $value | humanizePercentage }} of the messages"
           description: >-
             The other side replaces them if it has them. First check sluice_capture_host_lost_frames_total of this
-            side's interface. If it stands still, check the NIC's errors, then the network.
+            side's interface. If it does not rise, check the NIC's errors, then the network.
           runbook: /usr/share/doc/sluice/docs/troubleshoot.md#gaps-on-one-side
 
       # Compares with the last scrape that is 5 minutes old, so failed scrapes hide nothing. "for" waits for late copies.
@@ -540,10 +540,10 @@ groups:
             and on (instance) time() - sluice_process_start_time_seconds < 300
         labels: {severity: warning}
         annotations:
-          summary: "feed {{ $labels.feed }} on {{ $labels.instance }} rejected {{ $value | humanize }} messages"
+          summary: "feed {{ $labels.feed }} on {{ $labels.instance }} has {{ $value | humanize }} unplaced messages"
           description: >-
-            They are stored as unplaced, and are not in the published ring. No second packet confirmed their numbers,
-            or they differ from the other side's. First run "sluice stat": it names the reason and the groups.
+            They are stored as unplaced, and are not in the published ring. No second packet confirmed their sequence
+            numbers, or they differ from the other side's. First run "sluice stat": it names the reason and the groups.
           runbook: /usr/share/doc/sluice/docs/troubleshoot.md#unplaced-packets
 
       - alert: SluiceUnplacedLost

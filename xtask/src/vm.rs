@@ -212,7 +212,8 @@ fn run_trials(guest: &mut Guest, boot: &Boot, sluice: &Path, frames: &[Frame], r
                 let lines: Vec<&str> = log.lines().collect();
                 println!("{}", lines[lines.len().saturating_sub(12)..].join("\n"));
                 let counters = service.each_nic("ip -s -s link show $nic; ethtool -S $nic").unwrap_or_default();
-                let status = guest.attempt(&format!("sluice stat {} || true; dmesg | tail -30", service::CONFIG));
+                let status =
+                    guest.attempt(&format!("sluice stat {} --details || true; dmesg | tail -30", service::CONFIG));
                 let text = format!("{line}\n{reason}\n{log}\n{counters}\n{}", status.unwrap_or_default().1);
                 let _ = shell::write(&guest.folder().join(format!("trial-{at}.log")), &text);
             }

@@ -434,7 +434,7 @@ impl ReportArchive {
         let failed = |what: &str, error: &dyn std::fmt::Display| {
             let shown = directory.display();
             Failure::host(format!(
-                "report.dir = \"{shown}\": {what}: {error}; set a directory that sluice can write to, or remove the key"
+                "report.dir = \"{shown}\": {what}: {error}; set a directory that sluice can write to, or remove the setting"
             ))
         };
         modes::create_top_folder(directory).map_err(|error| failed("cannot create it", &error))?;

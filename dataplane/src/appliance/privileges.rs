@@ -74,7 +74,7 @@ fn to_become(config: &Config) -> Result<Option<Identity>, Failure> {
     match privilege::is(&identity) {
         true => Ok(None),
         false => Err(Failure::host(format!(
-            "process.user = \"{user}\": only root can change its user: start sluice as root or as {user}, or remove the key"
+            "process.user = \"{user}\": only root can change its user: start sluice as root or as {user}, or remove the setting"
         ))),
     }
 }

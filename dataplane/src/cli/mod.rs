@@ -35,6 +35,7 @@ pub mod run;
 mod shown;
 mod start_flag;
 pub mod stat;
+mod status_text;
 pub mod steer;
 pub mod store;
 pub mod top;
@@ -68,7 +69,7 @@ enum Noun {
     /// Print the ethtool commands that send each group to a receive queue on the core of its arbiter. Changes nothing.
     Steer(steer::Args),
     /// Show the counters of a running process.
-    Stat(stat::Args),
+    Stat(stat::Flags),
     /// Print the data-quality report of a day, for each feed.
     Report(report::Args),
     /// Watch a running process in this terminal: rates, counters, sides, stores, rings, ledgers, health.
@@ -127,7 +128,7 @@ fn run_command(command: Noun, version: &str) -> Outcome {
         Noun::Check(args) => check::run_flags(args),
         Noun::Doctor(args) => doctor::run_flags(args),
         Noun::Steer(args) => steer::run(args),
-        Noun::Stat(args) => stat::run(args),
+        Noun::Stat(args) => stat::run_flags(args),
         Noun::Report(args) => report::run(args),
         Noun::Top(args) => top::run(args),
         Noun::Feed(command) => feed::run(command),

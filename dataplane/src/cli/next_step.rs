@@ -1,6 +1,8 @@
-//! The next step for a flag that a command does not have, but that users expect.
+//! The next step: for a flag that users expect but a command does not have, and after a command has written a store.
 
-use clap::Command;
+use clap::{Command, Subcommand};
+
+use super::feed::nothing::quoted;
 
 /// Commands, their missing flags, and the advice.
 const ADVICE: &[(&[&str], &[&str], &str)] = &[
@@ -38,6 +40,13 @@ const NAMES: [(&str, &str); 9] = [
     ("--seconds", "--for"),
     ("-o", "--out"),
 ];
+
+/// The line that suggests the verdict of a store.
+pub(super) fn check_store(path: &str) -> String {
+    let looks_like_command = path.starts_with('-') || path == "help" || super::Noun::has_subcommand(path);
+    let prefix = if looks_like_command { "./" } else { "" };
+    format!("next: sluice {prefix}{}  # check whether the store is complete", quoted(path))
+}
 
 /// The advice for `flag`, which `command` does not have. `words` are those of the command: `store query`.
 pub(super) fn for_flag(command: &Command, words: &str, flag: &str) -> Option<String> {

@@ -1,4 +1,4 @@
-//! `sluice run CONFIG`: starts the process, runs until a signal, writes all data, and prints the counters.
+//! `sluice run CONFIG`: starts the process, runs until a signal, writes all data, and prints the result.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 
 use super::ledger::server::StoredRange;
-use super::{Exit, Failure, Outcome, take_signals};
-use crate::appliance::Appliance;
+use super::{Exit, Failure, Outcome, status_text, take_signals};
 use crate::appliance::host_check::Before;
 use crate::appliance::lifecycle::stop::Stopped;
 use crate::appliance::reload::Reloader;
 use crate::appliance::run_end;
 use crate::appliance::run_end::FileFeed;
+use crate::appliance::{Appliance, Ending};
 use crate::appliance::{explain, log, output, preflight};
 use crate::config::{self, Config, Span};
 use crate::disk::output::Writer;
@@ -38,9 +38,12 @@ pub struct Args {
     /// Replace the file of --report in any case. Without this, only an earlier status is replaced.
     #[arg(long, requires = "report")]
     pub force: bool,
-    /// At the end, print the last status as JSON instead of tables.
+    /// At the end, print the last status as JSON instead of text.
     #[arg(long)]
     pub json: bool,
+    /// At the end, print all counters instead of the summary.
+    #[arg(long, conflicts_with_all = ["json", "explain"])]
+    pub(crate) details: bool,
 }
 
 pub fn run(args: Args) -> Outcome {
@@ -80,7 +83,17 @@ pub fn run(args: Args) -> Outcome {
     };
     // A full disk must not prevent the tables.
     let reported = report.as_mut().map_or(Ok(()), |report| report.write(&status));
-    let printed = output::print(&if args.json { format!("{status}\n") } else { tables::status(&status) });
+    let text = if args.json {
+        format!("{status}\n")
+    } else if args.details {
+        tables::status(&status)
+    } else {
+        let has_failed = matches!(ending, Ending::Fault(_)) || drained.is_err() || loss.is_some();
+        let failure = if has_failed { "The process has failed: its last message gives the reason.\n" } else { "" };
+        let saved = args.report.as_deref().filter(|_| reported.is_ok());
+        format!("{failure}{}", status_text::stopped(&status, saved))
+    };
+    let printed = output::print(&text);
     // Other failures are more important than a report that was not written.
     let ended = run_end::outcome(&status, &losses, &ending, drained.err().unwrap_or_default(), &files);
     let ended = match (ended, loss) {

@@ -5,10 +5,9 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::{Exit, Failure, Outcome};
+use super::{Exit, Failure, Outcome, status_text};
 use crate::appliance::output;
 use crate::config;
-use crate::metrics::overview::text as overview;
 use crate::metrics::tables;
 use crate::sys::clock;
 use crate::values;
@@ -45,7 +44,21 @@ pub struct Args {
     pub ready: bool,
 }
 
+/// The private copy of the frozen [`Args`]. New flags go here.
+#[derive(clap::Args, Debug)]
+pub(super) struct Flags {
+    #[command(flatten)]
+    args: Args,
+    /// Print all counters: each queue, group and stream, the delays, and the message balance.
+    #[arg(long, conflicts_with_all = ["json", "check", "ready"])]
+    details: bool,
+}
+
 pub fn run(args: Args) -> Outcome {
+    run_flags(Flags { args, details: false })
+}
+
+pub(super) fn run_flags(Flags { args, details }: Flags) -> Outcome {
     if let Some(path) = &args.from {
         let body = std::fs::read_to_string(path).map_err(|error| {
             Failure::usage(format!(
@@ -53,7 +66,7 @@ pub fn run(args: Args) -> Outcome {
                 path.display()
             ))
         })?;
-        return print_status(&body, &path.display().to_string(), &args);
+        return print_status(&body, &path.display().to_string(), &args, details);
     }
     let address = address(args.control, args.config.as_deref())?;
     let body = get(address, "/status").map_err(|error| {
@@ -61,7 +74,7 @@ pub fn run(args: Args) -> Outcome {
             "no answer from {address}: {error}; check that sluice runs and that its control.listen is this address"
         ))
     })?;
-    print_status(&body, &address.to_string(), &args)
+    print_status(&body, &address.to_string(), &args, details)
 }
 
 /// The address of the control server: from the flag, or the configuration, or the default.
@@ -93,18 +106,20 @@ fn parse(body: &str, from: &str) -> Result<serde_json::Value, Failure> {
     Ok(status)
 }
 
-fn print_status(body: &str, from: &str, args: &Args) -> Outcome {
+fn print_status(body: &str, from: &str, args: &Args, details: bool) -> Outcome {
     let status = parse(body, from)?;
     if args.json {
         println!("{}", body.trim_end());
         return Ok(Exit::Done);
     }
     if !args.check && !args.ready {
-        // A status in a file is from the end of a process, so its health has no meaning.
-        if args.from.is_none() {
-            print!("{}", summary(&status));
-        }
-        print!("{}", tables::status(&status));
+        let text = match (args.from.is_some(), details) {
+            (false, false) => status_text::running(&status),
+            (false, true) => status_text::running_details(&status),
+            (true, false) => status_text::saved(&status),
+            (true, true) => tables::status(&status),
+        };
+        print!("{text}");
         return Ok(Exit::Done);
     }
     let asked = &status["health"][if args.ready { "ready" } else { "healthy" }];
@@ -113,19 +128,6 @@ fn print_status(body: &str, from: &str, args: &Args) -> Outcome {
         .ok_or_else(|| Failure::usage(format!("{from}: this status has no health: it is from an older version")))?;
     output::print(&tables::health(&status))?;
     Ok(if well { Exit::Done } else { Exit::Difference })
-}
-
-/// The verdict, the health, and the answers to an operator's questions.
-fn summary(status: &serde_json::Value) -> String {
-    let line = |line: overview::Line<'_>| format!("{}{}\n", " ".repeat(line.indent), output::clean(&line.text));
-    let Some(verdict) = overview::verdict(status) else { return tables::health(status) };
-    let answers: String = overview::answers(status).into_iter().map(line).collect();
-    let host = status["process"]["host"].as_str().map_or(String::new(), |host| format!(" on {}", output::clean(host)));
-    let mut health = format!("The process{host} is {}", tables::health(status));
-    if verdict.level != Some("good") && status["health"]["healthy"] == true {
-        health = health.replacen('\n', ": the problem above does not fail its health check.\n", 1);
-    }
-    format!("{}{health}\n{answers}\n", line(verdict))
 }
 
 /// Sends one GET request. Returns the body.

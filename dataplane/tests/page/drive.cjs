@@ -114,7 +114,8 @@ function agreesWithStat(page) {
     const lines = execFileSync(sluice, ["stat", "--control", new URL(url).host], { encoding: "utf8" }).split("\n");
     assert.equal(await page.textContent("#verdict"), lines[0]);
     assert.equal(lines[1], `The process on ${os.hostname()} is healthy, ready: the problem above does not fail its health check.`);
-    assert.ok(!lines.some((line) => /^source .* segments |data_segments/.test(line)), "packets are called packets");
+    const details = execFileSync(sluice, ["stat", "--control", new URL(url).host, "--details"], { encoding: "utf8" }).split("\n");
+    assert.ok(!details.some((line) => /^source .* segments |data_segments/.test(line)), "packets are called packets");
     const advice = await page.$$eval(".rows dd", (all) => all.map((node) => node.firstChild.data));
     assert.ok(advice.length >= 2);
     assert.deepEqual(advice, lines.flatMap((line) => line.match(/^ +(?:cause|next): (.*?)(?: \(docs.*)?$/)?.[1] ?? []));

@@ -125,7 +125,7 @@ impl Demo {
 
     fn judge_all(&self, sent: u64, dropped: u64) -> Result<(), String> {
         let (status, mirror, truth) = (self.json("report.json")?, self.json("mirror.json")?, self.json("truth.json")?);
-        let mut tables = self.printed(&["stat", "--from", "report.json"])?;
+        let mut tables = self.printed(&["stat", "--from", "report.json", "--details"])?;
         let mut faults = compare(&status, &truth);
         let rows = self.rows(&status, &mirror, sent, dropped)?;
         tables.push_str("\nfrom the wire to the mirror's reader:\n");

@@ -16,7 +16,7 @@ impl Demo {
     /// Compares, writes the tables and prints the result.
     pub fn judge(&self, own: bool) -> Result<(), String> {
         let (status, truth) = (self.json("report.json")?, self.json("truth.json")?);
-        let tables = self.printed(&["stat", "--from", "report.json"])?;
+        let tables = self.printed(&["stat", "--from", "report.json", "--details"])?;
         self.verdict(&status, &truth, tables, compare(&status, &truth), own, &[])
     }
 

@@ -259,7 +259,7 @@ fn user(config: &Config, start: &Start, writer: &Writer, problems: &mut HostProb
         if changes && !(service.is_root() && service.has("CAP_SETUID") && service.has("CAP_SETGID")) {
             let (unit, own) = (start.name(), &service.user.name);
             let what = format!(
-                "is \"{user}\", but {unit} starts as {own} and may not change its user: remove the key, and set User= in the unit"
+                "is \"{user}\", but {unit} starts as {own} and may not change its user: remove the setting, and set User= in the unit"
             );
             problems.stop("process: user", what, Exit::Host);
         }
@@ -286,7 +286,7 @@ fn nodes(config: &Config, problems: &mut HostProblems) {
         problems.stop(
             key,
             format!(
-                "is {node}, but this host has no such NUMA node: \"numactl --hardware\" lists them; or remove the key"
+                "is {node}, but this host has no such NUMA node: \"numactl --hardware\" lists them; or remove the setting"
             ),
             Exit::Usage,
         );

@@ -326,7 +326,7 @@ impl Top {
         }];
         if let Some(why) = &self.failure {
             let old = match self.status {
-                Some(_) => format!("the numbers are {seconds} s old"),
+                Some(_) => format!("the counters are {seconds} s old"),
                 None => "check that sluice runs and that its control.listen is this address".into(),
             };
             let text = format!("NO ANSWER from {}: {}; {old}", self.address, clean(why));
@@ -430,6 +430,6 @@ mod tests {
         top.obey(Wish::Pause);
         assert!(top.take(Err("gone".into())));
         let message: String = top.heads()[1].iter().map(|(text, _)| text.as_str()).collect();
-        assert!(message.starts_with("NO ANSWER from 127.0.0.1:1: gone; the numbers are 0 s old"), "{message}");
+        assert!(message.starts_with("NO ANSWER from 127.0.0.1:1: gone; the counters are 0 s old"), "{message}");
     }
 }

@@ -174,8 +174,8 @@ fn a_repair_without_a_source_names_the_form_with_one() {
     let printed = expect(folder, "store repair own", 0);
     assert!(printed.contains("Incomplete") && printed.contains("next: sluice store repair own SOURCE"), "{printed}");
     std::fs::write(folder.join("other/store.owner"), "").unwrap();
-    assert!(expect(folder, "store repair other own", 2).contains("is an upload"));
-    assert!(expect(folder, "feed arbitrate own --out other", 2).contains("is an upload"));
+    assert!(expect(folder, "store repair other own", 2).contains("is an archive"));
+    assert!(expect(folder, "feed arbitrate own --out other", 2).contains("is an archive"));
     let printed = expect(folder, "store repair own other --day 2024-01-08 --check", 0);
     assert!(printed.contains("3 messages stored") && !printed.contains("side B"), "{printed}");
 }

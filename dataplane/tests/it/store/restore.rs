@@ -100,7 +100,7 @@ fn a_trading_day_is_judged_in_the_archive_and_restored() {
     }
     site.run(1, "URL --day 2024-03-08 --hours site.toml --check");
     site.run(6, "store restore URL --day 2024-03-09 --hours site.toml --out saturday");
-    assert!(site.run(2, "store repair up store").contains("is an upload"));
+    assert!(site.run(2, "store repair up store").contains("is an archive"));
 }
 
 #[test]

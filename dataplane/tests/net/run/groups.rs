@@ -1,6 +1,7 @@
 //! The verdict watches each group, the last minute of each side, and the messages that a ring lacks.
 
 mod marks;
+mod summary;
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -37,17 +38,24 @@ struct Exchange {
     day: u8,
     /// Side B does not list this channel.
     only_on_a: Option<usize>,
+    /// The settings of each interface.
+    interface: &'static str,
 }
 
 impl Exchange {
     fn new(channels: usize) -> Exchange {
-        let sides = ["a", "b"].map(|name| Veth::new(name, 2, 1500));
+        Exchange::with_queues(channels, 2)
+    }
+
+    fn with_queues(channels: usize, queues: u32) -> Exchange {
+        let sides = ["a", "b"].map(|name| Veth::new(name, queues, 1500));
         Exchange {
             senders: sides.each_ref().map(|side| Raw::sender(&side.outside)),
             sides,
             next: vec![1; channels],
             day: 1,
             only_on_a: None,
+            interface: Config::default().interface,
         }
     }
 
@@ -56,8 +64,9 @@ impl Exchange {
         let groups = (0..self.next.len()).map(|channel| group(channel).to_string()).collect();
         let sides = self.sides.iter().map(|side| side.inside.as_str()).collect();
         let (feed, control) = (&format!("link = 1024\nfingerprints = 0\n{feed}"), "[report]\ndir = \"reports\"");
-        let mut text =
-            Config { sides, groups, feed, control, ..Config::default() }.text().replace("iex-tp", "moldudp64");
+        let mut text = Config { sides, groups, feed, control, interface: self.interface, ..Config::default() }
+            .text()
+            .replace("iex-tp", "moldudp64");
         if self.next.len() > 1 && self.only_on_a.is_none() {
             text = text.replacen("core = \"work\"", "cores = [\"rx\", \"work\"]", 1).replace("core = \"work\"\n", "");
         }

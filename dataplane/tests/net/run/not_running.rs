@@ -29,7 +29,8 @@ fn the_gap_of_a_restart_is_no_loss_of_the_network() {
             send(count, sides);
         }
         run.until("all messages", |status| emitted(status) == 20 && streams(status)[0]["duplicate"] == 20);
-        let stat = String::from_utf8(output(folder.path(), &["stat", "--control", CONTROL]).stdout).expect("text");
+        let stat = String::from_utf8(output(folder.path(), &["stat", "--control", CONTROL, "--details"]).stdout)
+            .expect("text");
         let report = done(folder.path(), &["report", "config.toml"]).split_whitespace().collect::<Vec<_>>().join(" ");
         let status = run.stop();
         status_keys::assert_has(&status, status_keys::OF_RESTART);

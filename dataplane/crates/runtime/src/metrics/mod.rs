@@ -28,6 +28,9 @@ pub mod rates;
 #[doc(hidden)]
 pub mod refused;
 pub mod server;
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub mod summary;
 pub mod table;
 #[cfg(feature = "cli")]
 pub mod tables;

@@ -63,14 +63,18 @@ fn rounded(ns: i64) -> String {
 
 /// Nanoseconds in the unit that reads best.
 pub fn nanos(ns: i64) -> String {
-    let size = ns.unsigned_abs();
-    match size {
-        0..10_000 => format!("{ns} ns"),
-        10_000..10_000_000 => format!("{:.1} µs", ns as f64 / 1e3),
-        10_000_000..10_000_000_000 => format!("{:.1} ms", ns as f64 / 1e6),
-        10_000_000_000..7_200_000_000_000 => format!("{:.1} s", ns as f64 / 1e9),
-        _ => format!("{:.1} h", ns as f64 / 3.6e12),
-    }
+    // A value that would be rounded to 1000.0 takes the next unit.
+    let (unit_ns, unit) = match ns.unsigned_abs() {
+        0..1_000 => return format!("{ns} ns"),
+        1_000..999_950 => (1e3, "µs"),
+        999_950..999_950_000 => (1e6, "ms"),
+        999_950_000..120_000_000_000 => (1e9, "s"),
+        120_000_000_000..7_200_000_000_000 => (60e9, "min"),
+        7_200_000_000_000..172_800_000_000_000 => (3_600e9, "h"),
+        172_800_000_000_000..63_115_200_000_000_000 => (86_400e9, "days"),
+        _ => (365.25 * 86_400e9, "years"),
+    };
+    format!("{:.1} {unit}", ns as f64 / unit_ns)
 }
 
 /// The distance of one clock from another, which the caller names: `400.0 ms behind`.
@@ -85,9 +89,17 @@ mod tests {
 
     #[test]
     fn nanoseconds_read_well() {
-        for (ns, text) in
-            [(-50, "-50 ns"), (25_000, "25.0 µs"), (20_000_000, "20.0 ms"), (-3_600_000_000_000, "-3600.0 s")]
-        {
+        for (ns, text) in [
+            (-50, "-50 ns"),
+            (25_000, "25.0 µs"),
+            (20_000_000, "20.0 ms"),
+            (-3_600_000_000_000, "-60.0 min"),
+            (5_128_900, "5.1 ms"),
+            (999_950, "1.0 ms"),
+            (259_200_000_000_000, "3.0 days"),
+            (1_798_731_360_000_000_000, "57.0 years"),
+            (i64::MIN, "-292.3 years"),
+        ] {
             assert_eq!(nanos(ns), text);
         }
         assert_eq!(
@@ -95,7 +107,7 @@ mod tests {
             ["999 ns", "1.53 µs", "-18.0 µs", "1.00 ms", "1.71 ms"]
         );
         // The last bucket has no upper edge.
-        for (ns, text) in [(LONGEST_NS / 2, "2200 s"), (LONGEST_NS, "> 4398.0 s"), (-86_400 << 40, "< -4398.0 s")] {
+        for (ns, text) in [(LONGEST_NS / 2, "2200 s"), (LONGEST_NS, "> 73.3 min"), (-86_400 << 40, "< -73.3 min")] {
             assert_eq!(bucketed(ns), text);
         }
     }

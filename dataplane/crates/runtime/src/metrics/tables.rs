@@ -1,4 +1,4 @@
-//! Creates the text tables of `run`, `stat` and the demo from the JSON status.
+//! Creates the text tables of `run --details` and `stat --details` from the JSON status.
 
 use std::fmt::Write;
 
@@ -23,6 +23,35 @@ pub fn status(status: &Value) -> String {
             if mode["multi_buffer"] == true { ", multi-buffer" } else { "" }
         );
     }
+    host_losses(status, &mut text);
+    if !items(&capture["queues"]).is_empty() {
+        queues(capture, &mut text);
+    }
+    for feed in items(&capture["feeds"]) {
+        self::feed(feed, &mut text);
+        feed_notes(status, feed, items(&feed["groups"]), &mut text);
+    }
+    for store in items(&status["stores"]) {
+        self::store(store, &mut text);
+    }
+    if !items(&capture["queues"]).is_empty() || (status["ring"].is_null() && status["ledger"].is_null()) {
+        conservation(capture, |_| true, &mut text);
+    }
+    rings(&status["ring"], &mut text);
+    for (ring, line) in lines::reader_lags(status) {
+        let _ = writeln!(text, "ring {ring}: {line}");
+    }
+    ledger(&status["ledger"], &mut text);
+    let clock = lines::clock(status).map(|(line, _)| line);
+    for line in [lines::process(status), clock].into_iter().flatten() {
+        let _ = writeln!(text, "{line}");
+    }
+    damage(capture, &mut text);
+    text
+}
+
+pub(super) fn host_losses(status: &Value, text: &mut String) {
+    let capture = &status["capture"];
     for loss in items(&capture["lost_here"]) {
         let _ = writeln!(text, "lost on this host: {}", word(&loss["line"]));
     }
@@ -37,43 +66,42 @@ pub fn status(status: &Value) -> String {
             link["missed"]
         );
     }
-    if !items(&capture["queues"]).is_empty() {
-        queues(capture, &mut text);
+}
+
+/// The lines below a feed: a table of `groups`, its requests, and its findings.
+pub(super) fn feed_notes<'a>(
+    status: &Value,
+    feed: &Value,
+    groups: impl IntoIterator<Item = &'a Value>,
+    text: &mut String,
+) {
+    let capture = &status["capture"];
+    for line in super::overview::text::groups(&Vec::from_iter(groups)) {
+        let _ = writeln!(text, "  {}", line.text);
     }
-    for feed in items(&capture["feeds"]) {
-        self::feed(feed, &mut text);
-        for line in super::overview::text::groups(feed) {
-            let _ = writeln!(text, "  {}", line.text);
-        }
-        for requests in items(&status["recover"]).iter().filter(|requests| requests["feed"] == feed["feed"]) {
-            recover(requests, &mut text);
-        }
-        for finding in items(&feed["findings"]) {
-            let _ = writeln!(text, "  {}", word(&finding["line"]));
-        }
-        if items(&capture["lost_here"]).iter().any(|loss| items(&loss["feeds"]).contains(&feed["feed"])) {
-            text.push_str("  this host lost frames (see above): it may have caused these losses, not the network\n");
-        }
+    for requests in items(&status["recover"]).iter().filter(|requests| requests["feed"] == feed["feed"]) {
+        recover(requests, text);
     }
-    for store in items(&status["stores"]) {
-        self::store(store, &mut text);
+    for finding in items(&feed["findings"]) {
+        let _ = writeln!(text, "  {}", word(&finding["line"]));
     }
-    if !items(&capture["queues"]).is_empty() || (status["ring"].is_null() && status["ledger"].is_null()) {
-        conservation(capture, &mut text);
+    if items(&capture["lost_here"]).iter().any(|loss| items(&loss["feeds"]).contains(&feed["feed"])) {
+        text.push_str("  this host lost frames (see above): it may have caused these losses, not the network\n");
     }
-    rings(&status["ring"], &mut text);
-    for (ring, line) in lines::reader_lags(status) {
-        let _ = writeln!(text, "ring {ring}: {line}");
-    }
-    ledger(&status["ledger"], &mut text);
-    let clock = lines::clock(status).map(|(line, _)| line);
-    for line in [lines::process(status), clock].into_iter().flatten() {
-        let _ = writeln!(text, "{line}");
-    }
+}
+
+pub(super) fn damage(capture: &Value, text: &mut String) {
     for line in items(&capture["damage"]) {
         let _ = writeln!(text, "damage: {}", word(line));
     }
-    text
+}
+
+pub(super) fn health_state(health: &Value) -> String {
+    format!(
+        "{}, {}",
+        if health["healthy"] == true { "healthy" } else { "UNHEALTHY" },
+        if health["ready"] == true { "ready" } else { "not ready" }
+    )
 }
 
 /// Whether it is healthy, and a line for each reason.
@@ -82,11 +110,7 @@ pub fn health(status: &Value) -> String {
     if health.is_null() {
         return String::new();
     }
-    let mut text = format!(
-        "{}, {}\n",
-        if health["healthy"] == true { "healthy" } else { "UNHEALTHY" },
-        if health["ready"] == true { "ready" } else { "not ready" }
-    );
+    let mut text = health_state(health) + "\n";
     for reason in items(&health["reasons"]) {
         let count = reason["count"].as_u64().map_or(String::new(), |count| format!(" ({count} since it began)"));
         let seconds = reason["for_seconds"].as_f64().unwrap_or(0.0) as u64;
@@ -97,6 +121,17 @@ pub fn health(status: &Value) -> String {
 }
 
 fn ledger(ledger: &Value, text: &mut String) {
+    if ledger.is_null() {
+        return;
+    }
+    ledger_totals(ledger, text);
+    let _ = writeln!(text, "  {}", lines::subscriber_lag(ledger));
+    if let Some(bounds) = lines::ledger_bounds(ledger) {
+        let _ = writeln!(text, "  {bounds}");
+    }
+}
+
+pub(super) fn ledger_totals(ledger: &Value, text: &mut String) {
     if ledger.is_null() {
         return;
     }
@@ -127,13 +162,9 @@ fn ledger(ledger: &Value, text: &mut String) {
             _ => "",
         }
     );
-    let _ = writeln!(text, "  {}", lines::subscriber_lag(ledger));
-    if let Some(bounds) = lines::ledger_bounds(ledger) {
-        let _ = writeln!(text, "  {bounds}");
-    }
 }
 
-fn rings(ring: &Value, text: &mut String) {
+pub(super) fn rings(ring: &Value, text: &mut String) {
     for mirror in items(&ring["mirror"]) {
         let _ = writeln!(
             text,
@@ -187,7 +218,6 @@ fn queues(capture: &Value, text: &mut String) {
         "source", "queue", "received", "packets", "heartbeats", "raw-only", "link full", "rx dropped", "ring full"
     );
     for queue in items(&capture["queues"]) {
-        let raw: u64 = queue["raw_only"].as_object().map_or(0, |raw| raw.values().map(number).sum());
         let _ = writeln!(
             text,
             "{:<22} {:>5} {:>11} {:>11} {:>10} {:>9} {:>9} {:>10} {:>9}",
@@ -196,31 +226,40 @@ fn queues(capture: &Value, text: &mut String) {
             number(&queue["received"]),
             number(&queue["data_segments"]),
             number(&queue["heartbeats"]),
-            raw,
+            raw_only(queue),
             number(&queue["link_full"]),
             number(&queue["rx_dropped"]),
             number(&queue["rx_ring_full"])
         );
-        if raw > 0 {
-            let has_bad = number(&queue["raw_only"]["bad_header"]) > 0;
-            let note = if has_bad { " (bad_header includes wrong UDP checksums)" } else { "" };
-            let _ = writeln!(text, "  raw-only frames are not packets of a feed: {}{note}", counts(&queue["raw_only"]));
-        }
-        let unstamped = number(&queue["unstamped"]);
-        if unstamped > 0 {
-            let _ = writeln!(text, "  {unstamped} frames without a timestamp: each got the time at which it was read");
-        }
-        let [missing, far] = ["trailer_missing", "trailer_far"].map(|key| number(&queue[key]));
-        if missing + far > 0 {
-            let _ = writeln!(text, "  {missing} frames without the device's time, {far} with an impossible time");
-        }
-        let software = number(&queue["nic_time_missing"]);
-        if software > 0 {
-            let _ = writeln!(text, "  {software} frames without the NIC's timestamp: they have the software timestamp");
-        }
+        unusual_frames(queue, text);
     }
     for xdp in items(&capture["xdp"]) {
         let _ = writeln!(text, "xdp {} queue {}: {}", word(&xdp["interface"]), xdp["queue"], counts(&xdp["frames"]));
+    }
+}
+
+fn raw_only(queue: &Value) -> u64 {
+    queue["raw_only"].as_object().map_or(0, |raw| raw.values().map(number).sum())
+}
+
+/// The frames that are no packets of a feed, or that lack the configured timestamp.
+pub(super) fn unusual_frames(queue: &Value, text: &mut String) {
+    if raw_only(queue) > 0 {
+        let has_bad = number(&queue["raw_only"]["bad_header"]) > 0;
+        let note = if has_bad { " (bad_header includes wrong UDP checksums)" } else { "" };
+        let _ = writeln!(text, "  raw-only frames are not packets of a feed: {}{note}", counts(&queue["raw_only"]));
+    }
+    let unstamped = number(&queue["unstamped"]);
+    if unstamped > 0 {
+        let _ = writeln!(text, "  {unstamped} frames without a timestamp: each got the time at which it was read");
+    }
+    let [missing, far] = ["trailer_missing", "trailer_far"].map(|key| number(&queue[key]));
+    if missing + far > 0 {
+        let _ = writeln!(text, "  {missing} frames without the device's time, {far} with an impossible time");
+    }
+    let software = number(&queue["nic_time_missing"]);
+    if software > 0 {
+        let _ = writeln!(text, "  {software} frames without the NIC's timestamp: they have the software timestamp");
     }
 }
 
@@ -381,6 +420,10 @@ fn store(store: &Value, text: &mut String) {
     for destination in items(&store["destinations"]) {
         let _ = writeln!(text, "  {}", lines::destination(destination));
     }
+    store_losses(store, text);
+}
+
+pub(super) fn store_losses(store: &Value, text: &mut String) {
     for loss in items(&store["losses"]) {
         let _ = writeln!(
             text,
@@ -393,9 +436,9 @@ fn store(store: &Value, text: &mut String) {
     }
 }
 
-fn conservation(capture: &Value, text: &mut String) {
+pub(super) fn conservation(capture: &Value, is_shown: fn(&Value) -> bool, text: &mut String) {
     text.push_str("message balance (each difference must be 0 when no message is on its way)\n");
-    for identity in items(&capture["conservation"]) {
+    for identity in items(&capture["conservation"]).iter().filter(|identity| is_shown(identity)) {
         let left = &identity["left"];
         let term = |term: &Value| format!("{} {}", word(&term[0]).replace("data_segments", "packets"), term[1]);
         let right: Vec<String> = items(&identity["right"]).iter().map(term).collect();

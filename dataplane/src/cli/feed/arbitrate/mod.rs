@@ -8,6 +8,7 @@ mod merge;
 mod output;
 mod report;
 mod stored;
+mod summary;
 mod timed;
 
 use std::ffi::OsStr;
@@ -59,7 +60,7 @@ const REPEAT_SLOTS: u32 = 1 << 16;
 /// Arguments of `sluice feed arbitrate`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// Side A's capture, or a folder of captures: pcap or pcapng, plain or compressed. Or a store: its directory, or one file FILE.tri.
+    /// The capture of line A, or a folder of captures: pcap or pcapng, plain or compressed. Or a store: its directory, or one file FILE.tri.
     ///
     /// With --out, it can also be one day file of Nasdaq's ITCH.
     ///
@@ -67,14 +68,14 @@ pub struct Args {
     #[arg(required_unless_present = "side_a", default_value = "", hide_default_value = true)]
     #[arg(value_parser = crate::cli::path_kind::local_text)]
     pub a: String,
-    /// Side B's capture, folder or store. Without it, A has both sides; with --out, one side is enough.
+    /// The capture, folder or store of line B. Without it, A must contain both lines; with --out, one line is enough.
     #[arg(value_parser = crate::cli::path_kind::local_text)]
     pub b: Option<String>,
-    /// Several captures of side A, instead of A. They are read as one, in the order of their first timestamps.
+    /// Several captures of line A, instead of A. They are read as one, in the order of their first timestamps.
     #[arg(long, value_name = "FILE", num_args = 1.., conflicts_with_all = ["a", "b"])]
     #[arg(value_parser = crate::cli::path_kind::local_text)]
     pub(crate) side_a: Vec<String>,
-    /// Several captures of side B, instead of B.
+    /// Several captures of line B, instead of B.
     #[arg(long, value_name = "FILE", num_args = 1.., conflicts_with = "b")]
     #[arg(value_parser = crate::cli::path_kind::local_text)]
     pub(crate) side_b: Vec<String>,
@@ -88,20 +89,23 @@ pub struct Args {
     /// Compress the store with this zstd level, 1 to 19; 0: no compression.
     #[arg(long, value_name = "LEVEL", default_value_t = 0, requires = "out", value_parser = clap::value_parser!(i32).range(0..=19))]
     pub(crate) zstd: i32,
-    /// Most messages between the next message and the last one that waits for it. It must cover the delay between the sides.
+    /// Most messages between the next message and the last one that waits for it. It must cover the delay between the lines.
     #[arg(long, default_value_t = WINDOW_MESSAGES_DEFAULT,
           value_parser = clap::value_parser!(u32).range(1..=i64::from(WINDOW_MESSAGES_MAX)))]
     pub window: u32,
-    /// Longest wait for a missing message, in the time of the packets. Without it, the progress of the sides, the window and the end of the
+    /// Longest wait for a missing message, in the time of the packets. Without it, the progress of the lines, the window and the end of the
     /// inputs decide.
     #[arg(long, value_parser = values::nanos)]
     pub hold: Option<i64>,
-    /// A side without packets for this long is marked as down, in the time of the packets. Without it, only the end of its file counts.
+    /// A line without packets for this long is marked as down, in the time of the packets. Without it, only the end of its file counts.
     #[arg(long, value_parser = values::nanos)]
     pub side_timeout: Option<i64>,
-    /// Count every session from sequence 1, also if the captures begin later.
+    /// Count every session from sequence number 1, also if the captures begin later.
     #[arg(long)]
     pub start_session: bool,
+    /// Print all counters instead of the summary: each stream and side, the delays, and which side leads.
+    #[arg(long, conflicts_with_all = ["json", "csv"])]
+    pub(crate) details: bool,
     /// Print one JSON object instead of text.
     #[arg(long)]
     pub json: bool,
@@ -111,8 +115,8 @@ pub struct Args {
     /// The newest messages of which a fingerprint is kept, with 8.5 bytes each. A copy that comes later is stored as unplaced.
     #[arg(long, default_value_t = Feed::fingerprints_default(), value_parser = clap::value_parser!(u32).range(..=FINGERPRINTS_MAX))]
     pub(crate) fingerprints: u32,
-    /// How the feed numbers its packets: a name that `sluice feed protocols` lists, or a file FILE.toml with a [[protocol]]. `auto`
-    /// finds it out from the first packets.
+    /// The feed's protocol: a name that `sluice feed protocols` lists, or a file FILE.toml with a [[protocol]]. `auto`
+    /// detects it from the first packets.
     #[arg(long, value_name = "NAME", default_value = "auto", value_parser = protocol::argument)]
     pub protocol: Transport,
     /// The source of the capture times.
@@ -214,7 +218,7 @@ pub(crate) fn check_target(out: &Path, argument: &str) -> Result<(), Failure> {
     }
     if archive::is_upload(out) {
         return Err(Failure::usage(format!(
-            "{name} is an upload, and its capture would no longer recognise it after a change: repair the capture's own store, \
+            "{name} is an archive, and its capture would no longer recognise it after a change: repair the capture's own store, \
              which then uploads the added messages"
         )));
     }
@@ -356,7 +360,9 @@ fn merge_and_report(args: Args, mut caller: Caller<'_>) -> Outcome {
     lines.extend(found.lines(&streams, &findings, &args));
     lines.extend(found.other_feeds().filter(|_| args.protocol == Transport::Auto).map(|line| (line, true)));
     lines.extend(stores.iter().flatten().flat_map(Store::lines));
-    lines.extend(is_misread.then(|| ("no packet has a numbered message: check the protocol".into(), true)));
+    lines.extend(
+        is_misread.then(|| ("no packet contains a message with a sequence number: check the protocol".into(), true)),
+    );
     if let Some(importer) = &output.importer {
         lines.extend(stored.iter().flat_map(|&stored| importer.lines_after(stored.unwrap_or(0))));
         // The list of gaps finds its times by the arbiter's names.
@@ -383,8 +389,11 @@ fn merge_and_report(args: Args, mut caller: Caller<'_>) -> Outcome {
         println!("{}", serde_json::to_string(&report).expect("a report is plain data"));
     } else if args.csv {
         is_whole &= gap_list::print(&report.streams, &found)?;
-    } else if prints_report {
+    } else if prints_report && args.details {
         print_report(&report, args.out.as_deref(), &stores, found.has_side_b(&paths));
+    } else if prints_report {
+        let is_whole = is_whole && report.covers_input() && stored.is_ok();
+        summary::print(&report, args.out.as_deref(), found.has_side_b(&paths), is_whole);
     } else if let Caller::Repair { stored, .. } = caller {
         *stored.get_or_insert(0) += report.stored.unwrap_or(0);
     }

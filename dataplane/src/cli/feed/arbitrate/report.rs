@@ -50,6 +50,13 @@ pub struct Report {
     pub interrupted: bool,
 }
 
+impl Report {
+    /// Whether the merge has ended without a fault or an interruption.
+    pub fn covers_input(&self) -> bool {
+        self.findings.iter().all(|finding| !finding.fault) && !self.interrupted
+    }
+}
+
 /// A stream with the groups of each side.
 #[derive(Serialize)]
 pub struct NamedStream {
@@ -113,7 +120,7 @@ pub fn print_missing(report: &Report, store_error: Option<&Failure>) -> bool {
     if let Some(failure) = store_error {
         eprintln!("sluice: {}: the store is incomplete; the report covers what was read", failure.message);
     }
-    report.findings.iter().all(|finding| !finding.fault) && !report.interrupted && store_error.is_none()
+    report.covers_input() && store_error.is_none()
 }
 
 pub fn print_report(report: &Report, out: Option<&Path>, stores: &[Option<Store>; 2], has_side_b: bool) {
@@ -125,20 +132,29 @@ pub fn print_report(report: &Report, out: Option<&Path>, stores: &[Option<Store>
         streams => streams.iter().for_each(|stream| print_stream(stream, sides)),
     }
     print_leads(&report.leads);
+    print_unattributed(report);
+    for ((side, frames), store) in ["A", "B"].iter().zip(&report.frames).zip(stores).take(sides) {
+        println!("side {side}: {}", store.as_ref().map_or_else(|| frames.told(), Store::told));
+    }
+    print_result(report, out);
+}
+
+pub fn print_unattributed(report: &Report) {
     let none = &report.unattributed;
     if none.offered + none.segments > 0 {
         println!("in no stream: {}, {}", counted(none.segments, "packet"), counted(none.offered, "message"));
     }
-    for ((side, frames), store) in ["A", "B"].iter().zip(&report.frames).zip(stores).take(sides) {
-        println!("side {side}: {}", store.as_ref().map_or_else(|| frames.told(), Store::told));
-    }
+}
+
+/// Prints the number of stored messages, and the comparison with `--truth`.
+pub fn print_result(report: &Report, out: Option<&Path>) {
     if let (Some(stored), Some(out)) = (report.stored, out) {
         println!("{} stored in {}", counted(stored, "message"), out.display());
     }
     let Some(truth) = &report.truth else { return };
     let unseen = match truth.unseen {
         0 => String::new(),
-        n => format!("; {n} more were lost on both, but no side shows this"),
+        n => format!("; {n} more were lost on every side, but no side shows this"),
     };
     if truth.by_totals > 0 {
         let lists = counted(truth.by_totals, "list");
@@ -148,7 +164,7 @@ pub fn print_report(report: &Report, out: Option<&Path>, stores: &[Option<Store>
     }
     if truth.equal() {
         let (streams, lost) = (counted(truth.streams as u64, "stream"), counted(truth.residual, "message"));
-        println!("truth: equal ({streams}, {lost} lost on both{unseen})");
+        println!("truth: equal ({streams}, {lost} lost on every side{unseen})");
         return;
     }
     println!("truth: {}{unseen}", counted(truth.differences.len() as u64, "difference"));
@@ -179,7 +195,8 @@ fn print_streams(streams: &[NamedStream], ended: u64) {
     let (sum, mut most): (Vec<&NamedStream>, Vec<&NamedStream>) =
         lossy.partition(|named| named.stream.stream == SUM_OF_ENDED);
     most.sort_by_key(|named| std::cmp::Reverse((named.stream.counts.gap, lost(&named.stream))));
-    let heads = ["stream", "run", "messages", "lost on A", "lost on B", "lost on both", "groups"].map(String::from);
+    let heads =
+        ["stream", "run", "messages", "lost on A", "lost on B", "lost on every side", "groups"].map(String::from);
     let side = |stream: &StreamReport, at: usize| stream.sides.get(at).map_or(0, |side| side.lost).to_string();
     let row = |NamedStream { stream, groups, .. }: &NamedStream| {
         let messages = stream.counts.unique + stream.counts.late_fill;
@@ -193,7 +210,7 @@ fn print_streams(streams: &[NamedStream], ended: u64) {
         segments::print_rows(&rows);
     }
     for NamedStream { stream, .. } in first_streams.iter().filter(|named| !named.stream.gaps.is_empty()) {
-        println!("{}: lost on both: {}", stream.stream, gaps(&stream.gaps));
+        println!("{}: lost on every side: {}", stream.stream, gaps(&stream.gaps));
     }
     let total =
         |count: fn(&StreamReport) -> u64| counted(streams.iter().map(|named| count(&named.stream)).sum(), "message");
@@ -203,12 +220,24 @@ fn print_streams(streams: &[NamedStream], ended: u64) {
     let (at_least, unknown) = if sum.is_empty() { ("", 0) } else { ("at least ", ended) };
     let (whole, lost) = (counted(all - most.len() as u64 - unknown, "stream"), total(|stream| stream.counts.gap));
     println!(
-        "{}: {messages}; {lost} lost on both sides; {at_least}{whole} lost nothing (--csv lists all gaps)",
+        "{}: {messages}; {lost} lost on every side; {at_least}{whole} lost nothing (--csv lists all gaps)",
         counted(all, "stream")
     );
 }
 
-fn gaps(gaps: &[Range]) -> String {
+/// A line for each limit that has ended a wait of the arbiter.
+pub fn forced<'a>(streams: impl Iterator<Item = &'a StreamReport> + Clone) -> impl Iterator<Item = String> {
+    let counts =
+        streams.map(|stream| [stream.counts.forced_window, stream.counts.forced_slots, stream.counts.forced_hold]);
+    ["window", "slots", "hold"].into_iter().enumerate().filter_map(move |(at, limit)| {
+        let count: u64 = counts.clone().map(|counts| counts[at]).sum();
+        (count > 0).then(|| {
+            format!("the arbiter stopped waiting {}, because of the limit \"{limit}\"", counted(count, "time"))
+        })
+    })
+}
+
+pub fn gaps(gaps: &[Range]) -> String {
     ranges(gaps, gaps.len() as u64, false).replace("--json", "--csv")
 }
 
@@ -225,11 +254,8 @@ fn print_stream(NamedStream { stream, groups, has_first_copies }: &NamedStream, 
     let count = counted(stream.gaps.len() as u64, "gap");
     println!("  merged {}, arrived late {}, lost {} in {at_least}{count}", c.unique, c.late_fill, c.gap);
     let rejected = c.rejected_wild + c.rejected_overflow + c.rejected_limit;
-    println!("  duplicates {}, late {}, rejected {rejected}", c.duplicate, c.late);
-    let forced = [(c.forced_window, "window"), (c.forced_slots, "slots"), (c.forced_hold, "hold")];
-    for (count, by) in forced.into_iter().filter(|(count, _)| *count > 0) {
-        println!("  the arbiter stopped waiting {}, because of the limit \"{by}\"", counted(count, "time"));
-    }
+    println!("  duplicates {}, late {}, unplaced {rejected}", c.duplicate, c.late);
+    forced(std::iter::once(stream)).for_each(|line| println!("  {line}"));
     let heads = ["", "packets", "heartbeats", "messages", "lost", "recovered", "wins", "duplicates", "reordered"];
     let mut rows = vec![heads.map(str::to_string).to_vec()];
     for side in given() {
@@ -251,7 +277,7 @@ fn print_stream(NamedStream { stream, groups, has_first_copies }: &NamedStream, 
     let of_sides = given().map(|side| (side.side.to_string(), &side.gaps));
     for (side, list) in of_sides
         .filter(|_| !has_first_copies)
-        .chain([("both".into(), &stream.gaps)])
+        .chain([("every side".into(), &stream.gaps)])
         .filter(|(_, list)| !list.is_empty())
     {
         println!("  lost on {side}: {}", gaps(list));

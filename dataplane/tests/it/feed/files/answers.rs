@@ -24,8 +24,9 @@ fn the_list_of_gaps_has_groups_sides_and_times() {
         ];
         assert_eq!(folder.ends(0, &format!("feed {verb} a b --csv")).out.lines().collect::<Vec<_>>(), rows);
     }
-    let text = folder.ends(0, "feed arbitrate a b").out;
-    for line in ["groups: side A 239.0.0.1:30000, side B 239.0.0.2:30000", "lost on A: 5–7", "lost on both: 7\n"] {
+    let text = folder.ends(0, "feed arbitrate a b --details").out;
+    for line in ["groups: side A 239.0.0.1:30000, side B 239.0.0.2:30000", "lost on A: 5–7", "lost on every side: 7\n"]
+    {
         assert!(text.contains(line), "{line}: {text}");
     }
     let gaps = folder.ends(0, "feed gaps a").out;
@@ -49,9 +50,9 @@ fn many_runs_are_summed_up_and_each_gap_has_the_times_of_its_run() {
     assert_eq!(row[2..9], ["239.0.0.1:30000", "4200", "20958", "0", "20958", "42", "42"], "{gaps}");
     assert!(gaps.lines().count() < 40, "{gaps}");
     loops(&folder, 300);
-    let merged = folder.ends(0, "feed arbitrate loops loops --protocol cme-mdp3").out;
+    let merged = folder.ends(0, "feed arbitrate loops loops --protocol cme-mdp3 --details").out;
     assert!(
-        merged.contains("300 streams: 1497 messages; 3 messages lost on both sides; 297 streams lost nothing"),
+        merged.contains("300 streams: 1497 messages; 3 messages lost on every side; 297 streams lost nothing"),
         "{merged}"
     );
     for command in ["gaps loops", "arbitrate loops loops"] {

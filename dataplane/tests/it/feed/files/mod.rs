@@ -9,6 +9,7 @@ mod large;
 mod readers;
 mod runs;
 mod stores;
+mod summary;
 mod unplaced;
 mod verdict;
 

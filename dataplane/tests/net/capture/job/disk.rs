@@ -122,7 +122,7 @@ fn stat_metrics_and_health_describe_a_running_process() {
         (0..100).for_each(|_| sender.send(&publisher.frame(2)));
         run.until("captured", |status| emitted(status) > 0 && status["capture"]["residue"] == 0);
         for how in [&["stat", "config.toml"][..], &["stat", "--control", CONTROL], &["stat"]] {
-            let text = done(directory, how);
+            let text = done(directory, &[how, &["--details"]].concat());
             assert!(text.contains(&veth.inside) && text.contains("iex-tp/0x8004/1"), "{how:?}: {text}");
             let json = done(directory, &[how, &["--json"]].concat());
             let json: Value = serde_json::from_str(&json).expect("JSON");

@@ -113,7 +113,8 @@ fn messages_that_were_not_requested_are_left_out_and_counted() {
             send(&side, [packet]);
             run.until("the gap is filled", |status| emitted(status) >= 5 + 10 * at);
         }
-        let (metrics, stat) = (get("/metrics").expect("answers"), done(folder.path(), &["stat", "config.toml"]));
+        let (metrics, stat) =
+            (get("/metrics").expect("answers"), done(folder.path(), &["stat", "config.toml", "--details"]));
         let report = run.stop();
         assert_stored(folder.path(), 205);
         status_keys::assert_has(&report, status_keys::OF_RECOVERY);

@@ -67,8 +67,8 @@ const DISK_ERROR: Advice =
     ["the file system returned an error", "read the log and dmesg, and check the disk", "disk-full"];
 const STORE: Advice = ["the disk was full, too slow or failing", "read the log, and check the disk", "disk-full"];
 const MIRROR: Advice = [
-    "the source's ring had overwritten the records before the mirror got them, or its producer restarted before the mirror saw the ring's end (then 1 stands for an unknown number)",
-    "use a larger ring at the source (even a lossless producer does not wait for mirrors), or check the network to the mirror; stop a producer before its server",
+    "the source overwrote the records first, or its producer restarted (an unknown loss, counted as 1)",
+    "enlarge the source's ring, or check the network to the mirror; stop a producer before its ring server",
     "stale-mirror",
 ];
 const UNPLACED: Advice = ["packets fit no stream", "read the log for the details", "unplaced-packets"];
@@ -118,12 +118,12 @@ kinds! {
         "restart",
     ];
     RunNotContinued "run_not_continued": Feed, Past, None, None, "an unknown number of messages is missing", [
-        "a run does not continue the stored one",
+        "the sequence numbers do not continue those in the store",
         "read the log for the details",
         "unplaced-packets",
     ];
     SilentEnd "silent_end": Feed, Past, None, None, "messages may be missing", [
-        "no end mark came, and no later number shows how many messages were sent",
+        "no end mark arrived, and no later sequence number shows how many messages were sent",
         "check the links and the joins. If the silence is normal, correct hours or set quiet",
         "no-packets",
     ];

@@ -39,7 +39,7 @@ pub(super) fn answer(status: &Value, losses: &[Dated], now_ns: i64) -> Option<An
     // A client that has stopped stays hidden until its own receive buffer is full.
     let has_clients = !items(&ring["serve"]).is_empty() || !status["ledger"].is_null();
     let if_good = match rows.is_empty() {
-        true => "No reader is registered.",
+        true => "No reader is registered. Ring servers, and C readers without sluice/history.h, are not listed.",
         false if has_clients => "None is known to be behind.",
         false => "All keep up.",
     };

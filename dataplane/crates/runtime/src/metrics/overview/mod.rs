@@ -161,7 +161,7 @@ fn verdict(answers: &[Answer], reasons: &[Row]) -> (Level, String) {
 }
 
 /// For example `1,200 records`.
-fn amount(count: u64, unit: &str) -> String {
+pub(super) fn amount(count: u64, unit: &str) -> String {
     format!("{} {unit}{}", grouped(count), if count == 1 { "" } else { "s" })
 }
 

@@ -35,21 +35,42 @@ pub fn answers(status: &Value) -> Vec<Line<'_>> {
         let (question, rows) = (word(&answer["question"]), items(&answer["rows"]));
         let text = if rows.is_empty() { format!("{question} {}", word(&answer["answer"])) } else { question.into() };
         lines.push(Line { indent: 0, level: answer["level"].as_str(), text });
-        for row in rows.iter().take(ROWS_MAX) {
-            let level = row["level"].as_str().filter(|level| *level != "good");
-            let mark = if level.is_some() { "! " } else { "" };
-            lines.push(Line { indent: 2, level, text: format!("{mark}{}: {}", word(&row["subject"]), state(row)) });
-            lines.extend(advice(row).map(|text| Line { indent: 4, level: None, text }));
-        }
-        if rows.len() > ROWS_MAX {
-            let text = format!("and {} more (stat --json lists all)", rows.len() - ROWS_MAX);
-            lines.push(Line { indent: 2, level: None, text });
-        }
-        if answer["topic"] == super::losses::TOPIC {
-            gaps(items(&overview["gaps"]), &mut lines);
-        }
+        self::rows(overview, answer, &mut lines);
     }
     lines
+}
+
+/// Only the losses, also those of earlier days. Empty if there are none.
+pub(crate) fn losses(status: &Value) -> Vec<Line<'_>> {
+    let overview = &status["overview"];
+    let mut lines = Vec::new();
+    for answer in items(&overview["answers"]).iter().filter(|answer| !items(&answer["rows"]).is_empty()) {
+        let text = match word(&answer["topic"]) {
+            super::losses::TOPIC => "Data was lost:",
+            super::losses::EARLIER => "Data was lost on earlier days:",
+            _ => continue,
+        };
+        lines.push(Line { indent: 0, level: answer["level"].as_str(), text: text.into() });
+        rows(overview, answer, &mut lines);
+    }
+    lines
+}
+
+fn rows<'a>(overview: &Value, answer: &'a Value, lines: &mut Vec<Line<'a>>) {
+    let rows = items(&answer["rows"]);
+    for row in rows.iter().take(ROWS_MAX) {
+        let level = row["level"].as_str().filter(|level| *level != "good");
+        let mark = if level.is_some() { "! " } else { "" };
+        lines.push(Line { indent: 2, level, text: format!("{mark}{}: {}", word(&row["subject"]), state(row)) });
+        lines.extend(advice(row).map(|text| Line { indent: 4, level: None, text }));
+    }
+    if rows.len() > ROWS_MAX {
+        let text = format!("and {} more (stat --json lists all)", rows.len() - ROWS_MAX);
+        lines.push(Line { indent: 2, level: None, text });
+    }
+    if answer["topic"] == super::losses::TOPIC {
+        gaps(items(&overview["gaps"]), lines);
+    }
 }
 
 /// The state of a row, with its detail.
@@ -70,8 +91,7 @@ pub fn advice(row: &Value) -> impl Iterator<Item = String> {
 }
 
 /// The table of a feed's groups.
-pub(crate) fn groups(feed: &Value) -> Vec<Line<'static>> {
-    let all = items(&feed["groups"]);
+pub(crate) fn groups(all: &[&Value]) -> Vec<Line<'static>> {
     let shown = &all[..all.len().min(GROUPS_MAX)];
     let Some(width) = shown.iter().map(|group| word(&group["address"]).len()).max() else { return Vec::new() };
     let line = |address: &str, side: &str, state: &str, packets: &str, lost: &str, last: &str| {

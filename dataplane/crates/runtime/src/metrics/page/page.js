@@ -111,7 +111,7 @@
     tabName = host ? `${host} · sluice` : "sluice";
     fill("name", host || "sluice");
     document.title = overview.level === "good" ? tabName : `${tabName}: ${overview.verdict}`;
-    fill("reasons", ...list(overview.notes).map(({ state, detail }) => make("li", {}, `${state}, ${detail}`)));
+    fill("reasons", ...list(overview.notes).map(({ state, detail }) => make("li", {}, `${detail}: ${state}`)));
   }
 
   // `isInVerdict`: the verdict has the subject and the state already.
@@ -156,7 +156,7 @@
     const rows = all.map((gap) => [time(gap.time), place(gap), sequences(gap), count(gap.messages)]);
     const command = chosenCommand ?? all.find((gap) => !isLinked(gap))?.command;
     section("gaps", all.length ? [
-      make("h2", {}, "Last gaps"), table(["UTC", "groups", "#sequences", "#lost"], rows),
+      make("h2", {}, "Last gaps"), table(["UTC", "groups", "#sequence numbers", "#lost"], rows),
       command ? make("p", { class: "command" }, make("code", {}, command)) : "",
     ] : []);
   }

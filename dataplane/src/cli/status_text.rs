@@ -1,0 +1,46 @@
+//! The text of a status for `stat` and for the stop of `run`, with the next step.
+
+use std::path::Path;
+
+use serde_json::Value;
+
+use super::feed::nothing::quoted;
+use super::next_step::check_store;
+use crate::appliance::output;
+use crate::metrics::fields::items;
+use crate::metrics::{summary, tables};
+
+const DETAILS: &str = "Add --details to print all counters.";
+
+/// The short text for a running process. A process of a release without an overview gets the full text.
+pub(super) fn running(status: &Value) -> String {
+    summary::running(status).map_or_else(|| running_details(status), |lines| format!("{}{DETAILS}\n", joined(&lines)))
+}
+
+/// The answers, then all counters.
+pub(super) fn running_details(status: &Value) -> String {
+    summary::answers(status).map_or_else(|| tables::health(status), |lines| joined(&lines)) + &tables::status(status)
+}
+
+/// The short text for a status in a file, which `run --report` or `stat --json` has written.
+pub(super) fn saved(status: &Value) -> String {
+    match status["health"]["stage"].as_str() {
+        Some("starting" | "running") => format!("When this status was saved:\n{}", running(status)),
+        _ => stopped(status, None),
+    }
+}
+
+/// The short text for the last status of a process. `report` is a file that contains this status.
+pub(super) fn stopped(status: &Value, report: Option<&Path>) -> String {
+    let Some(mut lines) = summary::stopped(status) else { return tables::status(status) };
+    lines.push(String::new());
+    lines.extend(items(&status["stores"]).iter().filter_map(|store| store["path"].as_str()).map(check_store));
+    lines.push(report.map_or(DETAILS.into(), |file| {
+        format!("All counters: sluice stat --from {} --details", quoted(&file.to_string_lossy()))
+    }));
+    joined(&lines)
+}
+
+fn joined(lines: &[String]) -> String {
+    lines.iter().map(|line| output::clean(line) + "\n").collect()
+}
