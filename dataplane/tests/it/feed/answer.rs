@@ -137,7 +137,7 @@ fn late_records_of_a_capture_are_answered_and_played_in_their_place() {
         [[store]]\nname = \"main\"\npath = \"store\"\ncore = \"all\"\nsegment = \"8MiB\"\ndirect = false\n\
         [[feed]]\nname = \"f\"\nprotocol = \"moldudp64\"\ncore = \"all\"\nstore = \"main\"\nhold = \"20ms\"\n";
     std::fs::write(folder.path().join("late.toml"), format!("{config}{}{}", side("a"), side("b"))).expect("written");
-    let run = sluice_in(folder.path(), &["run", "late.toml"]);
+    let run = sluice_in(folder.path(), &["run", "late.toml", "--details"]);
     assert!(text(&run.stdout).contains("3 late fills"), "{run:?}");
     let store = folder.path().join("store");
     let server = Server::start(&store, &[]);

@@ -71,7 +71,8 @@ fn print_sides(report: &Report, has_side_b: bool) {
             );
         }
         let frames = &report.frames[at];
-        if !frames.skipped.is_empty() {
+        // If one input has both sides, each side skips the frames of the other.
+        if frames.skipped.keys().any(|reason| *reason != "other_side") && (at == 0 || has_side_b) {
             println!("  side {name}: {}", frames.told());
         }
     }

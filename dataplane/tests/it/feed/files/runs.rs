@@ -207,7 +207,7 @@ fn a_late_side_fills_seventy_thousand_gaps() {
     let side = |group: u8| part("moldudp64", group, 0, (u64::from(group)..140_000).step_by(2));
     folder.capture("a", side(1));
     folder.capture("b", later(side(2), 37 * SECOND_US));
-    let merged = folder.ends(0, "feed arbitrate a b --window 16");
+    let merged = folder.ends(0, "feed arbitrate a b --window 16 --details");
     assert!(merged.out.contains("lost 0 in 0 gaps"), "{merged:?}");
 }
 
@@ -225,7 +225,7 @@ fn many_channels_are_merged_and_too_many_are_a_fault() {
         }
     };
     write(1500);
-    let merged = folder.ends(0, "feed arbitrate a b --protocol cme-mdp3");
+    let merged = folder.ends(0, "feed arbitrate a b --protocol cme-mdp3 --details");
     assert!(merged.out.contains("1500 streams: 3000 messages"), "{:?}", merged.out.lines().next());
     write(2050);
     for verb in ["gaps", "arbitrate"] {

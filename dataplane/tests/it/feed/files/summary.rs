@@ -42,6 +42,8 @@ fn a_damaged_capture_does_not_look_good() {
     let folder = captures(&[]);
     let good = folder.ends(0, "feed arbitrate a b").out;
     assert!(good.starts_with("Merged 20 messages of 1 stream, and found no gap.\n"), "{good}");
+    let alone = folder.ends(0, "feed arbitrate b --out alone").out;
+    assert!(!alone.contains("side"), "{alone}");
     let bytes = std::fs::read(folder.path("b")).expect("readable");
     std::fs::write(folder.path("b"), &bytes[..bytes.len() - 9]).expect("writable");
     let cut = folder.ends(3, "feed arbitrate a b").out;

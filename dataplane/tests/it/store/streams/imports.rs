@@ -176,7 +176,7 @@ fn the_run_that_was_sent_last_continues() {
         for part in [300..400, 200..250, 400..450, 250..300, 100..500] {
             // The report shows the choice of the arbiter. In a live start, no comparison corrects it.
             folder.capture("a", messages(part));
-            let report = folder.printed("feed arbitrate a a --protocol moldudp64 --out s");
+            let report = folder.printed("feed arbitrate a a --protocol moldudp64 --out s --details");
             assert!(report.contains("lost 0 in 0 gaps"), "{report}");
         }
         let restart =

@@ -8,7 +8,7 @@ fn stat_of_a_healthy_feed_fits_in_20_lines_and_a_loss_comes_first() {
         const CHANNELS: usize = 100;
         let folder = workspace();
         let mut exchange = Exchange::with_queues(CHANNELS, 16);
-        exchange.interface = "ring = 256\nframes = 2048\nzero_copy = \"off\"";
+        exchange.interface = "ring = 256\nframes = 2560\nzero_copy = \"off\"";
         let run = exchange.capture(folder.path(), "side_timeout = \"60s\"\nstreams_max = 128\nwindow = 256", &[]);
         // Every second channel misses a packet on line B, which is usual within a day.
         for (round, sides) in [BOTH, &[0], BOTH].into_iter().enumerate() {
