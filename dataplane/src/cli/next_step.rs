@@ -2,8 +2,6 @@
 
 use clap::{Command, Subcommand};
 
-use super::feed::nothing::quoted;
-
 /// Commands, their missing flags, and the advice.
 const ADVICE: &[(&[&str], &[&str], &str)] = &[
     (
@@ -41,11 +39,12 @@ const NAMES: [(&str, &str); 9] = [
     ("-o", "--out"),
 ];
 
-/// The line that suggests the verdict of a store.
+/// The line that suggests the verdict of a store. `path` is already quoted for a shell.
 pub(super) fn check_store(path: &str) -> String {
-    let looks_like_command = path.starts_with('-') || path == "help" || super::Noun::has_subcommand(path);
+    let looks_like_command =
+        path.trim_start_matches('\'').starts_with('-') || path == "help" || super::Noun::has_subcommand(path);
     let prefix = if looks_like_command { "./" } else { "" };
-    format!("next: sluice {prefix}{}  # check whether the store is complete", quoted(path))
+    format!("next: sluice {prefix}{path}  # check whether the store is complete")
 }
 
 /// The advice for `flag`, which `command` does not have. `words` are those of the command: `store query`.

@@ -34,7 +34,8 @@ pub(super) fn saved(status: &Value) -> String {
 pub(super) fn stopped(status: &Value, report: Option<&Path>) -> String {
     let Some(mut lines) = summary::stopped(status) else { return tables::status(status) };
     lines.push(String::new());
-    lines.extend(items(&status["stores"]).iter().filter_map(|store| store["path"].as_str()).map(check_store));
+    let stores = items(&status["stores"]).iter().filter_map(|store| store["path"].as_str());
+    lines.extend(stores.map(|path| check_store(&quoted(path))));
     lines.push(report.map_or(DETAILS.into(), |file| {
         format!("All counters: sluice stat --from {} --details", quoted(&file.to_string_lossy()))
     }));
