@@ -156,7 +156,7 @@
     const rows = all.map((gap) => [time(gap.time), place(gap), sequences(gap), count(gap.messages)]);
     const command = chosenCommand ?? all.find((gap) => !isLinked(gap))?.command;
     section("gaps", all.length ? [
-      make("h2", {}, "Last gaps"), table(["UTC", "groups", "#sequence numbers", "#lost"], rows),
+      make("h2", {}, "Last gaps"), table(["UTC", "groups", "#range", "#lost"], rows),
       command ? make("p", { class: "command" }, make("code", {}, command)) : "",
     ] : []);
   }
