@@ -9,6 +9,19 @@ pub fn counted(count: u64, what: &str) -> String {
     if count == 1 { format!("1 {what}") } else { format!("{count} {what}s") }
 }
 
+/// `message 7`, `messages 7 to 9`.
+#[doc(hidden)]
+pub fn message_range(first: u64, last: u64) -> String {
+    if first == last { format!("message {first}") } else { format!("messages {first} to {last}") }
+}
+
+/// A file's name for a shell.
+#[doc(hidden)]
+pub fn quoted(file: &str) -> String {
+    let plain = |c: char| c.is_alphanumeric() || "/._-+,:=@%".contains(c);
+    if file.chars().all(plain) { file.to_string() } else { format!("'{}'", file.replace('\'', r"'\''")) }
+}
+
 /// Most sides (copies of one feed) that a feed may have.
 ///
 /// Exchanges publish two (A and B); four leaves room for a second site's pair. Per-side state is an array of this size.

@@ -124,7 +124,7 @@ pub fn run(args: Args) -> Outcome {
         return Err(Failure { message, exit: Exit::Damage });
     }
     result.map_err(|error| match suspect {
-        Some(suspect) => Failure { message: format!("{error}; {}", suspect.advice()), ..failure(&error) },
+        Some(suspect) => Failure { message: format!("{error}; {}", suspect.advice(&args.data_dir)), ..failure(&error) },
         None => failure(&error),
     })?;
     written.map_err(|error| failure(&error.into()))?;
@@ -194,6 +194,7 @@ fn rest(
 fn full(args: &Args, (oldest, latest): (u32, u32), taken: u32, unwritten: Unwritten, rest: UnreadRest) -> Failure {
     let stored = match latest {
         0 => "no ledger is stored".to_string(),
+        _ if oldest == latest => format!("ledger {latest} is stored"),
         _ => format!("ledgers {oldest} to {latest} are stored"),
     };
     let first = (taken + 1).saturating_sub(unwritten.ledgers as u32);
@@ -253,6 +254,9 @@ fn print(args: &Args, imported: &Imported, (oldest, latest): (u32, u32), stored:
     }
     match imported.ledgers {
         0 => println!("{}: nothing new", without_secrets(&args.source)),
+        1 => {
+            println!("{}: ledger {} imported: {} bytes", without_secrets(&args.source), imported.first, imported.bytes)
+        }
         ledgers => println!(
             "{}: ledgers {} to {} imported: {ledgers}, {} bytes",
             without_secrets(&args.source),
@@ -263,7 +267,7 @@ fn print(args: &Args, imported: &Imported, (oldest, latest): (u32, u32), stored:
     }
     match latest {
         0 => println!("  {}: no ledger is stored", args.data_dir.display()),
-        _ => println!("  {}: {stored} are stored", args.data_dir.display()),
+        _ => println!("  {}: {}", args.data_dir.display(), stored.in_state("stored")),
     }
     if !gaps.is_empty() {
         println!("  {} between them", gaps.as_missing());

@@ -70,10 +70,10 @@ impl StoredRange {
         };
         let cause = if count("no_space") > 0 { "the disk is full" } else { "the disk is too slow, or fails" };
         let all = Reader::open(directory).map_or_else(
-            |_| format!("{oldest} to {latest}"),
-            |reader| reader.ranges().minus(reader.damaged()).to_string(),
+            |_| format!("ledgers {oldest} to {latest} are stored"),
+            |reader| reader.ranges().minus(reader.damaged()).in_state("stored"),
         );
-        let stored = if latest == 0 { "none is stored".into() } else { format!("{all} are stored") };
+        let stored = if latest == 0 { "none is stored".into() } else { all };
         Some(format!("{}: {cause}: {what}, {stored}", directory.display()))
     }
 }

@@ -241,7 +241,7 @@ impl super::counters::HistoryView for History {
     }
 
     fn wrong_ledger(&self) -> Option<String> {
-        Some(self.wrong()?.advice())
+        Some(self.wrong()?.advice(self.data_dir()))
     }
 }
 

@@ -161,9 +161,14 @@ impl Ranges {
 
     /// "ledger 21 is missing", or "ledgers 2 to 20, 23 are missing".
     pub fn as_missing(&self) -> String {
+        self.in_state("missing")
+    }
+
+    /// "ledger 21 is stored", or "ledgers 2 to 20, 23 are stored".
+    pub fn in_state(&self, state: &str) -> String {
         match self.count() {
-            1 => format!("ledger {self} is missing"),
-            _ => format!("ledgers {self} are missing"),
+            1 => format!("ledger {self} is {state}"),
+            _ => format!("ledgers {self} are {state}"),
         }
     }
 

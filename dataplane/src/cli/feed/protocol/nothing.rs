@@ -5,6 +5,7 @@ use crate::cli::feed::protocol;
 use crate::feed::recognise::Sample;
 use crate::feed::seen::{Kind, Looks, Seen};
 use crate::metrics::fields::counted;
+pub use crate::units::quoted;
 use crate::wire::framing::segment::{Protocol, SegmentError};
 use crate::wire::packet::PacketReason;
 
@@ -99,12 +100,6 @@ fn cause(seen: &Seen, samples: &[Sample], verb: &str, file: &str, transport: Tra
         _ => ("feeds use UDP, but the capture has no UDP packet: use another interface or filter", look("")),
     };
     (cause.to_string(), attempt)
-}
-
-/// A file's name for a shell.
-pub fn quoted(file: &str) -> String {
-    let plain = |c: char| c.is_alphanumeric() || "/._-+,:=@%".contains(c);
-    if file.chars().all(plain) { file.to_string() } else { format!("'{}'", file.replace('\'', r"'\''")) }
 }
 
 /// If the user named a protocol and the packets match another one: its name and its flag.

@@ -127,7 +127,7 @@ fn a_server_reports_the_ledgers_that_a_full_disk_did_not_take() {
     let lost = 60 - last;
     assert!(told.contains("exit 4"), "{told}");
     let message = format!(
-        "the disk is full: the last {lost} ledgers ({} to {}) are lost, 1 to {last} are stored",
+        "the disk is full: the last {lost} ledgers ({} to {}) are lost, ledgers 1 to {last} are stored",
         last + 1,
         last + lost
     );
@@ -168,5 +168,8 @@ fn an_appliance_names_the_ledgers_that_a_full_disk_did_not_take() {
     );
     let Some(told) = told else { return };
     let last = json(home, "kept.json")["last"].as_u64().expect("a number");
-    assert!(told.contains("exit 4") && told.contains(&format!("are lost, 1 to {last} are stored")), "{last}: {told}");
+    assert!(
+        told.contains("exit 4") && told.contains(&format!("are lost, ledgers 1 to {last} are stored")),
+        "{last}: {told}"
+    );
 }

@@ -350,7 +350,7 @@ fn ledgers_that_a_full_disk_lost_at_the_end_stay_listed_until_they_come_again() 
         sluice ledger serve --listen 127.0.0.1:0 --spin never --drain 1s --data-dir disk --source pipe --pipe-cmd 'cat stream >&3' || :
         cp -r disk/ledgers data";
     let Some(log) = with_mounts(&site, script) else { return };
-    has(&log, "the last 3 ledgers (4 to 6) are lost, 2 to 3 are stored");
+    has(&log, "the last 3 ledgers (4 to 6) are lost, ledgers 2 to 3 are stored");
     assert_eq!(gaps(&site, 1)["gaps"], json!([{"first": 4, "last": 6}]));
     site.cat(&stream(&chain(&site, 0, 4..=4)), &[]).end(0);
     configure(&site, SILENT);

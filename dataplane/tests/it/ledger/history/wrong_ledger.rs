@@ -11,7 +11,7 @@ use super::kept::has;
 use super::site::{OTHER, Server, Site, framed, hashes};
 
 const PASSPHRASE: &str = "Private Test Network ; 2026";
-const ADVICE: &str = "only the last stored ledger 40 is wrong: run `sluice ledger take-back DATA_DIR 40`";
+const ADVICE: &str = "only the last stored ledger 40 is wrong: run `sluice ledger take-back data 40`";
 const TAKE_BACK: [&str; 4] = ["ledger", "take-back", "data", "40"];
 const RIGHT: &str = "node/meta";
 const WRONG: &str = "node/diverged";
@@ -81,6 +81,14 @@ fn assert_repaired(site: &Site) {
     for (sequence, right) in (35..).zip(ledgers(site, RIGHT)) {
         assert_eq!(hashes(reader.read(sequence).expect("stored").bytes), hashes(&right));
     }
+}
+
+#[test]
+fn an_import_of_one_ledger_does_not_show_its_number_as_a_count() {
+    let Some(site) = site() else { return };
+    let text = import(&site, 0, "next", &[]);
+    has(&text, "next: ledger 41 imported: ");
+    has(&text, "data: ledger 41 is stored");
 }
 
 #[test]

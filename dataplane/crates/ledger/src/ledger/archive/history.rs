@@ -125,6 +125,11 @@ impl History {
         self.state().latest
     }
 
+    /// The data directory, which contains the directory of the segments.
+    pub fn data_dir(&self) -> &Path {
+        self.0.directory.parent().unwrap_or(&self.0.directory)
+    }
+
     pub fn note_wrong(&self, wrong: Suspect) {
         self.state().wrong = Some(wrong);
     }

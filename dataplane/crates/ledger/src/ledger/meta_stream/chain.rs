@@ -3,8 +3,10 @@
 //! Only headers are compared. Two nodes write other bytes for the same ledger, but the same header.
 
 use std::fmt;
+use std::path::Path;
 
 use super::header::{self, HASH_BYTES};
+use crate::units::quoted;
 
 /// The SHA-256 of a ledger's header.
 pub(crate) type Hash = [u8; HASH_BYTES];
@@ -181,8 +183,9 @@ impl Suspect {
 
     /// The finding, and the repair of a data directory.
     #[doc(hidden)]
-    pub fn advice(self) -> String {
-        format!("{self}: run `sluice ledger take-back DATA_DIR {}` while the server is stopped", self.sequence)
+    pub fn advice(self, data_dir: &Path) -> String {
+        let data_dir = quoted(&data_dir.to_string_lossy());
+        format!("{self}: run `sluice ledger take-back {data_dir} {}` while the server is stopped", self.sequence)
     }
 }
 

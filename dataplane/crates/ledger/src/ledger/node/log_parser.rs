@@ -3,6 +3,7 @@
 //! The phrases are those of versions 26.1 and 27.1. An unknown phrase is still shown, with the cause `ended`.
 
 use std::collections::VecDeque;
+use std::path::Path;
 
 use crate::ledger::meta_stream::chain::Suspect;
 use crate::units::NANOS_PER_SECOND;
@@ -101,13 +102,13 @@ pub struct Failure {
 
 impl Failure {
     /// Names the last stored ledger. If it alone is wrong, that replaces the cause and its advice.
-    pub(super) fn with_suspect(self, suspect: Suspect) -> Failure {
+    pub(super) fn with_suspect(self, suspect: Suspect, data_dir: &Path) -> Failure {
         let words = self.text.strip_suffix(self.cause.advice()).unwrap_or(&self.text);
         match suspect.is_alone() {
-            true => Failure { cause: Cause::WrongLedger, text: format!("{words}; {}", suspect.advice()) },
+            true => Failure { cause: Cause::WrongLedger, text: format!("{words}; {}", suspect.advice(data_dir)) },
             false => {
                 let reset = "only a network that was reset to another history needs `sluice ledger reset`";
-                Failure { cause: self.cause, text: format!("{words}; {}; {reset}", suspect.advice()) }
+                Failure { cause: self.cause, text: format!("{words}; {}; {reset}", suspect.advice(data_dir)) }
             }
         }
     }

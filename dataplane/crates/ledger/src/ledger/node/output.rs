@@ -118,10 +118,14 @@ impl LogReader {
         let Some(last) = self.health.last_ledger().filter(|_| failure.cause == Cause::OtherHistory) else {
             return failure;
         };
+        let segments_dir = self.health.directory();
+        let data_dir = segments_dir.parent().unwrap_or(segments_dir);
         match self.archives.as_ref().and_then(|archives| archives.contradict(&last)) {
-            Some((_, Some(suspect))) => failure.with_suspect(suspect),
+            Some((_, Some(suspect))) => failure.with_suspect(suspect, data_dir),
             Some((_, None)) => failure,
-            None => failure.with_suspect(Suspect { sequence: last.sequence, evidence: Evidence::NotFollowed }),
+            None => {
+                failure.with_suspect(Suspect { sequence: last.sequence, evidence: Evidence::NotFollowed }, data_dir)
+            }
         }
     }
 

@@ -2,6 +2,8 @@
 //!
 //! The sender compares the hashes of each ledger. The intake compares them again only where the stream is not simply continued.
 
+use std::path::Path;
+
 use crate::ledger::archive::history::History;
 use crate::ledger::archive::inventory::link_in;
 use crate::ledger::buffer::{LedgerBuffer, Replay};
@@ -119,7 +121,9 @@ impl Intake {
     fn check<'a>(&self, sequence: u32, messages: impl Iterator<Item = &'a [u8]>) -> Result<(), String> {
         let Some(latest) = &self.latest else { return Ok(()) };
         let link = link_in(sequence, messages).ok_or_else(|| not_real(sequence, latest))?;
-        link.after(latest).map(drop).map_err(|other| contradiction(&other, other.suspect(latest.sequence)))
+        link.after(latest)
+            .map(drop)
+            .map_err(|other| contradiction(&other, other.suspect(latest.sequence), self.history.data_dir()))
     }
 
     /// Reads the header of the last completed ledger. It may have to decompress a part of a chunk.
@@ -166,10 +170,10 @@ pub(crate) fn refusal(why: impl std::fmt::Display) -> String {
 }
 
 /// The message for a ledger that contradicts a stored one.
-pub(crate) fn contradiction(other: &OtherHistory, suspect: Option<Suspect>) -> String {
+pub(crate) fn contradiction(other: &OtherHistory, suspect: Option<Suspect>, data_dir: &Path) -> String {
     match suspect {
-        Some(suspect) if suspect.is_alone() => format!("{other}; nothing is deleted; {}", suspect.advice()),
-        Some(suspect) => format!("{}; but {}", refusal(other), suspect.advice()),
+        Some(suspect) if suspect.is_alone() => format!("{other}; nothing is deleted; {}", suspect.advice(data_dir)),
+        Some(suspect) => format!("{}; but {}", refusal(other), suspect.advice(data_dir)),
         None => refusal(other),
     }
 }

@@ -156,7 +156,7 @@ impl ChainValidator {
             Err(other) => {
                 let (other, suspect) = self.examine(other, candidate);
                 if !candidate.may_reset || suspect.is_some_and(Suspect::is_alone) {
-                    return Err(contradiction(&other, suspect));
+                    return Err(contradiction(&other, suspect, stored.history().data_dir()));
                 }
                 return self.prove(link, candidate).map(|()| Decision::Reset);
             }

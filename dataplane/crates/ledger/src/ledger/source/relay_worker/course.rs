@@ -144,7 +144,8 @@ impl RelayWorker {
 
     fn refuse_upstream(&mut self, turn: &mut Turn<'_>, Foreign { text, suspect }: Foreign) {
         self.has_two_versions |= suspect.is_some_and(Suspect::is_alone);
-        let advice = suspect.map(|suspect| format!("; {}", suspect.advice())).unwrap_or_default();
+        let data_dir = self.history.as_ref().map_or("DATA_DIR".as_ref(), |history| history.data_dir());
+        let advice = suspect.map(|suspect| format!("; {}", suspect.advice(data_dir))).unwrap_or_default();
         self.leave_upstream(turn, Trouble::OtherHistory, &format!("{text}{advice}"));
     }
 
