@@ -1,7 +1,9 @@
 //! The reference page of the built-in protocols: their markets, their tables and their tests.
 
+use crate::config::Feed;
 use crate::config::capture::checked::Checked;
-use crate::config::capture::protocols::{ABOUT, About};
+use crate::config::capture::protocols::{ABOUT, ASSUMED_HEARTBEATS, About, SILENT_HEARTBEATS, slow_heartbeat_ns};
+use crate::units::NANOS_PER_SECOND;
 
 const SBE: &str = "with the venue's SBE schema";
 const LAYOUT: &str = "with your own layout";
@@ -26,6 +28,7 @@ pub(super) fn markdown() -> String {
         count = ABOUT.len(),
         protocols = ABOUT.iter().map(row).collect::<String>(),
         end_marks = ABOUT.iter().filter_map(end_mark).collect::<String>(),
+        heartbeats = ABOUT.iter().filter_map(heartbeat).collect::<String>(),
         datasets = ABOUT.iter().filter(|about| !about.datasets.is_empty()).map(datasets).collect::<String>(),
     )
 }
@@ -41,6 +44,14 @@ fn row(about: &About) -> String {
 
 fn end_mark(about: &About) -> Option<String> {
     Some(format!("| `{}` | {} |\n", about.name, Checked::of(about.name).end_mark.as_ref()?))
+}
+
+fn heartbeat(about: &About) -> Option<String> {
+    let seconds = slow_heartbeat_ns(about.name)? / NANOS_PER_SECOND;
+    let assumed = if ASSUMED_HEARTBEATS.contains(&about.name) { " (assumed)" } else { "" };
+    let group = SILENT_HEARTBEATS * seconds;
+    let line = seconds + Feed::SIDE_TIMEOUT_LIVE.nanos() / NANOS_PER_SECOND;
+    Some(format!("| `{}` | {seconds} s{assumed} | {group} s | {line} s |\n", about.name))
 }
 
 fn datasets(about: &About) -> String {

@@ -196,6 +196,10 @@ pub enum FeedProtocol {
     Other(&'static str),
 }
 
+/// The protocols whose time between heartbeats is assumed: the venue configures it (T7 EOBI 14.1, 4.15), or no specification confirms it.
+#[doc(hidden)]
+pub const ASSUMED_HEARTBEATS: [&str; 6] = ["eobi", "t7-fast", "moex-simba", "twse", "nse-mtbt", "tmx-xmt"];
+
 /// The time between two heartbeats. `None` if it is at most 2 s, or if the protocol is not built in.
 #[doc(hidden)]
 pub fn slow_heartbeat_ns(name: &str) -> Option<i64> {
@@ -210,8 +214,7 @@ pub fn slow_heartbeat_ns(name: &str) -> Option<i64> {
         "coinbase-derivatives" => 5,
         // Its snapshot groups pause for so long in a real capture.
         "deribit" => 30,
-        // Assumed: the venue configures the time (T7 EOBI 14.1, 4.15), or no specification confirms it.
-        "eobi" | "t7-fast" | "moex-simba" | "twse" | "nse-mtbt" | "tmx-xmt" => 30,
+        _ if ASSUMED_HEARTBEATS.contains(&name) => 30,
         _ => return None,
     };
     Some(seconds * NANOS_PER_SECOND)
