@@ -193,6 +193,6 @@ class Manual(Case):
         shell, plot = blocks("From a file to a plot")
         self.execute("sh", "-ec", shell)
         ended = self.execute(sys.executable, "-P", "-c", plot + blocks("Samples")[-1])
-        self.assertRegex(ended.stderr, "LossWarning: the book has .* first cause: lost on all sides")
+        self.assertRegex(ended.stderr, "LossWarning: the book has .* first cause: lost on every side")
         self.assertRegex(ended.stdout, r"stale +3[01]\n")
         self.assertGreater((self.folder / "book.png").stat().st_size, 10_000)

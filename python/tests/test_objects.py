@@ -227,8 +227,11 @@ class LossTests(FeedCase):
             with caught() as found:
                 messages: Iterable[sluice.Message] = sluice.store(lossy()).query() if feed is None else feed
                 self.assertEqual(sum(1 for _ in messages), 285)
-            self.assertEqual([(each.category, each.filename) for each in found], [(sluice.LossWarning, __file__)] * 2)
-            self.assertIn("101 to 110 of iex-tp/", str(found[0].message))
+            # A feed warns when it reaches each gap. A query knows its total in advance.
+            count, text = (1, "15 messages in 2 ranges") if feed is None else (2, "101 to 110 of iex-tp/")
+            places = [(each.category, each.filename) for each in found]
+            self.assertEqual(places, [(sluice.LossWarning, __file__)] * count)
+            self.assertIn(text, str(found[0].message))
         feeds.append(sluice.feed(store=lossy(), events=True))
         list(feeds[-1].batches())
         self.assertEqual([(feed.gaps, feed.missing, feed.lapped) for feed in feeds], [(2, 15, 0)] * 3)

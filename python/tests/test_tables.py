@@ -98,8 +98,8 @@ class Tables(Case):
     def test_gaps_warn_and_damage_raises(self) -> None:
         with caught() as warnings:
             sluice.store(lossy()).table("trade")
-        self.assertEqual([warning.category for warning in warnings], [sluice.LossWarning] * 2)
-        self.assertIn("messages 101 to 110 of iex-tp/", str(warnings[0].message))
+        self.assertEqual([warning.category for warning in warnings], [sluice.LossWarning])
+        self.assertRegex(str(warnings[0].message), "15 messages in 2 ranges, .*; next: sluice /")
         store = self.copy(whole())
         damaged = bytearray(segments(store)[0].read_bytes())
         damaged[100_000] ^= 1

@@ -13,16 +13,18 @@ from sandbox import WAIT_SECONDS_MAX, get, wait
 
 PORT = 8463
 CAUSES = {
-    "lost on all sides": Cause.LOST_ON_ALL_SIDES,
+    "lost on every side": Cause.LOST_ON_ALL_SIDES,
     "sluice was not running": Cause.NOT_RUNNING,
     "late start": Cause.LATE_START,
     "end missing": Cause.END_MISSING,
     "not proved": Cause.NOT_PROVED,
     "lost on this host": Cause.LOST_ON_THIS_HOST,
+    "silent": Cause.SILENT,
 }
-# One loss, or the total of a cause if there are many.
+# One loss, or the total of a cause if there are several.
 LOSS = re.compile(
-    rf"({'|'.join(CAUSES)}): (?:messages (\d+) to (\d+) of )?(?:(\S+), |(\d[\w ,]+ in all), )?"
+    rf"({'|'.join(CAUSES)}): (?:messages? (\d+)(?: to (\d+))? of )?"
+    r"(?:(\S+), |([\w ]+ (?:ranges|channels)), )?"
     r"from (?:(\S+Z)|[a-z ]+?) to (\S+Z)?"
 )
 SILENCE = re.compile(r"=(\S+) was silent from (\S+Z) to (\S+Z)")
@@ -31,7 +33,7 @@ SILENCE = re.compile(r"=(\S+) was silent from (\S+Z) to (\S+Z)")
 def named(text: str) -> Iterator[Span]:
     """Give the losses that a text names."""
     for cause, first, last, stream, total, begin, end in LOSS.findall(text):
-        numbers = range(int(first), int(last) + 1) if first else ALL
+        numbers = range(int(first), int(last or first) + 1) if first else ALL
         times = range(parse_time(begin) if begin else 0, parse_time(end) + 1 if end else ALL.stop)
         yield Span(CAUSES[cause], stream or None, numbers, times, is_total=bool(total))
     for group, begin, end in SILENCE.findall(text):

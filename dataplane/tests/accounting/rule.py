@@ -179,7 +179,8 @@ class Account:
     def _is_silent_start(self, span: Span) -> bool:
         """Tell whether a killed capture names the time before its first burst, in which nothing was sent."""
         is_killed = Cause.NOT_RUNNING in self._exchange.harm
-        has_rest = any(ns in span.times_ns for ns in self._exchange.rests_ns)
+        # A total can reach from one such start to another.
+        has_rest = not span.is_total and any(ns in span.times_ns for ns in self._exchange.rests_ns)
         return span.cause == Cause.SILENT and is_killed and not has_rest
 
     def _alarms(self) -> Iterator[Breach]:

@@ -138,5 +138,5 @@ fn the_page_of_a_store_draws_a_bar_for_each_channel() {
     std::fs::remove_file(&Reader::open(folder.path()).expect("a store").segments()[10].path).expect("there");
     let server = Sluice::start(&["store", "serve", folder.path().to_str().expect("text"), "--listen", &address]);
     until("the server answers", || get(address.parse().ok()?, "/").ok());
-    assert_eq!(drive(chromium, "store", (&format!("http://{address}/"), server.pid()), |_| ()), 2);
+    assert_eq!(drive(chromium, "store", (&format!("http://{address}/"), server.pid()), |_| ()), 3);
 }

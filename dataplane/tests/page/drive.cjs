@@ -392,7 +392,7 @@ async function timeLine(browser) {
   const { context, page, wrong } = await open(browser, 1000, "light");
   const verdict = (words) => until(`${words}`, async () => assert.match(await page.textContent("#coverage .answer"), words));
   await verdict(/^Incomplete/);
-  const [deleted, both] = ["damaged or deleted", "damaged or deleted, lost on all sides"];
+  const [deleted, both] = ["damaged or deleted", "damaged or deleted, lost on every side"];
   assert.deepEqual(await page.locator(".words").allTextContents(), [deleted, both, deleted, both, deleted]);
   const row = page.locator("#coverage details", { hasText: "CHANNEL-01" });
   const [bar, gap] = await Promise.all([".bar", "[data-cause=lost_on_all_sides]"].map((part) => row.locator(part).boundingBox()));
@@ -410,6 +410,25 @@ async function timeLine(browser) {
   console.log("ok time line");
 }
 
+// The same store: its three gaps are one total, and a body that is text is shown as text.
+async function totalsAndTexts(browser) {
+  const { context, page, wrong } = await open(browser, 1000, "light");
+  const bodies = () => page.locator("#rows tbody td:last-child").allTextContents();
+  await page.goto(`${url}?limit=2&time=2024-03-15T14:00..15:45`);
+  await until("the total is shown", async () => assert.equal(await page.textContent("#told"), "The first 2 records. Warning: lost on every side: 3 messages in 3 ranges"));
+  const [name, markup, ...binary] = ["moldudp64/DAY/r0", '<img src=x onerror="alert(1)">', "text\0", "text\u202e", "A"];
+  const hex = (text) => Buffer.from(text).toString("hex");
+  const record = (text) => ({ arrival: "0", capture_time: "", stream: name, kind: "stream_begin", side: "A", sequence: "1", bytes: 1, messages: [], body: hex(text) });
+  const body = [name, markup, ...binary].map((text) => `${JSON.stringify(record(text))}\n`).join("");
+  await page.route((to) => to.pathname === "/records", (route) => route.fulfill({ body }));
+  await page.reload();
+  await until("the bodies are shown", async () => assert.deepEqual(await bodies(), [`"${name}"`, `"${markup}"`, ...binary.map(hex)]));
+  assert.equal(await page.evaluate(() => document.images.length), 0);
+  assert.deepEqual(wrong, []);
+  await context.close();
+  console.log("ok totals and texts");
+}
+
 // 100 channels with markup in all texts, on a phone. One has 20,000 spans of all causes.
 async function manySpans(browser) {
   const markup = '<img src=x onerror="alert(1)">';
@@ -425,7 +444,7 @@ async function manySpans(browser) {
   assert.equal(await page.textContent("#coverage .name"), `${markup}77`);
   await page.locator("#coverage").screenshot({ path: path.join(shots, "page-coverage-phone.png") });
   await page.click("#coverage summary");
-  await page.waitForSelector("text=and 19900 more spans");
+  await page.waitForSelector("text=and 19900 more ranges");
   assert.ok((await page.locator("#coverage *").count()) < 2500);
   const patterns = await page.$$eval(".swatch", (all) => all.map((node) => getComputedStyle(node).background.replace(/rgb\(.*?\)/g, "")));
   assert.equal(new Set(patterns).size, causes.length + 1, "the states differ without their colours");
@@ -461,7 +480,7 @@ async function silent(browser) {
 (async () => {
   const browser = await chromium.launch({ executablePath: chromiumPath, args: ["--no-sandbox"] });
   try {
-    const steps = { appliance: [looks, fullOnArrival, hostile, starting, manyStreams, gapLink, searches, silent], reader: [reader], store: [timeLine, manySpans] };
+    const steps = { appliance: [looks, fullOnArrival, hostile, starting, manyStreams, gapLink, searches, silent], reader: [reader], store: [timeLine, totalsAndTexts, manySpans] };
     for (const step of steps[part]) await step(browser);
   } finally {
     await browser.close();

@@ -119,7 +119,7 @@ impl Source {
         let own = PathBuf::from(format!("/proc/self/fd/{}", store.as_raw_fd()));
         let capture =
             Capture { path: path.into(), content: Content::Store { _file: store }, is_whole: is_whole.into() };
-        Ok(Ok(Source { path: own, notes, capture: Some(capture) }))
+        Ok(Ok(Source { path: own, notes: notes.with_capture(path), capture: Some(capture) }))
     }
 
     /// The rows of the table, if one is named.

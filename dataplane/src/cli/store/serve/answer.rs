@@ -20,6 +20,9 @@ use crate::tables::filter::table_names;
 use crate::wire::http::{self, Refusal, Request};
 use crate::wire::query::first_value;
 
+/// Where a client finds the losses behind a warning. `search.js` knows this text.
+pub(super) const NEXT_STEP: &str = "GET /coverage";
+
 /// The path of the list of streams.
 const STREAMS: &str = "/streams";
 /// The path of the spans that are complete or not.
@@ -106,6 +109,7 @@ impl Served {
     /// The streams and times of the store, with the names of `store info --json`.
     fn streams(&self) -> Result<serde_json::Value, StoreError> {
         let mut answer = Answer::open(&self.store, &Selection::default())?;
+        answer.set_next_step(NEXT_STEP);
         let with_times = |mut object: serde_json::Value, times: Option<(i64, i64)>| {
             for (name, time) in [("time_min", times.map(|times| times.0)), ("time_max", times.map(|times| times.1))] {
                 object[name] = time.map(time_text).into();

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::Served;
-use super::answer::{logged, refusal};
+use super::answer::{NEXT_STEP, logged, refusal};
 use super::asked::{Asked, Format};
 use super::connection::{CHUNK_BYTES, Chunks, Connection, TEXT};
 use super::ranges::ByteRange;
@@ -159,6 +159,7 @@ impl Served {
         let mut selected = Selected::open(&self.store, asked, &self.schemas).map_err(refusal)?;
         let is_empty = !selected.reads_earlier_records() && selected.answer().is_at_end().map_err(refusal)?;
         let answer = selected.answer();
+        answer.set_next_step(NEXT_STEP);
         let note = match answer.known_damage().first() {
             Some(damage) if asked.partial => {
                 Some([vec![format!("The answer is incomplete: {damage}")], answer.warnings()].concat().join("; "))

@@ -38,6 +38,30 @@ fn a_range_that_begins_inside_a_gap_names_it_until_it_is_filled() {
 }
 
 #[test]
+fn the_losses_of_one_cause_are_one_line_with_a_next_step_that_works() {
+    const TOTAL: &str = "lost on every side: 4 messages in 3 ranges, from 2026-09-21T14:13:20.009";
+    let folder = Folder::new();
+    folder.capture("day", mold_packets(1, 1, (1..=80).filter(|number| ![10, 20, 21, 30].contains(number))));
+    folder.ends(0, "feed arbitrate day --out store");
+    for input in ["store", "day"] {
+        for command in ["query", "export --force --out part.pcap", "tables --out lake --feed f --box a"] {
+            let err = folder.ends(0, &format!("store {command} {input}")).err;
+            let lines: Vec<&str> = err.lines().filter(|line| line.contains("warning: lost")).collect();
+            assert!(lines.len() == 1 && lines[0].contains(TOTAL), "{command} {input}: {err}");
+            assert!(lines[0].ends_with(&format!("; next: sluice ./{input}")), "{err}");
+        }
+        folder.ends(1, &format!("./{input} --check"));
+    }
+    let single = folder.ends(0, "store query store --sequence 5..15").err;
+    assert!(single.contains(": message 10 of moldudp64/") && single.contains("/r0, from 2026-"), "{single}");
+    let server = Server::start(&folder.path("store"), &[]);
+    for path in ["?limit=1", "/../streams"] {
+        let answer = text(&server.curl(path, &["--include"]).2);
+        assert!(answer.contains(TOTAL) && answer.matches("; next: GET /coverage").count() == 1, "{answer}");
+    }
+}
+
+#[test]
 fn a_gap_before_the_end_mark_lasts_until_that_mark() {
     let folder = Folder::new();
     let end = mold::header(mold::packet(1, 1, mold::body).first_chunk().unwrap(), 41, 0xffff);

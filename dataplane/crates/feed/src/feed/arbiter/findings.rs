@@ -74,6 +74,12 @@ impl fmt::Display for Notice {
                 let ([a, b], remedy) = (sources.map(name), remedy(sources));
                 write!(f, "{a} and {b} are no copies: they are at {at_a} and at {at_b} of {session}: {remedy}")
             }
+            Notice::WrongRun { session, run, side, sequences: [first, last] } if first == last => {
+                write!(
+                    f,
+                    "side {side} has missed a restart: message {first} of {session}/r{run} belongs to the next run"
+                )
+            }
             Notice::WrongRun { session, run, side, sequences: [first, last] } => write!(
                 f,
                 "side {side} has missed a restart: messages {first} to {last} of {session}/r{run} belong to the next run"

@@ -92,7 +92,7 @@ impl<H: Host> Reader<H> {
         let times = (from_ns, i64::MAX);
         let warnings =
             coverage::warnings(&self.store.path, &FileNotes::default(), times, only, |loss| !comes_as_gap(loss));
-        self.store_warnings = warnings.lines;
+        self.store_warnings = warnings.lines(&coverage::verdict_command(&self.store.path));
     }
 
     /// The capture time at which a reader begins with this sequence, if the store has it.

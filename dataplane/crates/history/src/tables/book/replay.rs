@@ -14,6 +14,7 @@ use crate::tables::layout::Layout;
 use crate::tables::message::Unread;
 use crate::tables::stream::Stream;
 use crate::tables::tally::Tally;
+use crate::units::message_range;
 
 pub(super) struct Replay {
     pub venue: Venue,
@@ -161,7 +162,7 @@ impl Replay {
         let gap = self.gaps.range(first..).next().filter(|(_, gap)| gap.first <= Some(last));
         let otherwise = if self.is_after_damage { Cause::Damaged } else { Cause::NotProved };
         let cause = gap.map_or(otherwise, |(_, gap)| gap.cause);
-        format!("{}: messages {first} to {last} of {}", cause.text(), self.name)
+        format!("{}: {} of {}", cause.text(), message_range(first, last), self.name)
     }
 
     /// Marks each order book as stale if a time between the last two messages is "not proved".

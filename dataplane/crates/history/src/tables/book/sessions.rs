@@ -8,7 +8,7 @@ use crate::store::coverage::{ALL_TIMES, Span};
 use crate::store::{Answer, Selection, StoreError, StreamInfo, is_unplaced};
 use crate::tables::stream::name_and_run;
 use crate::tables::streams::Lookup;
-use crate::units::NANOS_PER_SECOND;
+use crate::units::{NANOS_PER_SECOND, message_range};
 use crate::wire::framing::marks::Marks;
 use crate::wire::tri::{FLAG_LATE_FILL, RecordHeader};
 
@@ -51,7 +51,7 @@ impl Session {
         let is_own = |loss: &&Span| self.runs.iter().any(|run| loss.stream.as_ref() == Some(&run.key));
         let loss = losses.iter().filter(is_own).find(|loss| loss.first.is_some_and(|at| at <= self.window.last))?;
         let (first, last) = loss.first.zip(loss.last).filter(|_| !told.contains(loss))?;
-        Some(format!("{}: messages {first} to {last} of {name}", loss.cause.text()))
+        Some(format!("{}: {} of {name}", loss.cause.text(), message_range(first, last)))
     }
 }
 

@@ -21,7 +21,7 @@ pub use manifest::maintenance::repair;
 pub use manifest::notes::{FileProgress, Notes};
 pub use report::{Cause, Channel, DayRange, Report, Span, State};
 pub use time_range::ALL_TIMES;
-pub use verdict::query_warnings::{Warnings, pruned_start, warnings};
+pub use verdict::query_warnings::{Warnings, pruned_start, verdict_command, warnings};
 pub(super) use verdict::query_warnings::{losses_among, not_restored, warnings_of};
 #[cfg(feature = "cli")]
 pub(super) use verdict::store_facts::kept_from;

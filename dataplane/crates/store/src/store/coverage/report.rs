@@ -174,7 +174,7 @@ impl Cause {
             Cause::Damaged => "damaged or deleted",
             Cause::LostOnThisHost => "lost on this host",
             Cause::NotRunning => "sluice was not running",
-            Cause::LostOnAllSides => "lost on all sides",
+            Cause::LostOnAllSides => "lost on every side",
             Cause::ImportNotEnded => "import not ended",
             Cause::LateStart => "late start",
             Cause::EndMissing => "end missing",

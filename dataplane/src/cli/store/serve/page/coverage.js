@@ -51,7 +51,7 @@ function timeLine(report, link) {
         span.detail,
       ];
     };
-    return [table(["state", "time", "stream", "#sequences", "#messages", "detail"], shown.map(row)), ...more(spans.length, SPANS_MAX, "spans")];
+    return [table(["state", "time", "stream", "#sequence numbers", "#messages", "detail"], shown.map(row)), ...more(spans.length, SPANS_MAX, "ranges")];
   }
 
   const ranksOf = (spans) => new Set(spans.map((span) => ranks.get(span.cause)));

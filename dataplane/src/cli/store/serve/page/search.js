@@ -4,7 +4,9 @@
   const ROWS = 100;
   const ROWS_MAX = 1000;
   // More of a body is left to the files.
-  const BODY_DIGITS_MAX = 128;
+  const BODY_CHARACTERS_MAX = 128;
+  // Fewer bytes are often printable by chance.
+  const TEXT_BYTES_MIN = 4;
   const FORMATS = [["CSV", "csv"], ["JSON lines", "jsonl"], ["pcapng", "pcapng"], ["pcap", "pcap"], ["Parquet", "parquet"], ["Arrow", "arrow"]];
   const COLUMNS = ["#arrival", "captured", "stream", "kind", "side", "#sequence", "#bytes", "message"];
   // The own columns of a table that the page shows. The files have all.
@@ -19,11 +21,21 @@
   }
 
   const shown = (value) => (value !== null && typeof value === "object" ? JSON.stringify(value) : String(value ?? ""));
-  const cut = (digits) => (digits.length > BODY_DIGITS_MAX ? `${digits.slice(0, BODY_DIGITS_MAX)}…` : digits);
+  const cut = (text) => (text.length > BODY_CHARACTERS_MAX ? `${text.slice(0, BODY_CHARACTERS_MAX)}…` : text);
 
-  // A decoded message as "trade: symbol=AWP price=6.6400". Other bytes are hexadecimal.
+  // A body of printable characters is text in quotes, so that nobody takes it for digits. Any other body stays hexadecimal.
+  function body(digits) {
+    const bytes = Uint8Array.from(digits.match(/../g) ?? [], (pair) => parseInt(pair, 16));
+    const text = new TextDecoder("utf-8", { ignoreBOM: true }).decode(bytes);
+    return bytes.length >= TEXT_BYTES_MIN && !/[\p{C}\uFFFD]/u.test(text) ? `"${cut(text)}"` : cut(digits);
+  }
+
+  // The server's warnings without their times and their next step, because the time line shows both.
+  const totals = (note) => note?.replace(/[,:]? from [^;]*; next: GET \/coverage/g, "");
+
+  // A decoded message as "trade: symbol=AWP price=6.6400".
   function message({ table: name, fields }) {
-    if (name === "other") return cut(fields.body);
+    if (name === "other") return body(fields.body);
     const pairs = Object.entries(fields).filter(([, value]) => value !== null).map(([field, value]) => `${field}=${shown(value)}`);
     return `${name}: ${pairs.join(" ")}`;
   }
@@ -31,7 +43,7 @@
   function ofRecords(records) {
     const row = (record) => {
       const lost = record.last ? `${BigInt(record.last) - BigInt(record.sequence) + 1n} missing` : "";
-      const content = lost ? [lost, { class: "bad" }] : record.messages.map(message).join("; ") || cut(record.body);
+      const content = lost ? [lost, { class: "bad" }] : record.messages.map(message).join("; ") || body(record.body);
       const sequence = record.last ? `${record.sequence}..${record.last}` : record.sequence;
       return [record.arrival, record.capture_time, record.stream, record.kind, record.side, sequence, record.bytes, content];
     };
@@ -83,7 +95,7 @@
       stream.absent ? link(count(stream.absent), { stream: stream.key, gaps: 1 }) : "0",
     ];
     at("held").textContent = `The store has ${store.streams.length} stream${store.streams.length === 1 ? "" : "s"}, from ${time(store.time_min)} to ${time(store.time_max)} UTC`;
-    at("streams").replaceChildren(table(["stream", "from", "to", "#sequences", "#messages", "#missing"], store.streams.map(row), ROWS_MAX));
+    at("streams").replaceChildren(table(["stream", "from", "to", "#sequence numbers", "#messages", "#missing"], store.streams.map(row), ROWS_MAX));
     at("store").hidden = false;
   }
 
@@ -146,7 +158,7 @@
       }
       await eachLine(answer, (line) => found.push(JSON.parse(line)));
       const count = found.length < limit ? `${found.length} ${unit}` : `The first ${found.length} ${unit}`;
-      const note = answer.headers.get("Sluice-Note");
+      const note = totals(answer.headers.get("Sluice-Note"));
       if (asked.has("partial")) tell(`${count}, as far as the store has them. ${note ?? ""}`.trim(), true);
       else tell(note && found.length ? `${count}. Warning: ${note}` : note ?? count, Boolean(note));
     } catch (error) {

@@ -4,6 +4,7 @@
 //! so the command takes them from the writer and gives them to the reader.
 
 use std::collections::HashMap;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::evidence::{Evidence, add_mark};
@@ -13,31 +14,46 @@ use crate::wire::framing::marks::Marks;
 
 /// The facts that a manifest would have. The default has none, as for a store in a directory.
 #[derive(Clone, Debug, Default)]
-pub struct FileNotes(Arc<[Fact<'static>]>);
+pub struct FileNotes {
+    facts: Arc<[Fact<'static>]>,
+    capture: Option<PathBuf>,
+}
 
 impl FileNotes {
     /// `None` for a directory.
     pub fn of(notes: &Notes) -> Option<FileNotes> {
         let pending = lock(&notes.pending);
-        notes.file.is_none().then(|| FileNotes(pending.closed.iter().cloned().chain(pending.evidence()).collect()))
+        notes.file.is_none().then(|| FileNotes {
+            facts: pending.closed.iter().cloned().chain(pending.evidence()).collect(),
+            capture: None,
+        })
+    }
+
+    /// Adds the path of the capture, which warnings name in place of the file without a name.
+    pub fn with_capture(self, path: &Path) -> FileNotes {
+        FileNotes { capture: Some(path.into()), ..self }
+    }
+
+    pub(crate) fn capture(&self) -> Option<&Path> {
+        self.capture.as_deref()
     }
 
     /// By the keys of their streams.
     pub fn marks(&self) -> HashMap<String, Marks> {
         let mut all = HashMap::new();
-        self.0.iter().for_each(|fact| add_mark(&mut all, fact));
+        self.facts.iter().for_each(|fact| add_mark(&mut all, fact));
         all
     }
 
     /// The calls of [`Notes::kept_damaged`].
     pub fn kept_damaged(&self) -> impl Iterator<Item = (u64, (i64, i64))> {
-        self.0.iter().filter_map(|fact| match Evidence::parse(fact)? {
+        self.facts.iter().filter_map(|fact| match Evidence::parse(fact)? {
             (_, Evidence::Damaged(packets, times)) => Some((packets, times)),
             _ => None,
         })
     }
 
     pub(crate) fn facts(&self) -> &[Fact<'static>] {
-        &self.0
+        &self.facts
     }
 }

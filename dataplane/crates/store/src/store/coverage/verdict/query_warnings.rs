@@ -12,19 +12,36 @@ use crate::store::coverage::report::{Cause, Span};
 use crate::store::coverage::time_range::{ALL_TIMES, TimeRange};
 use crate::store::segments::holes::whole_file;
 use crate::store::segments::scan::Damage;
-use crate::units::counted;
+use crate::units::{counted, message_range, quoted};
 use crate::values::day::instant;
-
-/// Most losses that get a line of their own.
-const LOSSES_NAMED: usize = 10;
 
 /// What can be missing in a result that counts as complete.
 #[derive(Clone, Debug, Default)]
 pub struct Warnings {
-    /// For the user. Their number is limited.
-    pub lines: Vec<String>,
     /// All losses and unproved times, by time.
     pub losses: Vec<Span>,
+    /// One line for each cause of silence.
+    silences: Vec<String>,
+    /// Lines about the store as a whole, such as its retention.
+    of_store: Vec<String>,
+}
+
+impl Warnings {
+    /// One line for each cause. `next_step` tells the user how to see the single losses.
+    pub fn lines(&self, next_step: &str) -> Vec<String> {
+        let mut by_cause = BTreeMap::<Cause, Vec<&Span>>::new();
+        self.losses.iter().for_each(|loss| by_cause.entry(loss.cause).or_default().push(loss));
+        let causes = by_cause.values().map(|losses| cause_line(losses)).chain(self.silences.iter().cloned());
+        self.of_store.iter().cloned().chain(causes.map(|line| format!("{line}; next: {next_step}"))).collect()
+    }
+}
+
+/// The command that prints the verdict of a store or a capture.
+pub fn verdict_command(path: &Path) -> String {
+    let path = path.to_string_lossy().replace(char::is_control, "?");
+    // A bare name, such as `store`, can also be the name of a command.
+    let is_ambiguous = path.starts_with('-') || !path.contains(['/', '.']);
+    format!("sluice {}{}", if is_ambiguous { "./" } else { "" }, quoted(&path))
 }
 
 /// The damage of a start in a time that only some parts still have, or that was not restored. `i64::MIN` is no start.
@@ -59,10 +76,10 @@ pub(crate) fn warnings_of(
     is_selected: impl Fn(&Span) -> bool,
 ) -> Warnings {
     let times: (i64, i64) = question.asked().into();
-    let Warnings { lines, losses } = losses_among(store, notes, question, stream, is_selected);
+    let Warnings { losses, of_store, .. } = losses_among(store, notes, question, stream, is_selected);
     let pruned = (!TimeRange::from(times).has_start()).then(|| pruned_after(store, times.0)).flatten();
-    let lines = pruned.into_iter().chain(lines).chain(silences(store, times, stream));
-    Warnings { lines: lines.chain(crate::store::parts::other_stores(store)).collect(), losses }
+    let of_store = pruned.into_iter().chain(of_store).chain(crate::store::parts::other_stores(store)).collect();
+    Warnings { losses, silences: silences(store, times, stream), of_store }
 }
 
 /// As [`warnings`], without retention and silent channels.
@@ -75,52 +92,51 @@ pub(crate) fn losses_among(
 ) -> Warnings {
     let is_open = question.asked().is_open();
     let restored = RestoredTimes::read(store).filter(|restored| is_open && restored.times != [ALL_TIMES]);
-    let mut lines = Vec::from_iter(restored.map(|restored| restored.text()));
+    let mut of_store = Vec::from_iter(restored.map(|restored| restored.text()));
     let mut losses = match losses(store, notes, question, stream) {
         Ok(losses) => losses,
         // A reader can wait for its store.
         Err(StoreError::NoStore(_)) => Vec::new(),
         Err(error) => {
-            lines.extend((!error.is_not_found()).then(|| format!("losses are unknown: {error}")));
+            of_store.extend((!error.is_not_found()).then(|| format!("losses are unknown: {error}")));
             Vec::new()
         }
     };
     // A reader returns these as damage.
     losses.retain(|loss| !matches!(loss.cause, Cause::Damaged | Cause::ImportNotEnded | Cause::Pruned));
     losses.retain(is_selected);
-    if losses.len() > LOSSES_NAMED {
-        lines.extend(total_lines(&losses));
-    }
-    lines.extend(losses.iter().take(LOSSES_NAMED).map(loss_line));
-    Warnings { lines, losses }
+    Warnings { losses, silences: Vec::new(), of_store }
 }
 
-fn loss_line(loss: &Span) -> String {
-    let what = match (loss.stream.as_deref().map(str::escape_debug), loss.first.zip(loss.last)) {
-        (Some(key), Some((first, last))) => format!("messages {first} to {last} of {key}, "),
-        (Some(key), None) => format!("{key}, "),
-        (None, _) => String::new(),
+/// The line for all losses of one cause. It has their detail only if they share it.
+fn cause_line(losses: &[&Span]) -> String {
+    let Span { cause, detail, .. } = losses[0];
+    let what = match losses {
+        [loss] => single_loss(loss),
+        _ => Some(total(losses)),
     };
-    let detail = if loss.detail.is_empty() { String::new() } else { format!(": {}", loss.detail) };
-    format!("{}: {what}from {} to {}{detail}", loss.cause.text(), instant(loss.from_ns), instant(loss.to_ns))
+    let what = what.map_or(String::new(), |what| format!("{what}, "));
+    let times = losses.iter().map(|loss| loss.times()).fold(losses[0].times(), TimeRange::hull);
+    let is_shared = !detail.is_empty() && losses.iter().all(|loss| loss.detail == *detail);
+    let detail = if is_shared { format!(": {detail}") } else { String::new() };
+    format!("{}: {what}from {} to {}{detail}", cause.text(), instant(times.from_ns), instant(times.to_ns))
 }
 
-/// One line for each cause.
-fn total_lines(losses: &[Span]) -> impl Iterator<Item = String> {
-    let mut by_cause = BTreeMap::<Cause, Vec<&Span>>::new();
-    losses.iter().for_each(|loss| by_cause.entry(loss.cause).or_default().push(loss));
-    by_cause.into_iter().map(|(cause, losses)| {
-        let times = losses.iter().map(|loss| loss.times()).reduce(TimeRange::hull).expect("a cause has a loss");
-        let messages = losses.iter().filter_map(|loss| loss.messages).reduce(u64::saturating_add);
-        format!(
-            "{}: {}{} in all, from {} to {}: `sluice store coverage --json` lists each",
-            cause.text(),
-            counted(losses.len() as u64, "span"),
-            messages.map_or(String::new(), |messages| format!(" with {}", counted(messages, "message"))),
-            instant(times.from_ns),
-            instant(times.to_ns)
-        )
+fn single_loss(loss: &Span) -> Option<String> {
+    let stream = loss.stream.as_deref()?.escape_debug();
+    Some(match loss.first.zip(loss.last) {
+        Some((first, last)) => format!("{} of {stream}", message_range(first, last)),
+        None => stream.to_string(),
     })
+}
+
+fn total(losses: &[&Span]) -> String {
+    let ranges = counted(losses.len() as u64, "range");
+    let bound = if losses.iter().all(|loss| loss.messages.is_some()) { "" } else { "at least " };
+    match losses.iter().filter_map(|loss| loss.messages).reduce(u64::saturating_add) {
+        Some(messages) => format!("{bound}{} in {ranges}", counted(messages, "message")),
+        None => ranges,
+    }
 }
 
 fn pruned_after(store: &Path, start_ns: i64) -> Option<String> {
@@ -132,5 +148,34 @@ impl Cause {
     /// Whether a query's damage names this cause. The released type has no field for it.
     pub fn explains(self, damage: &Damage) -> bool {
         damage.what.starts_with(self.text())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_total_claims_only_what_holds_for_all_its_losses() {
+        let loss = |cause, detail: &str| Span::during(cause, (1, 2), detail.into());
+        let losses = vec![
+            loss(Cause::NotRunning, "killed").with_numbers("s/r0", (3, 4)),
+            loss(Cause::NotProved, "no end mark"),
+            loss(Cause::NotRunning, ""),
+            loss(Cause::NotProved, "no end mark"),
+        ];
+        let times = format!("from {} to {}", instant(1), instant(2));
+        let expected = [
+            format!("sluice was not running: at least 2 messages in 2 ranges, {times}; next: STEP"),
+            format!("not proved: 2 ranges, {times}: no end mark; next: STEP"),
+        ];
+        assert_eq!(Warnings { losses, ..Warnings::default() }.lines("STEP"), expected);
+    }
+
+    #[test]
+    fn the_next_step_can_be_pasted_into_a_shell() {
+        for (path, word) in [("store", "./store"), ("a.pcap", "a.pcap"), ("-a.tri", "./-a.tri"), ("/a b", "'/a b'")] {
+            assert_eq!(verdict_command(Path::new(path)), format!("sluice {word}"));
+        }
     }
 }

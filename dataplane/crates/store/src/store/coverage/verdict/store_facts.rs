@@ -326,7 +326,8 @@ impl StoreFacts {
         let path = part.path.display();
         if faults.has_bad_spans {
             let command = part.repair_command();
-            self.warnings.push(format!("the spans of {path} are missing or damaged: run `{command}`"));
+            self.warnings
+                .push(format!("the manifest's list of ranges in {path} is missing or damaged: run `{command}`"));
         }
         self.facts.is_running |= part.is_live;
         let doubt = match &part.found {
@@ -470,12 +471,28 @@ fn silent_lines<'a>(notes: impl Iterator<Item = &'a Fact<'static>>) -> Vec<Strin
         let known = longest.entry(&note.key).or_insert(note);
         *known = std::cmp::max_by_key(*known, note, |note| (note.numbers.1 != 0, length(note)));
     }
-    let line = |note: &&Fact<'_>| {
-        let (from, to) = (instant(note.times.0), instant(note.times.1));
-        format!("channel {} was silent from {from} to {to}: {}", note.key, silent_text(note))
-    };
     let more = (longest.len() > SILENT_SHOWN).then(|| format!("{} channels were silent in all", longest.len()));
-    longest.values().take(SILENT_SHOWN).map(line).chain(more).collect()
+    longest.values().take(SILENT_SHOWN).map(|note| silent_line(note)).chain(more).collect()
+}
+
+fn silent_line(note: &Fact<'_>) -> String {
+    let (from, to) = (instant(note.times.0), instant(note.times.1));
+    format!("channel {} was silent from {from} to {to}: {}", note.key, silent_text(note))
+}
+
+/// One line for each cause of these silences.
+fn silent_totals(notes: &[Fact<'static>]) -> Vec<String> {
+    let mut by_cause = BTreeMap::<String, Vec<&Fact<'static>>>::new();
+    notes.iter().for_each(|note| by_cause.entry(silent_text(note)).or_default().push(note));
+    let line = |(cause, notes): (String, Vec<&Fact<'static>>)| {
+        let channels = BTreeSet::from_iter(notes.iter().map(|note| &note.key)).len();
+        if channels == 1 {
+            return silent_lines(notes.into_iter()).concat();
+        }
+        let (from, to) = notes.iter().map(|note| note.times).fold(notes[0].times, around);
+        format!("silent: {channels} channels, from {} to {}: {cause}", instant(from), instant(to))
+    };
+    by_cause.into_iter().map(line).collect()
 }
 
 /// The warnings about channels that were silent in a time. With a stream's key, only about its channel.
@@ -494,7 +511,7 @@ pub(crate) fn silences(path: &Path, times: (i64, i64), stream: Option<&str>) -> 
         let own: Vec<&str> = own.flat_map(|channel| addresses(&channel.groups)).collect();
         notes.retain(|note| addresses(&note.key).any(|address| own.contains(&address)));
     }
-    silent_lines(notes.iter())
+    silent_totals(&notes)
 }
 
 pub(crate) fn pruned_text(from_ns: i64) -> String {
@@ -543,4 +560,21 @@ pub fn complete_from(path: &Path) -> Option<i64> {
     let mut parts: Vec<_> = parts.collect();
     parts.sort_unstable();
     parts.pop()?.0.filter(|&from| parts.iter().any(|(_, oldest)| oldest.is_some_and(|(_, time)| time < from)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn channels_that_are_silent_for_one_cause_share_a_line() {
+        let silence = |groups, packets, times| Fact::new(Kind::Silent, groups, (packets, 0), times);
+        let lines = silent_totals(&[silence("A=a", 1, (1, 2)), silence("A=b", 1, (3, 4)), silence("A=c", 0, (1, 4))]);
+        let times = format!("from {} to {}", instant(1), instant(4));
+        let expected = [
+            format!("channel A=c was silent {times}: it had sent no packet since the start"),
+            format!("silent: 2 channels, {times}: other channels were live"),
+        ];
+        assert_eq!(lines, expected);
+    }
 }

@@ -71,6 +71,7 @@ pub struct Answer {
     stream_times: Option<StreamTimes>,
     notes: coverage::FileNotes,
     warnings: OnceLock<coverage::Warnings>,
+    next_step: Option<&'static str>,
 }
 
 struct Part {
@@ -133,6 +134,7 @@ impl Answer {
             stream_times: None,
             notes: coverage::FileNotes::default(),
             warnings: OnceLock::new(),
+            next_step: None,
         }
     }
 

@@ -15,12 +15,19 @@ fn session(key: &str) -> &str {
 }
 
 impl Answer {
-    /// Lines for the user that name each loss of the feed in the selection, and each time that no sequence proves.
-    /// They do not make the answer incomplete. Of more than ten losses, they give the totals and the first ten.
+    /// Lines for the user about the losses of the feed in the selection, and about times that no sequence number proves.
+    /// They do not make the answer incomplete. Each cause has one line, with its only loss or with the total of several.
     ///
     /// The first call after a selection reads the store's coverage. [`Selection`] has an example.
     pub fn warnings(&self) -> Vec<String> {
-        self.judged().lines.clone()
+        let command = coverage::verdict_command(self.notes.capture().unwrap_or(&self.path));
+        self.judged().lines(self.next_step.unwrap_or(&command))
+    }
+
+    /// Replaces the command at the end of each warning, for a user on another host.
+    #[doc(hidden)]
+    pub fn set_next_step(&mut self, next_step: &'static str) {
+        self.next_step = Some(next_step);
     }
 
     /// All losses behind [`Answer::warnings`].

@@ -181,7 +181,8 @@ impl Admission {
             }
             let line = warnings.line(match reason {
                 Reason::Ahead => "the running capture has not passed these numbers, and their session is not over",
-                Reason::NeedsRun => "the session has no free run number: stop the capture, and repeat the command",
+                Reason::NeedsRun => "while the capture is running, at most 399 repairs can add runs to one session, and no free run number is left: \
+                     stop the capture, and repeat the command",
                 Reason::TwoNumberings => {
                     "the numbers began again during an outage, so the stored run mixes two runs: keep the input, or import it into a new store"
                 }
