@@ -1,4 +1,4 @@
-"""Whether a store or a capture is complete. The judge of the commands decides; this module only reads its report."""
+"""Whether a store or a capture is complete. The verdict comes from the same code as that of the commands."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _USAGE = 2
 
 
 class Span(NamedTuple):
-    """A time with one cause. One that reaches into the asked time keeps all its times and sequences."""
+    """A range with one cause. It is listed in full, even if only a part of it lies in the selected time."""
 
     channel: str | None
     """None if it can concern each channel."""
@@ -54,7 +54,7 @@ class Coverage:
     spans: list[Span]
     """All spans of each channel, also the complete ones."""
     day: date | None
-    """The trading day that was judged."""
+    """The trading day that was checked."""
     proved_ns: tuple[int, int] | None
     """The part of the asked time that the verdict covers, if the data is cut at an edge of that time."""
     warnings: list[str]

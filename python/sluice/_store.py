@@ -164,7 +164,7 @@ class Store:
             if not (os.path.isfile(self._path) and ".pcap" in os.path.basename(self._path)):
                 raise
             command = f"sluice feed arbitrate {self._shown} --out DIR"
-            advice = f'"{command}" makes a store of it, and sluice.coverage(path) judges it'
+            advice = f'"{command}" makes a store of it, and sluice.coverage(path) checks it'
             raise type(error)(f"{self._shown} is a capture: {advice}") from error
         self._times = reading.times
         self._streams = [

@@ -71,7 +71,7 @@ class TableStream:
 
     @property
     def lost(self) -> int:
-        """The sequences in the gaps that meet the selection, at the last reading. They can be of any table."""
+        """How many sequence numbers the selection lacked at the last reading. They can belong to any table."""
         return self._reading.lost if self._reading is not None else 0
 
     @property

@@ -41,7 +41,7 @@ pub fn start_at(start: &Bound<'_, PyAny>) -> PyResult<StartAt> {
         Ok("latest") => Ok(StartAt::Latest),
         Ok("new" | "head") => Ok(StartAt::Head),
         _ => Err(wrong(format!(
-            "start = {}, but it is \"oldest\", \"latest\", \"new\" or the sequence of a record",
+            "start = {}, but it is \"oldest\", \"latest\", \"new\" or the sequence number of a record",
             start.repr()?
         ))),
     }

@@ -27,7 +27,7 @@ pub struct Args {
     /// One JSON object instead of lines.
     #[arg(long)]
     pub json: bool,
-    /// The file is for this host: problems of the host also count as errors (exit code 2).
+    /// Treat problems of this host as errors too, because the configuration will be used here (exit code 2).
     #[arg(long)]
     pub here: bool,
     /// First print cores with their workers, links, memory, threads, descriptors and ports, like run --explain.

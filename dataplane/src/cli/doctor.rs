@@ -28,7 +28,7 @@ pub struct Args {
     /// The configuration to check the host for. Without it, the general checks run.
     #[arg(value_parser = values::path_argument())]
     pub config: Option<PathBuf>,
-    /// Check a captured host: a folder that --capture wrote. Uses the configuration in the folder, unless CONFIG is given.
+    /// Check another host, from the folder that --capture wrote there. Uses the configuration in the folder, unless CONFIG is given.
     #[arg(long, value_name = "DIR", conflicts_with_all = ["capture", "trial_bind"], value_parser = values::path_argument())]
     pub from: Option<PathBuf>,
     /// Write the collected data into a new folder, for a bug report. Read it before you send it.

@@ -58,7 +58,7 @@ struct Program {
 /// The commands.
 #[derive(Subcommand, Debug)]
 enum Noun {
-    /// Capture feeds, serve rings and serve ledgers, as a configuration file says.
+    /// Capture feeds, serve rings and serve ledgers, as a configuration file describes.
     Run(run::Args),
     /// Write a configuration that captures the feed of a capture file on this host. Needs no root.
     Init(init::Args),
@@ -72,7 +72,7 @@ enum Noun {
     Stat(stat::Flags),
     /// Print the data-quality report of a day, for each feed.
     Report(report::Args),
-    /// Watch a running process in this terminal: rates, counters, sides, stores, rings, ledgers, health.
+    /// Watch a running process in this terminal: rates, counters, lines, stores, rings, ledgers, health.
     Top(top::Args),
     /// Check, merge, decode and play captures of data feeds.
     #[command(subcommand)]

@@ -11,15 +11,17 @@ use crate::values::{self, TimeRange, time_range};
 /// The flags that go with each `--time`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct DayArgs {
-    /// A trading day in place of --time: a date, or `last` for the newest day whose close has passed.
+    /// Select a trading day instead of --time: a date, or `last` for the newest day whose close has passed.
     ///
-    /// With trading hours, the day has the sessions that end on this date in their zone, and half of the closed time on both sides.
-    /// Without hours, it has the runs that begin on this date in UTC, and the protocol needs an end mark. `last` always needs hours.
+    /// If the feed has trading hours, the day consists of the sessions that end on this date in the feed's time zone. It also includes
+    /// half of the closed period before them, and half of the one after them. Without trading hours, the day consists of the runs that
+    /// begin on this date in UTC, which works only if the protocol has an end mark. `last` always needs trading hours.
     #[arg(long, value_name = "DATE", conflicts_with = "time")]
     pub day: Option<AskedDay>,
     /// Take the trading hours from the [feed.hours] of this file, and not from the store.
     ///
-    /// A channel gets the hours of the feed that has its group, or of the only feed. The file needs no other key.
+    /// Each channel uses the hours of the feed that lists its group. If the file contains only one feed, all channels use its hours.
+    /// The file needs no other setting.
     #[arg(long, value_name = "SITE.toml", value_parser = site_hours)]
     pub hours: Option<SiteHours>,
 }
@@ -30,7 +32,8 @@ pub(crate) fn site_hours(path: &str) -> Result<SiteHours, String> {
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct QuestionArgs {
-    /// Judge these capture times, as in `store query`. A date is the complete day in UTC. Without it, each session must be whole.
+    /// Check only this range of capture times, written as in `store query`. A date means that whole day in UTC. Without this flag, each
+    /// session must be complete from its start to its end.
     #[arg(long, value_name = "A..B", value_parser = time_range, allow_hyphen_values = true)]
     time: Option<TimeRange>,
     #[command(flatten)]
@@ -38,7 +41,8 @@ pub(crate) struct QuestionArgs {
     /// Leave a channel out of the verdict, such as a retired one. Give its name or one of its groups. You can repeat this flag.
     #[arg(long, value_name = "NAME")]
     without: Vec<String>,
-    /// This group is quiet by design: its gaps count, but its silence does not. You can repeat this flag.
+    /// Do not report the silence of this group, for example a snapshot group that rarely sends. Its gaps still count as losses. You can
+    /// repeat this flag.
     #[arg(long, value_name = "ADDRESS:PORT", value_parser = values::socket)]
     quiet_group: Vec<SocketAddr>,
 }

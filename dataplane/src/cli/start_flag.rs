@@ -8,7 +8,7 @@ use super::Failure;
 use crate::appliance::host_check::start::Start;
 
 /// The help of `--as`.
-pub(super) const HELP: &str = "Check for this kind of start. By default it is the service if sluice.service runs CONFIG, and otherwise the caller";
+pub(super) const HELP: &str = "Whether to check a start by sluice.service, or by you from this shell. The default is the service if it runs CONFIG";
 
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum As {

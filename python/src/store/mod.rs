@@ -62,7 +62,7 @@ impl Asked {
     fn refused(&self, error: StoreError) -> PyErr {
         match error {
             StoreError::Stream { candidates, .. } if self.sequence.is_some() && self.stream.is_none() => {
-                wrong(format!("sequences belong to a stream: give stream = one of {}", candidates.join(", ")))
+                wrong(format!("sequence numbers belong to a stream: give stream = one of {}", candidates.join(", ")))
             }
             StoreError::Stream { .. } | StoreError::Unsupported(_) => wrong(error),
             StoreError::NoStore(_) => PyFileNotFoundError::new_err(error.to_string()),

@@ -34,10 +34,11 @@ pub struct Args {
     /// The address for requests (UDP). Every host that reaches it gets an answer, so use an address of your own network.
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:17000", value_parser = values::listen)]
     pub listen: std::net::SocketAddr,
-    /// Answer only from streams whose key contains this text, or of this multicast group. Needed when several channels share a session.
+    /// Answer only from streams whose name contains this text, or of this multicast group. Needed when several channels share a
+    /// session.
     #[arg(long, value_name = "TEXT", default_value = "")]
     pub stream: String,
-    /// End with exit code 0 although requests met damaged or missing parts of the store.
+    /// Exit with code 0 even if requests asked for damaged or missing parts of the store.
     #[arg(long)]
     pub partial: bool,
 }
@@ -121,7 +122,7 @@ pub fn run(args: Args) -> Outcome {
     let signals = take_signals()?;
     if !server.as_ref().is_some_and(RequestServer::has_streams) {
         let named =
-            if args.stream.is_empty() { String::new() } else { format!(" whose key contains {:?}", args.stream) };
+            if args.stream.is_empty() { String::new() } else { format!(" whose name contains {:?}", args.stream) };
         let store = args.store.display();
         eprintln!("sluice: {store} has no MoldUDP64 stream{named} yet: until then, requests get no answer");
     }
@@ -152,7 +153,7 @@ pub fn run(args: Args) -> Outcome {
                 Answer::Ambiguous => {
                     if counts.ambiguous == 0 {
                         eprintln!(
-                            "sluice: several streams of this session have different messages with the requested numbers: choose one with --stream"
+                            "sluice: several streams of this session have different messages with the requested sequence numbers: choose one with --stream"
                         );
                     }
                     counts.ambiguous += 1;

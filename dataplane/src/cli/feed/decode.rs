@@ -48,8 +48,8 @@ pub struct Args {
     /// The command replaces only a file that it has written itself.
     #[arg(long, value_name = "FILE", value_parser = crate::values::path_argument())]
     out: Option<PathBuf>,
-    /// How the feed numbers its packets: a name that `sluice feed protocols` lists, or a file FILE.toml with a [[protocol]]. `auto`
-    /// finds it out from the first packets.
+    /// The feed's protocol: a name that `sluice feed protocols` lists, or a file FILE.toml with a [[protocol]]. `auto` detects it from
+    /// the first packets.
     #[arg(long, value_name = "NAME", default_value = "auto", value_parser = protocol::argument)]
     pub protocol: protocol::Transport,
 }

@@ -37,13 +37,13 @@ pub struct Args {
     /// The protocol: `deep` or `tops` of IEX, a name that `sluice feed protocols` lists, or a file FILE.toml with a [[protocol]].
     #[arg(long, value_name = "NAME", value_parser = spoken)]
     pub protocol: Spoken,
-    /// Exact number of messages in the session; takes k and m.
+    /// Exact number of messages in the session, such as 20k or 1.5m.
     #[arg(long, value_parser = messages, value_name = "N")]
     pub messages: u64,
     /// Seed of all random values: the same seed gives the same file.
     #[arg(long, default_value_t = 1, value_name = "S")]
     pub seed: u64,
-    /// Number of restarts in the session. After a pause, sequence and offset begin again with the same session id.
+    /// Number of restarts in the session. After a pause, the sequence numbers and offsets restart with the same session id.
     #[arg(long, default_value_t = 0, value_name = "N")]
     pub restarts: u32,
     /// The output file: pcapng, or pcap if its name ends in .pcap; compressed if it ends in .gz or .zst. `-` is standard output.
@@ -52,7 +52,7 @@ pub struct Args {
     /// Replace --out even if it is not an earlier output of this command.
     #[arg(long)]
     pub force: bool,
-    /// Packets per second while trading, in the time of the session; takes k and m.
+    /// Packets per second while trading, in the time of the session, such as 20k or 1.5m.
     #[arg(long, default_value = "20k", value_parser = rate, value_name = "R")]
     pub rate: u64,
     /// Time of the first packet, UTC.
@@ -67,19 +67,19 @@ pub struct Args {
     /// Average number of packets between two pauses; 0 for no pause.
     #[arg(long, default_value_t = 1_000, value_name = "PACKETS")]
     pub idle_every: u64,
-    /// Copies of the feed, each on its own interface in the file. 1 is only side A.
+    /// Number of lines (copies of the feed), each on its own interface in the file. 1 writes only line A.
     #[arg(long, default_value_t = 1, value_name = "N")]
     pub sides: u8,
-    /// Destination groups, one for each side, IPv4 or IPv6 [default: 239.192.0.1, 239.192.0.2, …].
+    /// Destination groups, one for each line, IPv4 or IPv6 [default: 239.192.0.1, 239.192.0.2, …].
     #[arg(long, value_delimiter = ',', value_name = "ADDRESS")]
     pub group: Vec<IpAddr>,
-    /// Destination ports, one for each side [default: 10378].
+    /// Destination ports, one for each line [default: 10378].
     #[arg(long, value_delimiter = ',', value_name = "PORT")]
     pub port: Vec<u16>,
-    /// Source addresses, one for each side [default: 198.51.100.1, 198.51.100.2, …; for IPv6 groups 2001:db8::1, 2001:db8::2, …].
+    /// Source addresses, one for each line [default: 198.51.100.1, 198.51.100.2, …; for IPv6 groups 2001:db8::1, 2001:db8::2, …].
     #[arg(long, value_delimiter = ',', value_name = "ADDRESS")]
     pub source: Vec<IpAddr>,
-    /// VLANs, one for each side: its frames have a tag with this number [default: no tag].
+    /// VLAN ids with which the frames are tagged, one for each line [default: no tag].
     #[arg(long, value_delimiter = ',', value_name = "ID", value_parser = clap::value_parser!(u16).range(1..=4094))]
     pub vlan: Vec<u16>,
     /// Print the result as one JSON object on standard output.
@@ -117,7 +117,7 @@ fn spoken(text: &str) -> Result<Spoken, String> {
     }
 }
 
-/// A number of messages; takes k and m.
+/// A number of messages, such as 20k or 1.5m.
 fn messages(text: &str) -> Result<u64, String> {
     let least = MESSAGES_PER_RUN_MIN;
     let wrong = format!("write how many, at least {least} a run: for example \"{least}\", \"20k\" or \"1.5m\"");
@@ -125,7 +125,7 @@ fn messages(text: &str) -> Result<u64, String> {
     whole(text, messages)
 }
 
-/// A whole number of packets per second; takes k and m.
+/// A whole number of packets per second, such as 20k or 1.5m.
 fn rate(text: &str) -> Result<u64, String> {
     whole(text, values::rate(text)?)
 }

@@ -34,7 +34,7 @@ pub use self::interface as live;
 pub enum Command {
     /// Check whether captures are complete, and report the gaps, duplicates and reordering of each stream.
     Gaps(gaps::Args),
-    /// Create side A and side B from one capture, with chosen losses and delays, and a list of the losses of each side.
+    /// Create lines A and B from one capture, with chosen losses and delays, and list what each line has lost.
     Split(split::Args),
     /// Merge the A and B captures of one feed and report the messages that both have lost.
     Arbitrate(arbitrate::Args),

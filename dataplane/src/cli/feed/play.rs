@@ -28,11 +28,11 @@ pub struct Args {
     /// Captures to play: pcap or pcapng, plain or compressed; `-` reads standard input. Several are merged by timestamp.
     #[arg(required = true, value_name = "FILE", value_parser = crate::cli::path_kind::local_text)]
     pub files: Vec<String>,
-    /// Interface to send from. With one interface all frames leave there. With several, each file has its own; for a single file, the
-    /// frames of its first interface go to the first one, and so on.
+    /// Interface to send from. If you give several, the first file is sent on the first interface, and so on. With a single file, the
+    /// interfaces recorded in that file are assigned in the same way.
     #[arg(long, value_name = "IF", required = true)]
     pub interface: Vec<String>,
-    /// Frames a second for all interfaces together; takes k and m. Bursts have at most 32 frames.
+    /// Frames a second for all interfaces together, such as 20k or 1.5m. Bursts have at most 32 frames.
     #[arg(long, value_parser = values::rate, value_name = "R", conflicts_with = "speed")]
     pub rate: Option<f64>,
     /// Play at this multiple of the capture's own speed (default: 1).

@@ -24,17 +24,17 @@ pub struct Args {
     /// Number of cores. Each one is pinned and replays the complete capture.
     #[arg(long, default_value_t = 1, value_name = "N")]
     pub cores: usize,
-    /// Packets a second on each core; takes k and m. Without it: as fast as possible.
+    /// Packets a second on each core, such as 20k or 1.5m. Without it: as fast as possible.
     #[arg(long, value_name = "R", value_parser = values::rate)]
     pub rate: Option<f64>,
-    /// Also run the arbiter: every packet comes on side A, then on side B.
+    /// Also run the arbiter: every packet arrives on line A, then on line B.
     #[arg(long)]
     pub arbiter: bool,
-    /// Number of passes over the capture. Sequences and offsets continue from pass to pass.
+    /// Number of passes over the capture. Sequence numbers and offsets continue from pass to pass.
     #[arg(long, default_value_t = 1, value_name = "N")]
     pub loops: u64,
-    /// The feed's protocol: a name from `sluice feed protocols`, or a file FILE.toml with a [[protocol]]. `auto` finds it from the
-    /// first packets (of standard input: "iex-tp").
+    /// The feed's protocol: a name from `sluice feed protocols`, or a file FILE.toml with a [[protocol]]. `auto` detects it from the
+    /// first packets, but assumes "iex-tp" for standard input.
     #[arg(long, value_name = "NAME", default_value = "auto", value_parser = protocol::argument)]
     pub protocol: Transport,
     /// Print one JSON object instead of text.

@@ -27,8 +27,8 @@ pub const STREAMS_MAX: usize = 1 << 20;
 /// `--trailer` of the feed commands.
 #[derive(clap::Args, Clone, Copy, Debug)]
 pub struct TrailerArg {
-    /// Take the capture times that a tap or a switch wrote into the frames. A frame without one keeps the time of the file, and standard
-    /// error reports their number.
+    /// Take the capture times that a tap or a switch wrote into the frames. A frame without such a timestamp keeps its time from the
+    /// file, and standard error reports how many such frames there were.
     #[arg(long, value_enum, value_name = "DEVICE")]
     pub trailer: Option<Trailer>,
 }

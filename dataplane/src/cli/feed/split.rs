@@ -46,34 +46,34 @@ pub struct Args {
     /// Replace a.pcap, b.pcap and truth.json even if they are not earlier outputs of this command.
     #[arg(long)]
     pub force: bool,
-    /// Probability that side A loses a packet: 0 to 1, or a percentage.
+    /// Probability that line A loses a packet: 0 to 1, or a percentage.
     #[arg(long, value_parser = probability, default_value = "0")]
     pub loss_a: f64,
-    /// Probability that side B loses a packet.
+    /// Probability that line B loses a packet.
     #[arg(long, value_parser = probability, default_value = "0")]
     pub loss_b: f64,
-    /// Delay that is added to the timestamps of side A.
+    /// Delay that is added to the timestamps of line A.
     #[arg(long, value_parser = nanos, default_value = "0")]
     pub delay_a: i64,
-    /// Delay that is added to the timestamps of side B.
+    /// Delay that is added to the timestamps of line B.
     #[arg(long, value_parser = nanos, default_value = "0")]
     pub delay_b: i64,
-    /// Most random delay that is added to each timestamp of side A. The order of the side stays the same, unless --reorder is given.
+    /// Longest random delay that is added to each timestamp of line A. The packets keep their order, unless --reorder is given.
     #[arg(long, value_parser = nanos, default_value = "0")]
     pub jitter_a: i64,
-    /// Most random delay that is added to each timestamp of side B.
+    /// Longest random delay that is added to each timestamp of line B.
     #[arg(long, value_parser = nanos, default_value = "0")]
     pub jitter_b: i64,
-    /// Side A is silent from A to B after the first packet ("50s..60s"): it loses every packet in between.
+    /// Line A loses every packet in this period, which counts from the first packet ("50s..60s").
     #[arg(long, value_name = "A..B", value_parser = values::duration_range)]
     pub silence_a: Option<(i64, i64)>,
-    /// Side B is silent from A to B after the first packet.
+    /// Line B loses every packet in this period, which counts from the first packet.
     #[arg(long, value_name = "A..B", value_parser = values::duration_range)]
     pub silence_b: Option<(i64, i64)>,
-    /// Probability that a side has a packet twice.
+    /// Probability that a line delivers a packet twice.
     #[arg(long, value_parser = probability, default_value = "0")]
     pub duplicate: f64,
-    /// Allow jitter to change the order of a side.
+    /// Allow jitter to change the order of a line's packets.
     #[arg(long)]
     pub reorder: bool,
     /// Seed of all random values: the same seed gives the same files.
@@ -82,8 +82,8 @@ pub struct Args {
     /// Print the content of truth.json as one JSON object instead of text.
     #[arg(long)]
     pub(crate) json: bool,
-    /// How the feed numbers its packets: a name that `sluice feed protocols` lists, or a file FILE.toml with a [[protocol]]. `auto`
-    /// finds it out from the first packets.
+    /// The feed's protocol: a name that `sluice feed protocols` lists, or a file FILE.toml with a [[protocol]]. `auto` detects it from
+    /// the first packets.
     #[arg(long, value_name = "NAME", default_value = "auto", value_parser = protocol::argument)]
     pub protocol: Transport,
     /// The source of the capture times.
@@ -187,7 +187,7 @@ fn print_summary(frames: &Frames, truth: &ExpectedLoss, path: &Path) {
     }
     let residual: u64 = truth.streams.iter().map(|s| crate::feed::intervals::count(&s.residual)).sum();
     let (streams, lost) = (counted(truth.streams.len() as u64, "stream"), counted(residual, "message"));
-    println!("{streams}; {lost} lost on both sides; truth in {}", path.display());
+    println!("{streams}; {lost} lost on every side; truth in {}", path.display());
 }
 
 /// The channels of a capture, as `feed arbitrate` will find them. A pipe is not read for this.

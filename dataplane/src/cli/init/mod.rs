@@ -34,13 +34,13 @@ use crate::{config, values};
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Example:\n  sluice init day.pcap.gz --interface eth1 --out site.toml")]
 pub(super) struct Args {
-    /// A capture of the feed, with one side or both: pcap or pcapng, plain or compressed.
+    /// A capture of the feed, with one line or both: pcap or pcapng, plain or compressed.
     #[arg(value_name = "CAPTURE", value_parser = crate::cli::path_kind::local_text)]
     first: String,
-    /// A capture of side B. Then the first capture is side A.
+    /// A capture of line B. The first capture is then line A.
     #[arg(value_name = "CAPTURE_B", value_parser = crate::cli::path_kind::local_text)]
     second: Option<String>,
-    /// The interface that receives the feed. Give it twice if side B has its own interface.
+    /// The interface that receives the feed. Give it twice if line B has its own interface.
     #[arg(long, value_name = "NAME", required = true)]
     interface: Vec<String>,
     /// Write the configuration to this new file. Without it, the configuration is printed.

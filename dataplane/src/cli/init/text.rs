@@ -109,7 +109,7 @@ pub fn sections(plan: &Plan, host: &Host, storing: &[Storing]) -> String {
     plan.feeds.iter().for_each(|own| feed(&mut text, plan, host, own));
     for (index, path) in plan.stores.iter().enumerate() {
         text.section("store");
-        let why = if index > 0 { "two feeds have equal stream keys, so each needs its own store" } else { "" };
+        let why = if index > 0 { "two feeds have equal stream names, so each needs its own store" } else { "" };
         text.key("name", &string(&store_name(index)), why);
         text.key("path", &string(path), "it grows without limit: retain = \"500GB\" deletes the oldest data");
         if !plan.has_parts {
@@ -170,9 +170,9 @@ fn feed(text: &mut Text, plan: &Plan, host: &Host, feed: &Feed) {
     let channels = counted(feed.channels() as u64, "channel");
     for (index, own) in feed.sides.iter().enumerate() {
         let why = match (index, feed.sides.len()) {
-            (0, 1) => format!("{channels} without a second side"),
+            (0, 1) => format!("{channels} without a second line"),
             (0, _) => channels.clone(),
-            _ => "the copies of side A's groups, in the same order".into(),
+            _ => "the copies of line A's groups, in the same order".into(),
         };
         text.section("feed.side");
         text.key("name", &string(SIDES[index]), "");
@@ -186,8 +186,8 @@ fn feed(text: &mut Text, plan: &Plan, host: &Host, feed: &Feed) {
 fn hours(text: &mut Text) {
     text.0.push('\n');
     text.comment(
-        "Fill in the venue's trading hours. Only they tell a night from an outage: with them, a morning without packets is a fault, \
-         and \"sluice STORE --day last --check\" judges the last trading day.",
+        "Fill in the venue's trading hours. sluice needs them to tell a closed market from an outage. With them, silence after the open is a fault, \
+         and \"sluice STORE --day last --check\" checks the last trading day.",
     );
     text.0 += "# [feed.hours]\n";
     text.key("# zone", &string("America/New_York"), "");
@@ -198,7 +198,7 @@ fn hours(text: &mut Text) {
 fn side(text: &mut Text, side: &Side, nic: &Nic) {
     text.key("interface", &string(&nic.name), "");
     if let Some(vlan) = side.port.vlan {
-        let why = format!("only the tag separates the sides, so keep it: ethtool -K {} rxvlan off", nic.name);
+        let why = format!("only the tag separates the lines, so keep it: ethtool -K {} rxvlan off", nic.name);
         text.key("vlan", &vlan.to_string(), &why);
     }
     if let Some(join) = &side.port.join {
@@ -211,7 +211,7 @@ fn side(text: &mut Text, side: &Side, nic: &Nic) {
         text.key("# join", &string(&name), &format!("VLAN {vlan} needs this, after you have created the interface"));
     }
     if missing.len() > 1 {
-        text.comment("A side joins on one VLAN: create all these interfaces, then run init again.");
+        text.comment("A line joins its groups on one VLAN: create all these interfaces, then run init again.");
     }
     let senders = side.join_from();
     if !senders.is_empty() {

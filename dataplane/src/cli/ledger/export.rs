@@ -62,7 +62,7 @@ pub struct Args {
     /// The version of stellar-core that wrote the ledgers, for the metadata of objects in a bucket.
     #[arg(long, value_name = "TEXT", requires = "galexie")]
     pub(crate) core_version: Option<String>,
-    /// Replace the objects of a data lake, and files that have other ledgers with the same numbers.
+    /// Replace the objects of a data lake, and files that contain different ledgers with the same sequence numbers.
     #[arg(long)]
     pub force: bool,
     /// One JSON object instead of text.

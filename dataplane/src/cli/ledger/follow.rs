@@ -34,7 +34,7 @@ use crate::values;
 pub struct Args {
     /// The server: ws://HOST:PORT, with a path if it is not /stream.
     pub url: String,
-    /// The first ledger; 0 is the current one, or else the next.
+    /// The first ledger. 0 means the ledger that is being written, or the next one if none is.
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub start: u32,
     /// The last ledger. Without it, the command follows the stream until its source ends.
@@ -49,13 +49,14 @@ pub struct Args {
     /// Write each ledger to standard output after a record mark, in the format of a ledger node's meta stream.
     #[arg(long)]
     pub stdout_framed: bool,
-    /// Start CMD with the shell and write each ledger to its descriptor 3, as --stdout-framed does. When CMD ends, the run ends.
+    /// Start CMD with the shell and write each ledger to its descriptor 3, as --stdout-framed does. When CMD exits, this command exits
+    /// too.
     ///
     /// Programs for a ledger node's meta pipe (fd:3) work without changes. Their standard input is empty, and they write to the outputs of
     /// this command. If CMD is slow, only this client waits.
     #[arg(long, value_name = "CMD", conflicts_with_all = ["stdout_framed", "json"])]
     pub exec: Option<String>,
-    /// Decode each ledger as a LedgerCloseMeta, and check its sequence and its chain of hashes; a mismatch ends the run.
+    /// Decode each ledger as a LedgerCloseMeta, and check its sequence number and its chain of hashes; a mismatch ends the command.
     #[arg(long)]
     pub check_xdr: bool,
     /// Send the token in FILE (its first line) as Authorization: Bearer.

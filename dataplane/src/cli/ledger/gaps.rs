@@ -24,10 +24,10 @@ use crate::wire::url_secrets::without_secrets;
 pub(in crate::cli) struct Args {
     /// A data lake in a directory or at s3://, gs://, az://. Or ledger-<sequence>.xdr files, or a data directory.
     place: String,
-    /// The first ledger that it must have. Without it, its oldest one.
+    /// The first ledger that PLACE must contain. The default is its oldest one.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     start: Option<u32>,
-    /// The last ledger that it must have. Without it, its latest one.
+    /// The last ledger that PLACE must contain. The default is its latest one.
     #[arg(long, value_name = "M", value_parser = clap::value_parser!(u32).range(1..))]
     end: Option<u32>,
     /// Also read each object of a data lake or each ledger of a data directory, and check the hashes.

@@ -42,7 +42,7 @@ pub struct Args {
     /// The network's passphrase.
     #[arg(long, value_name = "TEXT")]
     pub network_passphrase: String,
-    /// The first ledger. Without it, the first one of the source. After the latest stored ledger none is left out.
+    /// The first ledger. Without it, the first one of the source. Ledgers that follow the latest stored one are never skipped.
     #[arg(long, value_name = "N")]
     pub start: Option<u32>,
     /// The last ledger. Without it, the last one of the source. If the source ends before it, the exit code is 1.
@@ -51,7 +51,7 @@ pub struct Args {
     /// Store at most this many ledgers, the latest ones. Without it, all.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub retention: Option<u32>,
-    /// Do not check the content of the ledgers. For generated ones.
+    /// Do not check the content of the ledgers. Use this for generated ledgers.
     #[arg(long)]
     pub opaque: bool,
     /// One JSON object instead of text.

@@ -36,11 +36,12 @@ pub(super) enum Verb {
     Export(export::Args),
     /// Read plain files, a data lake or a meta stream into a data directory.
     Import(import::Args),
-    /// List the ledgers that are missing in a data lake or a data directory, and the files that do not fit it. Changes nothing.
+    /// List the ledgers that are missing in a data lake or a data directory, and the files that do not belong there. Changes nothing.
     Gaps(gaps::Args),
     /// Delete all ledgers of a stopped server, for example after a reset of its test network. The next start rebuilds a captive node.
     Reset(reset::Args),
-    /// Take back the wrong last ledger of a stopped server, and save it in a file. The next start rebuilds a captive node.
+    /// Remove a wrong last ledger from the ledger store of a stopped server, and save it in a file. The next start rebuilds a captive
+    /// node.
     TakeBack(take_back::Args),
     /// Print the contract events of a server's stream or of stored ledgers as JSON lines, in the form of getEvents.
     #[cfg(feature = "appliance")]

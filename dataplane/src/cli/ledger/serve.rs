@@ -49,10 +49,11 @@ pub struct Args {
     #[arg(long, value_name = "BOOL", value_parser = crate::values::truth, help_heading = "Source")]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub node_restart: Option<bool>,
-    /// The level of the log: error, warn, info, debug or trace. Another word is info.
+    /// The level of the log: error, warn, info, debug or trace. Any other word means info.
     #[arg(long, value_name = "LEVEL")]
     pub log_level: Option<String>,
-    /// The CPU of the fan-out. Without it no worker is pinned, and with one or two CPUs no thread spins.
+    /// The CPU of the worker that sends to the subscribers (the fan-out). Without it no worker is pinned, and with one or two CPUs no
+    /// thread spins.
     #[arg(long, value_name = "CPU", help_heading = "Cores")]
     pub core: Option<usize>,
     /// The CPU of the source [default: the fan-out's].
@@ -66,7 +67,8 @@ pub struct Args {
     /// TLS and tokens are those of the stream. Without --source, the server has only the ledgers in --data-dir, and deletes none.
     #[arg(long, value_name = "ADDRESS", help_heading = "JSON-RPC")]
     pub rpc: Option<Listen>,
-    /// The most clients that read ledgers at the same time. 16 more may come from addresses that have no such client.
+    /// The most clients that read ledgers at the same time. Above this limit, 16 more are accepted from addresses that have no reading
+    /// client yet.
     #[arg(long, value_name = "N", default_value_t = Rpc::default().clients_max, requires = "rpc", help_heading = "JSON-RPC")]
     pub rpc_clients_max: u32,
     /// The most memory for the ledgers of all running answers. A request that needs more gets the status 503.

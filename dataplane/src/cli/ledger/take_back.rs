@@ -8,7 +8,7 @@ use crate::ledger::archive::{self, ReadError, TakeBackError};
 pub(in crate::cli) struct Args {
     /// The server's data directory.
     data_dir: String,
-    /// The wrong ledger. It must be the last stored one, so a repeated command takes back no other.
+    /// The wrong ledger. It must be the last stored one, so that repeating the command cannot remove a second ledger.
     ledger: u32,
 }
 

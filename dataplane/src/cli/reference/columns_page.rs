@@ -6,11 +6,11 @@ use crate::tables::built_in::{self, Description};
 
 /// The meanings of [`built_in::own_columns`], in the same order.
 const OWN: [&str; 9] = [
-    "the stream's key, without its run",
+    "the stream name, without its run",
     "the run. Each host counts its own runs",
     "the sequence number",
     "the message's position in its packet, if the packet has only one sequence number",
-    "the side that delivered the message first",
+    "the line that delivered the message first",
     "the capture time, in ns since 1970",
     "the send time, in ns since 1970. Null if the protocol has none",
     "the capture time in µs, UTC",
@@ -21,7 +21,7 @@ const OWN: [&str; 9] = [
 const ROW: [&str; COLUMNS.len()] = [
     "the packet's number in its file, from 0",
     "the feed's session. Except for IEX-TP and MoldUDP64: the multicast group, then channel and session if they exist",
-    "the run of the session, from 0. A restart of the numbering begins the next run",
+    "the run of the session, from 0. A restart of the sequence numbers begins the next run",
     "the sequence number. If a protocol numbers packets, all messages of a packet have the same one",
     "the message's type byte",
     "the message's own time, in ns since 1970",

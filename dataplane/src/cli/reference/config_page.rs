@@ -12,7 +12,7 @@ const HEAD: &str = "# Configuration\n\n\
     [install.md](../install.md#write-your-configuration). Editors with the TOML language server can use \
     [sluice.schema.json](sluice.schema.json): begin your file with the line `#:schema ./sluice.schema.json`.\n\n\
     The file is UTF-8 text of at most 4 MiB. It needs a `[[core]]`, and a feed, a ring section or `[ledger.serve]`. \
-    You can leave out a key without a default. Unknown keys are errors.\n\n\
+    A setting is optional unless its row says `required`. Unknown settings are errors.\n\n\
     The TOML and the command line accept the same forms of values. An ambiguous value is an error.\n\n\
     | value | forms |\n\
     | --- | --- |\n\
@@ -44,7 +44,7 @@ fn sections(schema: &Value, object: &Value, parent: &str, page: &mut String) {
         if !keys.is_empty() {
             let title = if property["type"] == "array" { format!("[[{path}]]") } else { format!("[{path}]") };
             page.push_str(&format!("\n## {title}\n\n{}\n\n", meaning(definition)));
-            page.push_str("| key | type | default | limits | meaning |\n| --- | --- | --- | --- | --- |\n");
+            page.push_str("| setting | type | default | limits | meaning |\n| --- | --- | --- | --- | --- |\n");
             let required = definition["required"].as_array().map_or(&[][..], Vec::as_slice);
             for (key, of) in keys {
                 page.push_str(&row(schema, &path, key, of, required.iter().any(|name| name == key)));

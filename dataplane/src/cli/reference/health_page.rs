@@ -77,31 +77,31 @@ fn cause(reason: HealthReason) -> &'static str {
             "A core's CPU is offline, or has left the cpuset. The core uses other CPUs until its own returns."
         }
         R::SidesSilent => {
-            "Every side of a feed has been silent for its `side_timeout`. Only trading hours count. The line names a filter \
+            "Every line of a feed has been silent for its `side_timeout`. Only trading hours count. The reason's text names a filter \
              of the NIC if that is the probable cause."
         }
-        R::SideSilent => "One side is silent while another is live, so there is no second copy.",
+        R::SideSilent => "One line is silent while another is live, so there is no second copy.",
         R::GroupSilent => {
-            "A group has been silent for its feed's `group_timeout`, while others are live. This needs the key `group_timeout`."
+            "A group has been silent for its feed's `group_timeout`, while others are live. This reason appears only if you set `group_timeout`."
         }
-        R::InterfaceMissing => "The interface of a side, or that of its `join`, does not exist.",
+        R::InterfaceMissing => "The interface of a line, or that of its `join`, does not exist.",
         R::RestartNeeded => "A lost interface is back, and only a restart can open it.",
-        R::NoInterface => "The interfaces of all sides of a feed are missing.",
+        R::NoInterface => "The interfaces of all lines of a feed are missing.",
         R::RecoverFails => {
-            "A feed's request server sends none of the requested messages. The line names the server and the cause."
+            "A feed's request server sends none of the requested messages. The reason's text names the server and the cause."
         }
-        R::FramesLost => "This host dropped or cut a frame. The line names the cause and the fix.",
+        R::FramesLost => "This host dropped or cut a frame. The reason's text names the cause and the fix.",
         R::Unplaced => {
-            "Packets are quarantined (unplaced) for a reason that points to a fault. They are neither messages nor copies."
+            "Packets are kept aside as unplaced, for a reason that points to a fault. They are neither new messages nor proved copies."
         }
         R::CopiesDiffer => {
-            "Two groups that should be copies have different messages, and the line names both. Or one channel reaches two cores."
+            "Two groups that should be copies carry different messages; the reason's text names both groups. Or one channel reaches two cores."
         }
         R::GenericPath => {
-            "The driver refuses the XDP program, so the kernel copies every frame. The line names the reason and the fix."
+            "The driver refuses the XDP program, so the kernel copies every frame. The reason's text names the cause and the fix."
         }
         R::MessagesLost => {
-            "Messages, raw frames or quarantined packets did not reach the store. Or messages did not reach the ring."
+            "Messages, raw frames or unplaced packets did not reach the store. Or messages did not reach the ring."
         }
         R::Residue => "The message counters do not match while no message arrives. This is a bug: please report it.",
         R::StoreFull => "The store's file system is full.",
@@ -114,21 +114,21 @@ fn cause(reason: HealthReason) -> &'static str {
             "The disk finishes no write, or no sync. Records wait in memory until every block is in use."
         }
         R::StoreShort => {
-            "`free_min` deletes segments within a minute of their seal, or has deleted all. The line shows the time that the \
+            "`free_min` deletes segments within a minute of their seal, or has deleted all. The reason's text shows the period that the \
              store covers."
         }
         R::DeliveryFailing => "Each attempt of `upload` or `on_seal` fails.",
         R::DeliveryLate => {
-            "A segment has waited longer than `deliver_within`, retention waits for it, or its command falls behind."
+            "A segment has waited longer than `deliver_within`, retention cannot delete it because it is undelivered, or the `on_seal` command falls behind."
         }
         R::MirrorDisconnected => "A mirror has no connection to its source.",
         R::MirrorStale => "A mirror's source is silent, or the source's producer has stopped.",
         R::MirrorBehind => {
-            "A record of the source is missing in a mirror's copy. A new connection does not restart this time."
+            "A record of the source is missing in a mirror's copy. Reconnecting does not restart the 5 s."
         }
         R::ServedMirrorBehind => "The source sees that a record is missing in one of its mirrors.",
         R::NicClock => {
-            "With hardware timestamps, a NIC's clock is more than 5 ms from the host's. The line names the NIC and the distance."
+            "With hardware timestamps, a NIC's clock is more than 5 ms from the host's. The reason's text names the NIC and the distance."
         }
         R::SpareQueue => {
             "Frames arrive on a queue with a short ring, because the NIC's RSS table or rules have changed since the start."
@@ -140,10 +140,10 @@ fn cause(reason: HealthReason) -> &'static str {
         }
         R::RingMissing => "The file of a published ring or of a mirror was deleted, and cannot be created again.",
         R::LedgerNotBegun => "No ledger has come from the source yet. Or a relay has no ledger and no upstream.",
-        R::LedgerFailed => "The ledger source has failed, or a node has given no ledger since its failure.",
-        R::LedgerEnded => "A source that has a last ledger has reached it.",
+        R::LedgerFailed => "The ledger source has failed, or a node has delivered no ledger since its failure.",
+        R::LedgerEnded => "A finite source, such as a file, has delivered its last ledger.",
         R::LedgerSilent => {
-            "No new ledger came. The time is ten times `synthetic_interval` or `cadence`, if that is longer."
+            "No new ledger came. If ten times `synthetic_interval` or `cadence` is more than 60 s, sluice waits that long instead."
         }
         R::RelayDisconnected => "A relay has no connection to its upstream.",
         R::LedgerLosing => {

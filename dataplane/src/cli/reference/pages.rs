@@ -19,7 +19,7 @@ const EXIT_STATUS: &str = ".SH EXIT STATUS\n\
 /// Additional sections in the page of the program itself.
 const FILES: &str = ".SH FILES\n\
     .TP\n/etc/sluice/sluice.toml\nThe configuration that the service runs.\n\
-    .TP\n/etc/sluice/default.toml\nEvery key with its default and a comment.\n\
+    .TP\n/etc/sluice/default.toml\nEvery setting with its default and a comment.\n\
     .TP\n/usr/share/sluice/config\nA working example for each kind of host.\n\
     .TP\n/var/lib/sluice\nThe recorded data of the service, unless the configuration has another directory.\n\
     .TP\n/run/sluice/last\\-status.json\nThe final counters of the service after it has ended.\n\

@@ -23,8 +23,8 @@ pub struct Args {
     /// The local ring's file.
     #[arg(value_parser = values::path_argument())]
     pub ring: PathBuf,
-    /// The first record of a new copy: latest, oldest or a sequence. An existing copy continues after its last record. With resume a new
-    /// copy begins at the oldest record.
+    /// The first record of a new copy: latest, oldest or a sequence number. An existing copy continues after its last record. With
+    /// resume a new copy begins at the oldest record.
     #[arg(long, value_name = "START", default_value = "latest")]
     pub from: MirrorStart,
     /// Join the group on this interface: its name or its address [default: that of the route to the group].
@@ -43,7 +43,7 @@ pub struct Args {
     /// Accept datagrams from this address too, for a source that sends multicast from another address. May be given more than once.
     #[arg(long, value_name = "ADDRESS", value_parser = values::address)]
     pub datagrams_from: Vec<IpAddr>,
-    /// The largest ring that a source may announce. Its memory is taken at once.
+    /// Refuse a source whose ring is larger than this, because the mirror allocates the whole ring at once.
     #[arg(long, value_name = "SIZE", default_value = "4GiB")]
     pub geometry_max: Bytes,
     /// The flags of both commands.

@@ -36,17 +36,17 @@ pub enum Command {
     Tail(tail::Args),
     /// Write the records of a ring into a store.
     Record(record::Args),
-    /// Publish a store again: with its original speed, faster, or as fast as the readers can read.
+    /// Replay a store into a ring: at its original speed, faster, or as fast as the readers can read.
     Play(play::Args),
     /// Publish records at a fixed rate, and measure how a ring and its mirror deliver them.
     ///
     /// Without a subcommand the test runs on this host. With --mirror it has a server, a mirror and a reader of the mirror's ring;
-    /// without it the reader reads the source ring. The producer never waits for a reader. If it is late, it publishes at once,
-    /// and the report shows how late it was. Delivery counts from the mirror's first record; earlier ones are history.
+    /// without it the reader reads the source ring. The producer never waits for a reader. If it is late, it publishes at once, and the
+    /// report shows how late it was. Records that were published before the mirror's first record do not count as missing.
     ///
     /// Exit codes: 0 every record came, in order; 1 records are missing without a report, out of order or damaged; 3 records are
-    /// missing, and a gap or `lapped` counts them, or a mirror is late; 2 wrong usage; 4 an error of the host, a stopped run, or a reader without a
-    /// result.
+    /// missing, and a gap or `lapped` counts them, or a mirror is late; 2 wrong usage; 4 an error of the host, an interrupted test, or
+    /// a reader without a result.
     Stress(stress::Args),
 }
 

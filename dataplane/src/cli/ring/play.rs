@@ -27,7 +27,7 @@ pub struct Args {
     /// Play this many times as fast as the original. Without this and --rate: with the original speed.
     #[arg(long, value_name = "X")]
     pub speed: Option<f64>,
-    /// Records per second; takes k and m.
+    /// Records per second, such as 20k or 1.5m.
     #[arg(long, value_parser = values::rate, value_name = "R", conflicts_with = "speed")]
     pub rate: Option<f64>,
     /// Publish as fast as the readers can read: the ring waits for the slowest one.
@@ -48,7 +48,7 @@ pub struct Args {
     /// Replace an existing ring, if no process writes it.
     #[arg(long)]
     pub force: bool,
-    /// End with exit code 0 although records are missing: play what there is.
+    /// Exit with code 0 even if records are missing.
     #[arg(long)]
     pub partial: bool,
     /// Print the result as one JSON object instead of text.

@@ -31,13 +31,13 @@ const SEGMENT_BYTES: u64 = 256 << 20;
 /// Arguments of `sluice ring record`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// The ring: the published one of a feed, or one of any other records. A directory with the rings of a feed's parts also works.
+    /// The ring's file. It can contain a published feed, or any other records. A directory with the rings of a feed's parts also works.
     #[arg(value_parser = path_argument())]
     pub ring: PathBuf,
     /// The store's directory. An existing store is continued; records that it already has are not written again.
     #[arg(long, value_name = "DIR", value_parser = path_argument())]
     pub out: PathBuf,
-    /// Write all records to the disk at least this often. A crash loses the records since the last time.
+    /// Write all records to the disk at least this often. A crash loses the records since the last write.
     #[arg(long, value_name = "TIME", default_value = "1s", value_parser = values::duration)]
     pub flush: Span,
     /// Wait for the ring if it does not exist yet. When its producer ends or is replaced, continue with the next ring.
@@ -97,7 +97,7 @@ pub fn run(args: Args) -> Outcome {
     if short.unnamed > 0 {
         let count = counted(short.unnamed, what);
         eprintln!(
-            "sluice: ring record: {count} stored under \"unnamed/\": the ring no longer had the key of their stream"
+            "sluice: ring record: {count} stored under \"unnamed/\": the ring no longer had the name of their stream"
         );
     }
     let overwritten = "overwritten before they were read: make the ring larger (publish_capacity of a feed). In a mirror's copy, the mirror may have missed them: its log has the cause";

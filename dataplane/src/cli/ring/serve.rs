@@ -15,7 +15,7 @@ use crate::values;
 /// Arguments of `sluice ring serve`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// The ring's file. It may be created later, and replaced.
+    /// The ring's file. It need not exist yet, and its producer may replace it while it is served.
     #[arg(value_parser = values::path_argument())]
     pub ring: PathBuf,
     /// The address for mirrors (TCP), for example 0.0.0.0:7400.
@@ -43,7 +43,7 @@ pub struct Args {
     /// Wait this many µs for a frame to fill. "auto": send a frame as soon as the previous one is sent.
     #[arg(long, value_name = "N|auto", default_value = "auto", value_parser = linger)]
     pub linger_us: Linger,
-    /// The most records of a frame.
+    /// The maximum number of records in a frame.
     #[arg(long, value_name = "N", default_value = "256")]
     pub batch: u32,
     /// Serve one TCP mirror, and end when it disconnects. Not with --multicast or --udp.

@@ -38,7 +38,8 @@ pub struct Args {
     /// Read a mirror of the ring that gets its records this way (default: read the ring itself).
     #[arg(long, value_name = "HOW")]
     mirror: Option<Transport>,
-    /// Start the mirror this long after the first record (as `130ms`), with the latest one; 0: start it before the first record.
+    /// Start the mirror this long after the first record (such as `130ms`); it then begins at the latest record. 0 starts it before the
+    /// first record.
     #[arg(long, value_name = "TIME", default_value = "0s", value_parser = duration)]
     join_after: Duration,
     /// Send each datagram this many times.
@@ -80,7 +81,7 @@ pub struct LoadArgs {
     /// Bytes of each record: 32, 56, 64, 120, 128, 248, 256, 504, 512, 1016 or 1024.
     #[arg(long, value_name = "BYTES", default_value = "56")]
     size: u32,
-    /// Publish each record at its own time. Without it the records of 50 µs come at once.
+    /// Publish each record at its own time. Without this flag, records are published in bursts, every 50 µs.
     #[arg(long)]
     even: bool,
     /// Slots of the ring, a power of two.

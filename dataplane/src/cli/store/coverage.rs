@@ -20,15 +20,16 @@ use crate::wire::url_secrets::without_secrets;
 /// messages' checksums: `store verify` does that.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// A store's directory, or one .tri file. Or the URL of its upload, with s3://, gs:// or az://: no segment is fetched.
+    /// A store's directory, or one .tri file. Or the URL of its archive (s3://, gs:// or az://), which is checked without downloading a
+    /// segment.
     #[arg(value_parser = archive_argument())]
     pub(super) path: PathBuf,
     #[command(flatten)]
     question: QuestionArgs,
-    /// One JSON object with all spans, instead of text.
+    /// Print one JSON object that lists every range, instead of text.
     #[arg(long)]
     json: bool,
-    /// Give the verdict as the exit code: 0 if the store is complete, 1 if it is incomplete, 3 if sluice cannot prove either.
+    /// Report the verdict in the exit code: 0 if the store is complete, 1 if it is incomplete, 3 if sluice cannot prove either.
     #[arg(long)]
     check: bool,
 }

@@ -112,7 +112,7 @@ pub struct Args {
     /// One JSON object instead of text.
     #[arg(long)]
     pub json: bool,
-    /// Accept what there is: end with 0 although selected records are missing or damaged.
+    /// Exit with code 0 even if selected records are missing or damaged.
     #[arg(long)]
     pub(crate) partial: bool,
 }

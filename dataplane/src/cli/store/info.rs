@@ -94,8 +94,8 @@ fn as_text(path: &Path, store: &WholeStore, streams: &[(&StreamInfo, SideGroups)
     }
     for (stream, groups) in streams {
         let StreamInfo { key, data_records, late_fills, mark_records, sequences, .. } = stream;
-        let span = sequences.map_or("no data".into(), |(first, last)| format!("sequences {first} .. {last}"));
-        let (records, marks) = (counted(*data_records, "record"), counted(*mark_records, "mark"));
+        let span = sequences.map_or("no data".into(), |(first, last)| format!("sequence numbers {first} .. {last}"));
+        let (records, marks) = (counted(*data_records, "record"), counted(*mark_records, "event"));
         let absent = match totals::absent(stream) {
             0 => String::new(),
             absent => format!(", {absent} absent"),

@@ -18,16 +18,16 @@ use crate::tables::{Schemas, StoreDecoder, TableAnswer};
 pub(crate) struct Messages {
     /// Only the messages of this type, with a column for each field. For example `trade` or `quote`.
     ///
-    /// `book` gives the order book of ITCH, IEX DEEP or CME.
-    /// A wrong name lists the tables. Hex dumps and capture files have the records of these messages.
+    /// `book` gives the order book of ITCH, IEX DEEP or CME. If the name is unknown, the error lists the available tables. Hex, pcap
+    /// and pcapng output has no columns, so it contains the whole records with these messages.
     #[arg(long, value_name = "NAME")]
     pub table: Option<String>,
     /// Only the messages of these symbols, such as AAPL,MSFT. You can also give the flag several times.
     ///
-    /// If messages have only the number of an instrument, the definitions in the store give its symbol.
+    /// If the feed identifies instruments by id, sluice looks the symbols up in the stored instrument definitions.
     #[arg(long, value_name = "SYMBOL", value_delimiter = ',', value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub symbol: Vec<String>,
-    /// With --table book: the price levels of each side, from 1 to 50 [default: 1].
+    /// With --table book: how many price levels to show for bids and for asks, from 1 to 50 [default: 1].
     #[arg(long, value_name = "N", requires = "table", value_parser = clap::value_parser!(u8).range(1..=50))]
     pub levels: Option<u8>,
 }

@@ -35,23 +35,23 @@ pub mod verify;
 /// The verbs of `sluice store`.
 #[derive(clap::Subcommand, Debug)]
 pub enum Command {
-    /// Show the segments, streams, and ranges of sequence and time of a store.
+    /// Show the segments, streams, sequence numbers and times of a store.
     Info(info::Args),
     /// Show whether a store contains all messages of a time range, and why any are missing.
     Coverage(coverage::Args),
-    /// Print records by stream and sequence range, or by time range.
+    /// Print the records of a time range, or of a range of sequence numbers.
     Query(query::Args),
     /// Check every checksum of a store, and the order of its records.
     Verify(verify::Args),
     /// Add the messages that a store lacks, from another host, a store or a capture. Or rebuild its manifest.
     Repair(repair::Args),
-    /// Copy a time range of an uploaded store into a local one.
+    /// Copy a time range from an archive into a local store.
     Restore(restore::Args),
     /// Write a store as pcapng, pcap, CSV, Parquet or Arrow.
     Export(export::Args),
     /// Write a Parquet table for each message type, to a directory or a bucket.
     Tables(tables::Args),
-    /// Print the SQL that declares these tables in DuckDB, ClickHouse, Spark or Trino.
+    /// Print the SQL that declares the output of `store tables` in DuckDB, ClickHouse, Spark or Trino.
     Sql(tables::SqlArgs),
     /// Delete the oldest segments until the store is within the limits.
     Prune(prune::Args),

@@ -26,10 +26,10 @@ pub struct Args {
     /// Most bytes that the store's files may take on the disk, such as `500G` or `2TiB`.
     #[arg(long, group = "bound", value_name = "BYTES", value_parser = bytes)]
     pub max_bytes: Option<Bytes>,
-    /// Longest time since a segment was last written, such as `7days` or `12h`.
+    /// Delete segments that were last written longer ago than this, such as `7days` or `12h`.
     #[arg(long, group = "bound", value_name = "TIME", value_parser = duration)]
     pub max_age: Option<Span>,
-    /// Least free space on the file system, such as `50G`.
+    /// Delete segments until the file system has this much free space, such as `50G`.
     #[arg(long, group = "bound", value_name = "BYTES", value_parser = bytes)]
     pub min_free: Option<Bytes>,
     /// List the segments that would be deleted, and delete nothing.

@@ -68,7 +68,7 @@ pub struct Args {
     /// Print on standard error how long the query took, and how much it has read.
     #[arg(long)]
     pub stats: bool,
-    /// Accept what there is: end with 0 although selected records are missing or damaged.
+    /// Exit with code 0 even if selected records are missing or damaged.
     #[arg(long)]
     pub(crate) partial: bool,
 }

@@ -26,13 +26,14 @@ const LINE_EVERY_NS: i64 = 10 * NANOS_PER_SECOND;
 /// segments. Another --time or --day adds that time to the copy.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// The `upload` of a store: a URL with s3://, gs:// or az://, or a directory.
+    /// The archive, as in the store's setting `upload`: a URL with s3://, gs:// or az://, or a directory.
     #[arg(value_parser = archive_argument())]
     archive: PathBuf,
     /// A new directory, or an earlier copy of this archive.
     #[arg(long, value_name = "DIR", value_parser = path_argument())]
     out: PathBuf,
-    /// Restore these capture times, as in `store query`. A date is the complete day in UTC. Without it, restore all.
+    /// Restore these capture times, as in `store query`. A date is the complete day in UTC. Without this flag, the whole archive is
+    /// restored.
     #[arg(long, value_name = "A..B", value_parser = time_range, allow_hyphen_values = true)]
     time: Option<TimeRange>,
     #[command(flatten)]

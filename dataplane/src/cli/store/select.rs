@@ -13,29 +13,29 @@ use super::{failure, time_text};
 /// Records by stream, sequence or time.
 #[derive(clap::Args, Debug)]
 pub struct Records {
-    /// The stream: its key, or a part that only this key contains. A multicast group, such as 239.1.1.1:30001, selects all runs of its
-    /// channel.
+    /// Select one stream by its name, or by a part of the name that no other stream shares. A multicast group, such as 239.1.1.1:30001,
+    /// selects all runs of its channel.
     #[arg(long)]
     pub stream: Option<String>,
-    /// Sequences, inclusive.
+    /// Select these sequence numbers, including both ends.
     ///
-    /// `A..B`, `A..` or one number. Needs --stream, unless the store has only one.
+    /// `A..B`, `A..` or one number. Needs --stream, unless the store contains only one stream.
     #[arg(long, value_name = "A..B", conflicts_with_all = ["time", "day"], value_parser = range, allow_hyphen_values = true)]
     pub sequence: Option<(u64, u64)>,
-    /// Capture times, inclusive.
+    /// Select these capture times, including both ends.
     ///
-    /// `A..B`, `A..`, `..B`, or one time. Each is RFC 3339 with any offset, a date and a time in UTC, a date, a month or a year (the
-    /// complete one), or seconds, ms, us or ns since 1970. An end without a date belongs to the day of the beginning.
+    /// `A..B`, `A..`, `..B`, or one time. Write a time as RFC 3339, as a date and a time in UTC, or as seconds, ms, us or ns since
+    /// 1970. A date, a month or a year alone means that whole period. If B has no date, it takes the date of A.
     #[arg(long, value_name = "A..B", value_parser = time_range, allow_hyphen_values = true)]
     pub time: Option<TimeRange>,
     #[command(flatten)]
     pub(crate) day: DayArgs,
-    /// Arrival indexes, inclusive: `A..B`, `A..` or one number.
+    /// Select records by their position in the store (the column `arrival`), including both ends: `A..B`, `A..` or one number.
     ///
     /// To continue an output that was cut off, begin with its last `arrival` plus one.
     #[arg(long, value_name = "A..B", conflicts_with_all = ["stream", "sequence", "time", "day"], value_parser = range)]
     pub arrival: Option<(u64, u64)>,
-    /// Select the unplaced (quarantined) packets instead of the messages.
+    /// Select the unplaced packets instead of the messages.
     ///
     /// These are whole frames that the capture could neither store as messages nor prove to be copies.
     #[arg(long)]
@@ -79,7 +79,7 @@ impl Records {
                 };
                 match self.sequence {
                     Some((first, last)) => {
-                        format!("no record of {} has a sequence in {}: {held}", stream.key, asked(first, last))
+                        format!("no record of {} has a sequence number in {}: {held}", stream.key, asked(first, last))
                     }
                     None => format!("no record of {}: {held}", stream.key),
                 }

@@ -51,7 +51,7 @@ pub struct Args {
     /// TLS and tokens.
     #[command(flatten)]
     pub access: AccessFlags,
-    /// The most answers at a time. Further clients wait, or are asked to try again.
+    /// How many requests are answered at the same time. Further clients wait, or are asked to try again.
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=256))]
     pub clients: u16,
     /// The most bytes in temporary files, for clients that ask for the length or for ranges of an answer.

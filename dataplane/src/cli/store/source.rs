@@ -29,7 +29,7 @@ pub(crate) struct Decoding {
     /// If the input has several protocols, write PROTOCOL=FILE or STREAM=FILE.
     #[arg(long, value_name = "FILE", value_parser = path_argument())]
     schema: Vec<PathBuf>,
-    /// The protocol of a capture file, or of a store whose configuration has its own: a name, or FILE.toml.
+    /// The protocol: a name, or FILE.toml. It applies to a capture file, or to a store of a protocol that you have described yourself.
     #[arg(long, value_name = "NAME", default_value = "auto", value_parser = protocol::argument)]
     protocol: Transport,
 }

@@ -49,7 +49,7 @@ pub struct Args {
     /// Convert each segment again, and replace its files. Also replace a stored schema that has the same id and version.
     #[arg(long)]
     force: bool,
-    /// Accept what there is: end with 0 although records are missing or damaged.
+    /// Exit with code 0 even if records are missing or damaged.
     #[arg(long)]
     partial: bool,
     /// One JSON object instead of text.
@@ -72,7 +72,7 @@ pub struct SqlArgs {
     /// The engine that runs the SQL.
     #[arg(long, value_enum, default_value = "duckdb")]
     engine: Engine,
-    /// The path or URL of DEST for the engine, if it is another one.
+    /// The path or URL under which the engine sees DEST, if it differs from yours.
     #[arg(long = "as", value_name = "DEST")]
     seen_as: Option<String>,
 }

@@ -86,7 +86,10 @@ pub fn run(args: Args) -> Outcome {
             }
         );
         if absent > 0 {
-            println!("  the streams are missing {}: \"sluice store info\" names them", counted(absent, "sequence"));
+            println!(
+                "  the streams are missing {}: \"sluice store info\" names them",
+                counted(absent, "sequence number")
+            );
         }
         totals::print_unplaced(&streams);
     }

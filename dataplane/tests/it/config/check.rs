@@ -333,7 +333,7 @@ fn unreadable_input_is_also_reported_as_json() {
     assert_eq!(output.status.code(), Some(2));
     let json: Value = serde_json::from_slice(&output.stdout).expect("JSON");
     assert_eq!(json["findings"][0]["key"], "core \"c\": colour", "{json}");
-    assert!(json["findings"][0]["what"].as_str().expect("words").contains("line 4: unknown key"), "{json}");
+    assert!(json["findings"][0]["what"].as_str().expect("words").contains("line 4: unknown setting"), "{json}");
 }
 
 #[test]
@@ -350,9 +350,9 @@ fn all_unknown_keys_and_wrong_types_are_reported_together() {
     assert_eq!(run.status.code(), Some(2));
     for part in [
         "config core \"c\": cpu: line 3: is \"zero\", but must be a whole number",
-        "config procces: line 4: unknown key: did you mean \"process\"?",
+        "config procces: line 4: unknown setting: did you mean \"process\"?",
         "config control: listen: line 7: is 9480, but must be",
-        "config control: stal: line 8: unknown key: did you mean \"stall\"?",
+        "config control: stal: line 8: unknown setting: did you mean \"stall\"?",
     ] {
         assert!(told.contains(part), "{part}: {told}");
         assert!(self::text(&run.stderr).contains(part), "{part}: {}", self::text(&run.stderr));

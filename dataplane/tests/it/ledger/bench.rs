@@ -64,7 +64,7 @@ fn impossible_measurements_are_refused_before_the_start() {
         ("--emit-window -5ms", "unexpected argument '-5'"),
         ("--emit-window=-5ms", "is negative"),
         ("--emit-window 11ms", "--emit-window 11ms is longer than --synthetic-interval 10ms"),
-        ("--count 0", "--limit 0: a run has at least 1 ledger"),
+        ("--count 0", "--limit 0: a measurement needs at least 1 ledger"),
         ("--limit 4294967295", "--limit 4294967295"),
         ("--subscribers 0", "--subscribers 0: 1 to 1000"),
         ("--start 5", "--start and --end belong to the other modes"),
@@ -118,7 +118,7 @@ fn a_loopback_run_has_every_ledger_stamped_and_no_fallback() {
         row(&summary, "fallbacks "),
         "0 partial deliveries dropped; 0 chunks sent raw because encoding was behind"
     );
-    assert_eq!(row(&summary, "replays "), "0 ledgers came from the archive");
+    assert_eq!(row(&summary, "replays "), "0 ledgers came from the ledger store");
     assert!(row(&summary, "cpu per ledger ").starts_with("both ends "), "{summary}");
     for name in ["delivery ", "t_emit ", "pipeline ", "pipeline - window ", "inter-arrival "] {
         assert_eq!(row(&summary, name).matches(" ms").count(), 4, "{summary}");
@@ -194,7 +194,8 @@ fn a_replay_comes_from_retention_and_passes_no_gate() {
     let output = bench("--count 5 --replay --verify --gate p99=1s --emit-window 0ms");
     let summary = text(&output.stdout);
     assert_eq!(output.status.code(), Some(1), "{summary}{}", text(&output.stderr));
-    let all = "5 ledgers came from the archive; they have no timestamps, so delivery, t_emit and pipeline exclude them";
+    let all =
+        "5 ledgers came from the ledger store; they have no timestamps, so delivery, t_emit and pipeline exclude them";
     assert_eq!(row(&summary, "replays "), all);
     assert!(summary.contains("gate no replays in the window: 5, MISSED\n"), "{summary}");
 }

@@ -158,7 +158,7 @@ fn impossible_runs_are_refused() {
         ("--dup 2 --mirror tcp", "--dup"),
         ("--dup 0 --mirror udp", "--dup"),
         ("--join-after 1s", "--mirror"),
-        ("--join-after 5s --mirror tcp", "before the run"),
+        ("--join-after 5s --mirror tcp", "before the time of --for"),
         ("--cpus 0,1,2", "--cpus"),
         ("--cpus 100000,100000", "cannot pin"),
         ("--mirror pigeon", "multicast"),

@@ -243,9 +243,9 @@ fn a_query_beyond_the_end_reports_the_stored_range() {
     let query = |range: &str| sluice(&["store", "query", path, "--stream", "mold", "--sequence", range]);
     let output = query("100000..100002");
     assert_eq!(output.status.code(), Some(6));
-    let wanted =
-        "sluice: no record of moldudp64/000000000A/r0 has a sequence in 100000..100002: the stream has 3 to 300\n";
+    let wanted = "sluice: no record of moldudp64/000000000A/r0 has a sequence number in 100000..100002: the stream has 3 to 300\n";
     assert_eq!(text(&output.stderr), wanted);
     assert_eq!(text(&query("3..3").stderr), "");
-    assert!(text(&query("3..9").stderr).contains("messages 4 to 5"));
+    assert!(text(&query("3..6").stderr).contains("messages 4 to 5"));
+    assert!(text(&query("3..9").stderr).contains("4 messages in 2 ranges"));
 }

@@ -207,7 +207,7 @@ fn the_days_of_a_feed_without_a_session_id_stay_apart() {
     import_cboe(folder, "joined", &[(18.0, 35.0)]);
     let before = messages(folder, "joined");
     for day in [8, 9] {
-        assert!(repair("joined", "all", day, 1).contains("has two numberings"));
+        assert!(repair("joined", "all", day, 1).contains("stored run mixes two runs. Its gap"));
     }
     assert_eq!(messages(folder, "joined"), before);
 }

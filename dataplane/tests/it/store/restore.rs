@@ -149,7 +149,7 @@ fn segments_without_facts_are_not_judged_but_restored() {
     let site = Site::new();
     (1..=2).for_each(|day| import(site.0.path(), day));
     site.upload(3, SHORT, "upload = \"up\"");
-    assert!(site.run(3, "URL --time 2024-03-01 --check").contains("3 segments without facts"));
+    assert!(site.run(3, "URL --time 2024-03-01 --check").contains("3 segments without a manifest"));
     assert!(site.run(0, "store restore URL --time 2024-03-01 --out copy").contains("fetched 2 segments"));
     assert_eq!(site.run(0, "store query copy --time 2024-03-01").matches(",message,").count(), 200);
 }

@@ -587,7 +587,7 @@ fn a_feed_without_a_book_is_refused_unless_its_schema_has_that_message() {
         ("--table book", "ITCH 5.0, IEX DEEP, or CME"),
         ("--table trade --levels 2", "table book has levels"),
         ("--table bbo", "also have book"),
-        ("--table book --arrival 1", "by time or by sequence"),
+        ("--table book --arrival 1", "by time or by sequence number"),
         ("--table book --format hex", "no records"),
     ] {
         let (_, told) = run(folder, 2, &format!("store query store {flags}"));

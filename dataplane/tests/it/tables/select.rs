@@ -93,7 +93,7 @@ fn a_long_number_has_the_symbol_of_its_last_definition_in_any_stream() {
     fs::write(&newest, bytes).expect("written");
     let query = "store query store --schema s.xml --table book --symbol A --time 2024-03-15T09:00";
     let (_, told) = run(folder, 3, query);
-    assert!(told.contains("the symbols of numbers may be wrong"), "{told}");
+    assert!(told.contains("the symbols of instrument ids may be wrong"), "{told}");
 
     // The same definition, cut by its sender.
     fs::remove_file(&newest).expect("there");
@@ -201,7 +201,7 @@ fn a_capture_with_one_side_is_read_and_its_gaps_and_its_damage_are_told() {
     let (report, _) = run(folder, 0, "feed arbitrate a.pcap --out store --json");
     let stored = serde_json::from_str::<serde_json::Value>(&report).expect("JSON")["stored"].as_u64().expect("a count");
     let (of_store, told) = run(folder, 0, "store query store --table price_level");
-    assert!(told.contains(&format!("spans with {} messages in all", 3_000 - stored)), "{told}");
+    assert!(told.contains(&format!("lost on every side: {} messages in ", 3_000 - stored)), "{told}");
     assert_eq!(run(folder, 0, "store query a.pcap --table price_level").0, of_store);
 
     let bytes = fs::read(folder.join("a.pcap")).expect("written");

@@ -70,6 +70,8 @@ fn the_messages_during_a_stop_and_after_a_kill_are_gaps() {
             assert_eq!(records(&lines, "gap"), [(5_723, 7_543), (7_564, 8_999)]);
             assert_eq!(records(&lines, "message").len(), 60);
         }
-        assert!(done(directory, &["store", "verify", "store"]).contains("the streams are missing 3257 sequences"));
+        assert!(
+            done(directory, &["store", "verify", "store"]).contains("the streams are missing 3257 sequence numbers")
+        );
     });
 }

@@ -184,6 +184,6 @@ fn one_day_does_not_fill_the_gap_of_another() {
         // Monday's evening, 61 to 100, belongs to the stored run. Tuesday's morning does not.
         assert!(verdict.status.code() == Some(1) && text(&verdict.stdout).contains("/r0  101..200"), "{verdict:?}");
         assert_eq!(repair.status.code(), Some(3), "{repair:?}");
-        assert!(text(&repair.stderr).contains("the numbers began again during an outage"), "{repair:?}");
+        assert!(text(&repair.stderr).contains("the sequence numbers restarted during an outage"), "{repair:?}");
     });
 }

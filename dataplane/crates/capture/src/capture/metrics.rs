@@ -90,8 +90,11 @@ pub(super) const SIDE_WEAK: Metric = Metric::gauge(
 );
 
 const GROUP: &[&str] = &["feed", "side", "group"];
-pub(super) const GROUP_SILENT: Metric =
-    Metric::gauge("sluice_capture_group_silent", GROUP, "Whether the group is silent beside live groups of its side");
+pub(super) const GROUP_SILENT: Metric = Metric::gauge(
+    "sluice_capture_group_silent",
+    GROUP,
+    "Whether the group is silent while other groups of its side are live",
+);
 pub(super) const GROUP_PACKETS: Metric = Metric::counter(
     "sluice_capture_group_packets",
     GROUP,
@@ -122,7 +125,7 @@ type OfSide = Field<SideReport>;
 type OfPeak = Field<Peak>;
 
 const UNATTRIBUTED: &str = "sluice_capture_unattributed_messages";
-const UNATTRIBUTED_HELP: &str = "Messages rejected without a stream. \"limit\": streams_max or runs_max is reached";
+const UNATTRIBUTED_HELP: &str = "Messages refused without a stream. \"limit\": streams_max or runs_max is reached";
 const FEEDS: [OfFeed; 2] = [
     OfFeed::counter("", |report| report.unattributed.rejected_limit)
         .metric(UNATTRIBUTED, &["feed", "reason"], UNATTRIBUTED_HELP)
@@ -137,7 +140,7 @@ const FEEDS: [OfFeed; 2] = [
 const STREAM: &[&str] = &["feed", "stream"];
 const STREAM_REASON: &[&str] = &["feed", "stream", "reason"];
 const REJECTED: &str = "sluice_capture_rejected_messages";
-const REJECTED_HELP: &str = "Messages rejected. \"wild\": an implausible sequence number, not confirmed by a second packet, or a copy that differs. \"overflow\": a number of 2^63 or more. \"limit\": runs_max or streams_max is reached";
+const REJECTED_HELP: &str = "Messages refused. \"wild\": an implausible sequence number, not confirmed by a second packet, or a copy that differs. \"overflow\": a sequence number of 2^63 or more. \"limit\": runs_max or streams_max is reached";
 const STREAMS: [OfStream; 14] = [
     OfStream::counter("", |stream| stream.counts.rejected_wild)
         .metric(REJECTED, STREAM_REASON, REJECTED_HELP)
@@ -161,7 +164,11 @@ const STREAMS: [OfStream; 14] = [
         .metric("sluice_capture_late_fill_messages", STREAM, "Messages that arrived after they were counted as lost")
         .in_identities(&[COUNTS, FRONTIER, STORED]),
     OfStream::counter("", |stream| stream.counts.late)
-        .metric("sluice_capture_late_messages", STREAM, "Other late messages, with a number below the next one")
+        .metric(
+            "sluice_capture_late_messages",
+            STREAM,
+            "Other late messages, with a sequence number below the next expected one",
+        )
         .in_identities(&[COUNTS]),
     OfStream::counter("", |stream| stream.counts.offered)
         .metric("sluice_capture_offered_messages", STREAM, "Messages received on all sides")
@@ -170,7 +177,7 @@ const STREAMS: [OfStream; 14] = [
         .metric(
             "sluice_capture_frontier_messages",
             STREAM,
-            "Number of sequence numbers so far: the highest accepted one minus the first",
+            "Sequence numbers covered so far: the highest accepted one minus the first",
         )
         .in_identities(&[FRONTIER]),
     OfStream::gauge("", |stream| stream.counts.held)
@@ -180,7 +187,7 @@ const STREAMS: [OfStream; 14] = [
         .metric(
             "sluice_capture_pending_messages",
             STREAM,
-            "Messages with an implausible number that no later packet has confirmed yet",
+            "Messages with an implausible sequence number that no later packet has confirmed yet",
         )
         .in_identities(&[COUNTS]),
     OfStream::gauge("", |stream| stream.missing)

@@ -276,7 +276,7 @@ impl Evidence {
 
     fn message(&self) -> String {
         let reasons = [
-            (self.continues > 1, "the numbers continue from packet to packet"),
+            (self.continues > 1, "the sequence numbers continue from packet to packet"),
             (self.in_time > 0, "the send times match the capture"),
             (self.filled > 0, "the messages fill the packets"),
             (self.exact_length > 0, "the lengths are right"),

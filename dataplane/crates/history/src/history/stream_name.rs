@@ -38,7 +38,9 @@ impl StreamName {
         let forms = own.iter().flat_map(|key| [Some(key.clone()), ring_key(key)]).flatten();
         let sessions = HashSet::from_iter(forms.map(|key| without_run(&key).to_owned()));
         if sessions.is_empty() {
-            return Err(StoreError::Unsupported(format!("the group {group} has no stream yet: give a part of a key")));
+            return Err(StoreError::Unsupported(format!(
+                "the group {group} has no stream yet: give a part of a stream name"
+            )));
         }
         // If only the ids tell two channels apart, the group of a new session is unknown.
         let others: HashSet<_> = others.iter().filter_map(|key| session_of(key)).map(without_id).collect();

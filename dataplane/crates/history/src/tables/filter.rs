@@ -155,7 +155,7 @@ impl Filter {
             (_, 1.., Some(symbols)) => {
                 let wanted = symbols.wanted().join(" or ");
                 let why = format!(
-                    "may be of {}: the store defines neither the symbol nor their numbers",
+                    "may be of {}: the store defines neither the symbol nor their instrument ids",
                     wanted.escape_debug()
                 );
                 (std::mem::take(&mut self.undefined), why)

@@ -254,8 +254,10 @@ impl Symbols {
                 Damage { file: self.lookup.path.clone(), offset: 0, bytes: 0, what, records: None, lost: Vec::new() }
             });
             self.hidden = damage.or(undecoded).map(|damage| {
-                let what =
-                    format!("the symbols of numbers may be wrong, because definitions are hidden: {}", damage.what);
+                let what = format!(
+                    "the symbols of instrument ids may be wrong, because definitions are hidden: {}",
+                    damage.what
+                );
                 Damage { what, records: None, lost: Vec::new(), ..damage }
             });
         }

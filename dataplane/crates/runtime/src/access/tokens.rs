@@ -32,7 +32,7 @@ pub enum TokensError {
     },
     /// The file has no token.
     #[error(
-        "tokens \"{path}\": has no token: write one in each line (\"openssl rand -hex 32\" makes one), or remove the key"
+        "tokens \"{path}\": has no token: write one in each line (\"openssl rand -hex 32\" makes one), or remove the setting"
     )]
     None {
         /// The file.
@@ -224,7 +224,7 @@ mod tests {
         let makes = "\"openssl rand -hex 32\" makes one";
         assert_eq!(
             refusal("# none yet\n\n"),
-            format!("tokens \"FILE\": has no token: write one in each line ({makes}), or remove the key")
+            format!("tokens \"FILE\": has no token: write one in each line ({makes}), or remove the setting")
         );
         assert_eq!(
             refusal(format!("{ONE}\nshort\n")),

@@ -186,7 +186,7 @@ pub const LIMITS: &[Limit] = &[
     // Two of the longest messages (64 KiB): a reader reads one while the other is written.
     bytes("feed", "publish_arena", 128 << 10, TIB, "a power of two"),
     rule("feed", "publish", "an absolute path; each ring has one writer"),
-    rule("feed.side", "groups", "IP address and port; on one VLAN of an interface each belongs to one side"),
+    rule("feed.side", "groups", "IP address and port; on one VLAN of an interface each belongs to one line"),
     // 4,095 is reserved (IEEE 802.1Q, table 9-2).
     at_most("feed.side", "vlan", Amount::Count(4_094), "0: frames without a tag"),
     // The longest message with its headers must fit (64 KiB + 4 KiB). The largest block is that of the format

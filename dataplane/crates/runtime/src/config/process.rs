@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 #[cfg_attr(feature = "cli", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct Process {
-    /// If sluice starts as root, it changes to this user. Without it, it stays root, without capabilities.
+    /// If sluice starts as root, it changes to this user. By default it remains root, but drops its capabilities.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
     /// The group, if it is not the user's own.

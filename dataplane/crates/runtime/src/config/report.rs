@@ -75,7 +75,7 @@ pub struct Report {
     pub dir: Option<PathBuf>,
     /// When a day begins, UTC.
     pub day_begins: TimeOfDay,
-    /// Reports of older days are deleted.
+    /// How many days of reports to keep. Older reports are deleted.
     pub keep: u32,
 }
 

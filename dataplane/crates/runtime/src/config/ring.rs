@@ -75,7 +75,7 @@ pub struct Serve {
     pub name: String,
     /// The worker's core.
     pub core: String,
-    /// The ring's file. It may be created later, and replaced.
+    /// The ring's file. It need not exist yet, and its producer may replace it while it is served.
     #[serde(deserialize_with = "fields::path")]
     pub ring: PathBuf,
     /// Where mirrors connect (TCP).
@@ -102,7 +102,7 @@ pub struct Serve {
     /// The time that a frame waits for more records.
     #[serde(default = "Serve::linger_default")]
     pub linger: Linger,
-    /// The most records of a frame.
+    /// The maximum number of records in a frame.
     #[serde(default = "Serve::batch_default")]
     pub batch: u32,
     /// The producer wakes the core when it sleeps (futex). For this the header page of the ring is writable for this process.
@@ -124,10 +124,10 @@ pub struct Serve {
     /// A connection is closed when its mirror does not answer for this long.
     #[serde(default = "Serve::dead_after_default")]
     pub dead_after: Span,
-    /// The most bytes of repair for each mirror in a second.
+    /// How many bytes of lost records the server sends again to each mirror in a second.
     #[serde(default = "Serve::repair_rate_default")]
     pub repair_rate: Bytes,
-    /// The most datagrams from other hosts (PUNCH) in a second.
+    /// How many PUNCH datagrams the server accepts in a second. A mirror sends these to open a path for UDP unicast.
     #[serde(default = "Serve::punch_rate_default")]
     pub punch_rate: u32,
 }
@@ -292,7 +292,7 @@ pub struct Mirror {
     /// A file with the pre-shared key. The source needs the same key.
     #[serde(default, deserialize_with = "fields::some_path", skip_serializing_if = "Option::is_none")]
     pub key_file: Option<PathBuf>,
-    /// The largest ring that a source may announce. Its memory is taken at once.
+    /// Refuse a source whose ring is larger than this, because the mirror allocates the whole ring at once.
     #[serde(default = "Mirror::geometry_max_default")]
     pub geometry_max: Bytes,
     /// The most bytes of datagrams that wait behind a gap.
@@ -307,7 +307,7 @@ pub struct Mirror {
     /// Without datagrams and heartbeats for this long the source is silent, and the heartbeat of the local ring stops.
     #[serde(default = "Mirror::silence_default")]
     pub silence: Span,
-    /// The same for a TCP stream, which has a heartbeat every 200 ms.
+    /// As `silence`, but for a TCP stream, which has a heartbeat every 200 ms.
     #[serde(default = "Mirror::silence_stream_default")]
     pub silence_stream: Span,
     /// Accept datagrams from these addresses too, for a source that sends multicast from another address.

@@ -52,7 +52,7 @@ pub struct Args {
     /// Print one JSON object instead of a table.
     #[arg(long)]
     pub json: bool,
-    /// Give the verdict as the exit code: 0 if the input is complete, 1 if it is incomplete, 3 if sluice cannot prove either.
+    /// Report the verdict in the exit code: 0 if the input is complete, 1 if it is incomplete, 3 if sluice cannot prove either.
     #[arg(long, conflicts_with = "interface")]
     pub(crate) check: bool,
     #[command(flatten)]
@@ -60,11 +60,11 @@ pub struct Args {
     /// Print every gap as a row of CSV instead of a table: group, side, first, last, count, and the times before and after it.
     #[arg(long, conflicts_with = "json")]
     pub(crate) csv: bool,
-    /// How the feed numbers its packets: a name that `sluice feed protocols` lists, or a file FILE.toml with a [[protocol]]. `auto`
-    /// finds it out from the first packets.
+    /// The feed's protocol: a name that `sluice feed protocols` lists, or a file FILE.toml with a [[protocol]]. `auto` detects it from
+    /// the first packets.
     #[arg(long, value_name = "NAME", default_value = "auto", value_parser = protocol::argument)]
     pub protocol: Transport,
-    /// Most messages that a packet may skip before a second one confirms it.
+    /// If a packet skips more sequence numbers than this, accept the jump only after a second packet confirms it.
     #[arg(long, default_value_t = crate::feed::session_runs::JUMP_MAX_DEFAULT)]
     pub jump_max: u64,
     /// The source of the capture times.
@@ -275,8 +275,8 @@ fn rejected(sessions: &[Joined<'_>], left_out: u64, is_merged: bool) -> Vec<(Str
     let sum = |count: fn(&GapScanner) -> u64| scanners.iter().copied().map(count).sum::<u64>();
     let limit = sum(GapScanner::rejected_limit) + left_out;
     let rejected = [
-        (sum(GapScanner::rejected_wild), "no later packet confirmed the implausible number (wild)", false),
-        (sum(GapScanner::rejected_overflow), "the number is too large (overflow)", false),
+        (sum(GapScanner::rejected_wild), "no later packet confirmed the implausible sequence number (wild)", false),
+        (sum(GapScanner::rejected_overflow), "the sequence number is too large (overflow)", false),
         (limit, "there are more than 1,048,576 streams, which is the limit (limit)", true),
     ];
     let rejected = rejected.into_iter().filter(|(count, ..)| *count > 0);

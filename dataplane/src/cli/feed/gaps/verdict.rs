@@ -112,7 +112,7 @@ impl Verdict {
             if !reading.is_live && report.all_spans().any(has_edge) {
                 lines.push(line(
                     "proof",
-                    "to judge only the trading hours, give them with --time, or with --day and --hours",
+                    "to check only the trading hours, give them with --time, or with --day and --hours",
                 ));
             }
             lines.extend(summary.warning_lines());
@@ -170,10 +170,10 @@ fn messages(report: &Report, is_such: impl Fn(&Span) -> bool) -> u64 {
 
 fn start(report: &Report) -> String {
     let is_late = |span: &Span| span.cause == Cause::LateStart && span.messages.is_some();
-    let numbers = counted(messages(report, is_late), "number");
+    let numbers = counted(messages(report, is_late), "sequence number");
     match among(report, is_late) {
         Some(among) => line("start", &format!("late{among}: the feed sent {numbers} before the capture began")),
-        None => line("start", "seen: the capture begins with the first number"),
+        None => line("start", "seen: the capture begins with the first sequence number"),
     }
 }
 
@@ -197,11 +197,11 @@ fn losses(report: &Report, sessions: &[Totals]) -> String {
     let lost = counted(messages(report, is_lost), "message");
     let on_all = sessions.iter().any(|session| session.lost > 0 && session.sides > 1);
     match among(report, is_lost) {
-        Some(among) => line("lost", &format!("{lost}{}{among}", if on_all { " on all sides" } else { "" })),
+        Some(among) => line("lost", &format!("{lost}{}{among}", if on_all { " on every side" } else { "" })),
         None if sessions.iter().any(|session| session.has_lossy_side) => {
             line("lost", "nothing: one side has gaps, and another side fills them")
         }
-        None => line("lost", "nothing between the first and the last number"),
+        None => line("lost", "nothing between the first and the last sequence number"),
     }
 }
 
@@ -216,8 +216,8 @@ fn of_reading(reading: &Reading, sessions: &[Totals], question: &Question) -> Ve
         (reading.is_damaged, Cause::Damaged, ALL_TIMES, "a file is damaged, cut off or unreadable".to_string()),
         (cut > 0, harm, harm_times, format!("the snap length has cut off messages in {}", counted(cut, "packet"))),
         (damaged > 0, harm, harm_times, format!("a checksum shows damage in {}", counted(damaged, "packet"))),
-        (reading.is_limited, Cause::NotProved, ALL_TIMES, "a part was not judged: see the messages below".into()),
-        (reading.other_groups > 0, Cause::NotProved, ALL_TIMES, format!("not judged: {others} with other packets")),
+        (reading.is_limited, Cause::NotProved, ALL_TIMES, "a part was not checked: see the messages below".into()),
+        (reading.other_groups > 0, Cause::NotProved, ALL_TIMES, format!("not checked: {others} with other packets")),
         (reading.is_live, Cause::NotProved, ALL_TIMES, "a live interface shows no start and no end".into()),
     ];
     let found = all.into_iter().filter(|(applies, ..)| *applies);

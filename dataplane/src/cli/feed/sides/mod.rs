@@ -21,14 +21,14 @@ use crate::wire::packet::UdpView;
 /// `--pair` and `--resent`.
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct NamedGroups {
-    /// The groups of side A and side B of one channel: 224.0.31.1:14310,224.0.32.1:15310. Give it once for each channel.
+    /// The groups of line A and line B of one channel: 224.0.31.1:14310,224.0.32.1:15310. Give it once for each channel.
     ///
     /// Without it, the contents of the packets show which groups belong together.
     #[arg(long, value_name = "GROUP_A,GROUP_B", value_parser = pair)]
     pair: Vec<[SocketAddr; 2]>,
     /// A group on which the exchange sends lost packets again. Its packets only fill gaps.
     ///
-    /// If several channels fit, add one group of the channel that it repairs: 239.1.1.5:20005=239.1.1.1:20001.
+    /// If these packets could belong to several channels, add `=` and a group of the right channel: 239.1.1.5:20005=239.1.1.1:20001.
     #[arg(long, value_name = "GROUP[=CHANNEL]", value_parser = resent)]
     resent: Vec<(SocketAddr, Option<SocketAddr>)>,
 }

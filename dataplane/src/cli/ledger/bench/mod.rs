@@ -132,7 +132,8 @@ pub struct Args {
     /// Spin instead of sleeping, at both ends: open: while a ledger is open; never.
     #[arg(long, value_name = "open|never", default_value = "open")]
     pub spin: LedgerSpin,
-    /// loopback: send the ledgers of this directory (ledger-<sequence>.xdr) instead of generated ones, repeatedly, with new numbers.
+    /// loopback: send the ledgers of this directory (ledger-<sequence>.xdr) instead of generated ones, repeatedly, with new sequence
+    /// numbers.
     #[arg(long, value_name = "DIR", value_parser = values::path_argument())]
     pub file_dir: Option<PathBuf>,
     /// loopback: the server stores all ledgers before the client requests the first one: measures a replay.

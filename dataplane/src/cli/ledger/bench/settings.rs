@@ -176,10 +176,10 @@ fn sizes(args: &Args) -> Result<(), Failure> {
         return refuse("--synthetic-size 0: a ledger has at least 1 byte");
     }
     if args.count == Some(0) {
-        return refuse("--limit 0: a run has at least 1 ledger");
+        return refuse("--limit 0: a measurement needs at least 1 ledger");
     }
     if let Some(count) = args.count.filter(|&count| count > COUNT_MAX) {
-        return refuse(format!("--limit {count}: a run keeps the samples of at most {COUNT_MAX} ledgers"));
+        return refuse(format!("--limit {count}: a measurement keeps the samples of at most {COUNT_MAX} ledgers"));
     }
     if !(1..=SUBSCRIBERS_MAX).contains(&args.subscribers) {
         return refuse(format!("--subscribers {}: 1 to {SUBSCRIBERS_MAX}", args.subscribers));
@@ -257,7 +257,7 @@ fn elsewhere(args: &Args, mode: Mode) -> Result<(), Failure> {
             refuse("--core-config needs --start: the first ledger to ask stellar-core for")
         }
         (None, Some(_)) if args.history_archive_urls.is_empty() => {
-            refuse("--core-config needs --history-archive-urls: the archives that stellar-core reads")
+            refuse("--core-config needs --history-archive-urls: the history archives that stellar-core reads")
         }
         _ if args.verify => refuse(format!("--verify: in --mode {name} nothing is sent that could be compared")),
         _ if args.subscribers > 1 => refuse(format!("--subscribers: --mode {name} has none")),

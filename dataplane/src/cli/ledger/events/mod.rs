@@ -406,7 +406,9 @@ fn undecoded(error: XdrError, args: &Args) -> Failure {
         XdrError::Newer { .. } => format!("{error}: upgrade sluice, and continue at this ledger"),
         _ if !args.is_server() => format!("{}: {error}", args.from),
         XdrError::Sequence { .. } => {
-            format!("{error}: ids of events need the real numbers; start the server with --renumber=false")
+            format!(
+                "{error}: ids of events need the real ledger sequence numbers; start the server with --renumber=false"
+            )
         }
         XdrError::Decode { .. } | XdrError::Cut { .. } => format!("{error}; only real ledgers have events"),
     })

@@ -38,10 +38,11 @@ pub struct Args {
     /// The ring's file, or the directory with the rings of a feed's parts.
     #[arg(value_parser = values::path_argument())]
     pub ring: PathBuf,
-    /// The first record: `latest` (the newest one), `head` (the next one), `oldest`, or a sequence.
+    /// The first record: `latest` (the newest one), `head` (the next one), `oldest`, or a sequence number.
     ///
-    /// Without --store, the sequence is the number in the ring. With --store, it is the number in the feed, `oldest` is the oldest record
-    /// of the store, and a time also works (as `2024-03-15T13:30:00Z` or `1710509400s`). Plain digits are always a sequence.
+    /// Without --store, this is the ring's own sequence number. With --store, it is the feed's sequence number, `oldest` is the oldest
+    /// record of the store, and a time also works (as `2024-03-15T13:30:00Z` or `1710509400s`). Plain digits always mean a sequence
+    /// number.
     #[arg(long, default_value = "latest", value_parser = first)]
     pub from: First,
     /// The store of the same feed. Records that the ring no longer has come from the store.
@@ -50,15 +51,15 @@ pub struct Args {
     /// ring nor the store has are printed as a gap, and the exit code is 3. Without the ring, the command prints what the store has.
     #[arg(long, value_name = "DIR", value_parser = values::path_argument(), conflicts_with = "hex")]
     pub store: Option<PathBuf>,
-    /// With --store: only streams whose key contains this text, or those of this multicast group.
+    /// With --store: only streams whose name contains this text, or those of this multicast group.
     ///
     /// Without it: all streams of the ring's protocol. Needed if several feeds of one protocol write to the store.
     #[arg(long, value_name = "KEY", requires = "store")]
     pub stream: Option<String>,
     /// With --store: write the position to this file, and continue there at the next start.
     ///
-    /// --from counts only at the first start. The file is written each second and at the end, after the output. After a crash, at most the
-    /// records since then are printed again, and none is missing. Only one reader at a time can use the file.
+    /// --from applies only to the first start. The file is written each second and at the end, after the output. After a crash, at most
+    /// the records since then are printed again, and none is missing. Only one reader at a time can use the file.
     #[arg(long, value_name = "FILE", requires = "store", value_parser = values::path_argument())]
     pub cursor: Option<PathBuf>,
     /// End after this many records.
@@ -70,7 +71,7 @@ pub struct Args {
     /// Wait for a writer if there is none. When it ends or is replaced, continue with the next ring.
     #[arg(long)]
     pub follow: bool,
-    /// End with exit code 0 although records are missing: print what there is.
+    /// Exit with code 0 even if records are missing.
     #[arg(long)]
     pub partial: bool,
     /// Print one JSON object for each record.
@@ -91,7 +92,7 @@ pub enum First {
 }
 
 fn first(text: &str) -> Result<First, String> {
-    let wrong = || String::from("write latest, head, oldest or a sequence from 1; with --store also a time");
+    let wrong = || String::from("write latest, head, oldest or a sequence number from 1; with --store also a time");
     let is_sequence = |sequence: &u64| (1..u64::MAX).contains(sequence);
     Ok(First::At(match text {
         "latest" => StartAt::Latest,

@@ -87,7 +87,7 @@ fn warn(args: &Args, reader: &CursorReader) {
         && time.first <= latest.saturating_add(NEAR_NS)
     {
         let time = crate::cli::shown::time_text(time.first);
-        eprintln!("sluice: ring tail: --from {sequence} is a sequence: for the time, write {time}");
+        eprintln!("sluice: ring tail: --from {sequence} is a sequence number: for the time, write {time}");
     }
 }
 

@@ -51,7 +51,7 @@ pub struct Args {
     source: Option<String>,
     #[command(flatten)]
     question: QuestionArgs,
-    /// Give the verdict as the exit code: 0 if the store is complete, 1 if it is incomplete, 3 if sluice cannot prove either.
+    /// Report the verdict in the exit code: 0 if the store is complete, 1 if it is incomplete, 3 if sluice cannot prove either.
     #[arg(long)]
     check: bool,
     /// Send the token in FILE (its first line) as Authorization: Bearer.
@@ -60,10 +60,11 @@ pub struct Args {
     /// Also trust the certificate authorities in this PEM file, for https://.
     #[arg(long, value_name = "FILE", value_parser = path_argument(), requires = "source")]
     ca: Option<PathBuf>,
-    /// How the feed numbers its packets, as in `feed arbitrate`. A protocol of your own needs its FILE.toml for each kind of source.
+    /// The feed's protocol, as in `feed arbitrate`. If you have described the protocol yourself, give its FILE.toml, even if SOURCE is
+    /// a store or a server.
     #[arg(long, value_name = "NAME", default_value = "auto", value_parser = protocol::argument)]
     protocol: Transport,
-    /// Accept the imports that have not ended as they are. Readers then no longer report them.
+    /// Keep what interrupted imports have stored, and stop reporting these imports as unfinished.
     #[arg(long, conflicts_with = "source")]
     forget_imports: bool,
 }

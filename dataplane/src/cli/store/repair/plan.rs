@@ -204,7 +204,7 @@ impl Plan {
         }
         let faults = Vec::from_iter(mixed.iter().map(|key| {
             format!(
-                "left out the messages for {key}: an outage has hidden a restart of the numbers, so this run has two numberings. \
+                "left out the messages for {key}: an outage has hidden a restart of the sequence numbers, so the stored run mixes two runs. \
                  Its gap cannot be filled: read these sessions from the source"
             )
         }));
@@ -239,7 +239,7 @@ fn notes(before: &Report, offer: &Offer, rounds: &[Vec<Fetch>], unknown: Option<
     if !unmarked.is_empty() {
         let why = if offer.marks.is_some() { "has kept none" } else { "runs version 0.4.0 or an earlier one" };
         notes.push(format!(
-            "could not get the marks (heartbeats and end marks) of {}, because the source {why}. A quiet end can stay unproved: {}",
+            "could not get the heartbeats and end marks of {}, because the source {why}. A quiet end can stay unproved: {}",
             counted(unmarked.len() as u64, "run"),
             some_keys(&unmarked)
         ));

@@ -109,7 +109,7 @@ fn half_of_a_real_day_is_incomplete() {
     folder.part_of_the_day("second", 28_859..57_719);
     folder.judges(0, TOPS, &["Complete: iex-tp, 1 channel, 1 side, 2018-01-27T"]);
     folder.judges(1, "first", &["Incomplete: ", "..15:58:", "start  seen", "end    missing"]);
-    folder.judges(1, "second", &["Incomplete: ", "late: the feed sent 64675 numbers before", "end    seen"]);
+    folder.judges(1, "second", &["Incomplete: ", "late: the feed sent 64675 sequence numbers before", "end    seen"]);
     folder.judges(0, "second first", &["Complete: "]);
     // The codes for all time, for the date, and for some minutes of the second half.
     for (file, store, codes) in [(TOPS, "iex", [0, 0, 0]), ("first", "s1", [1, 1, 1]), ("second", "s2", [1, 1, 0])] {
@@ -148,7 +148,7 @@ fn only_a_loss_on_all_sides_makes_a_capture_incomplete() {
     folder.capture("lost", [session(1, &[5, 6]), session(2, &[6])].concat());
     folder.capture("last-lost", session(1, &[20]));
     folder.judges(0, "filled", &["moldudp64, 1 channel, 2 sides", "another side fills them"]);
-    folder.judges(1, "lost", &["lost   1 message on all sides"]);
+    folder.judges(1, "lost", &["lost   1 message on every side"]);
     folder.judges(1, "last-lost", &["lost   1 message"]);
     assert_eq!(folder.ends(0, "lost").out, folder.ends(0, "feed gaps lost").out);
     folder.ends(1, "--check lost");
@@ -159,7 +159,7 @@ fn a_session_with_only_its_end_mark_is_incomplete() {
     let folder = Folder::new();
     let ended = (30_000, frame(2, &mold::header(b"SESSION002", 1001, 0xffff)));
     folder.capture("day", [session(1, &[]), vec![ended]].concat());
-    folder.judges(1, "day --protocol moldudp64", &["late in 1 of 2", "the feed sent 1000 numbers before"]);
+    folder.judges(1, "day --protocol moldudp64", &["late in 1 of 2", "the feed sent 1000 sequence numbers before"]);
     folder.ends(0, "feed arbitrate day --protocol moldudp64 --out s");
     folder.judges(1, "s", &["1 of 2 channels", "1000 messages"]);
 }
@@ -210,9 +210,9 @@ fn the_last_event_of_itch_is_an_end_mark_but_similar_bytes_are_not() {
 fn a_capture_is_not_complete_without_a_proof() {
     let folder = Folder::new();
     folder.capture("cme", (1..=20).map(|number| cme_packet(1, number, 100 * i64::from(number))));
-    folder.judges(3, "cme --protocol cme-mdp3", &["not proved", "cannot judge the end"]);
+    folder.judges(3, "cme --protocol cme-mdp3", &["not proved", "cannot check the end"]);
     folder.capture("other", [session(1, &[]), vec![(0, frame(9, b"some other feed"))]].concat());
-    folder.judges(3, "other", &["not judged: 1 multicast group"]);
+    folder.judges(3, "other", &["not checked: 1 multicast group"]);
     let cut = |(at_us, frame): Timed| (START_NS + 1000 * at_us, frame.len(), frame[..frame.len().min(64)].to_vec());
     write(&folder.path("snapped"), LinkType::Ethernet, session(1, &[]).into_iter().map(cut));
     folder.judges(1, "snapped --protocol moldudp64", &["cut off messages in 20 packets"]);

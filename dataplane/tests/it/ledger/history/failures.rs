@@ -192,12 +192,16 @@ fn only_a_start_far_beyond_the_archive_is_a_failure() {
     fs::write(site.path("archive/.well-known/stellar-history.json"), r#"{"currentLedger": 15}"#).expect("written");
     install(&site, "export NODE_SECOND=0.05");
     let server = run(&site, "start_ledger = 1200000");
-    await_failure(&server, "archive", "needs ledger 1199999 from an archive, but the archives end at ledger 15");
+    await_failure(
+        &server,
+        "archive",
+        "needs ledger 1199999 from a history archive, but the history archives end at ledger 15",
+    );
     server.stop(0);
     let server = run(&site, "start_ledger = 20");
     wait("the try after the question", || server.log().matches("node: Missing HAS").count() > 3);
     assert!(server.control("/healthz", "HTTP").starts_with("HTTP/1.1 200"));
-    assert!(!server.stop(0).contains("from an archive"));
+    assert!(!server.stop(0).contains("from a history archive"));
 }
 
 #[test]

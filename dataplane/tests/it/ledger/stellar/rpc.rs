@@ -229,7 +229,7 @@ fn a_server_without_a_source_deletes_nothing() {
         (&["--reset"][..], "--reset: is true, but there is no source"),
         (&["--data-dir", "none"], "--data-dir: is \"none\", which has no real ledgers"),
         (&["--network-passphrase", "x"], "has ledgers of another network than --network-passphrase"),
-        (&["--source", "file", "--file-dir", path_text(&file)], "--rpc: needs ledgers with their own numbers"),
+        (&["--source", "file", "--file-dir", path_text(&file)], "--rpc: needs ledgers with their own sequence numbers"),
         (&["--rpc-clients-max", "0"], "--rpc-clients-max: is 0, but must be from 1 to 1024"),
     ] {
         let log = site.serve(&[&RPC[..], flags].concat()).end(2);

@@ -105,7 +105,7 @@ fn doubtful_arguments_get_a_warning_or_a_refusal() {
         assert!(errors.contains(part), "{more:?}: {errors}");
     };
     warns(&["--from", "oldest", "--stream", "nope"], &format!("contains \"nope\" yet: the feed has {MONDAY}"));
-    warns(&["--from", "1710509400"], "is a sequence: for the time, write 2024-03-15T13:30:00");
+    warns(&["--from", "1710509400"], "is a sequence number: for the time, write 2024-03-15T13:30:00");
     warns(&["--from", "500"], "has no message 500 yet: the store has 1 to 100");
     warns(&["--from", "2024-03-15..2024-03-16"], "uses only the beginning");
     site.expect(NO_RING, &["--from", "1710509400s"], 0, "1..100");

@@ -16,7 +16,7 @@ fn the_parts_of_a_rotated_capture_are_one_run_with_a_gap() {
         }
         assert_eq!((folder.runs().len(), folder.gaps()), (1, vec![(1200, 1209)]), "{writer}");
         assert!(folder.printed("store info s").contains(", 10 absent, "));
-        assert!(folder.printed("store verify s").contains("the streams are missing 10 sequences"));
+        assert!(folder.printed("store verify s").contains("the streams are missing 10 sequence numbers"));
     }
 }
 

@@ -52,9 +52,10 @@ impl Fields {
     }
 }
 
-/// `[[protocol]]`: how a feed numbers its packets. A field is `TYPE@OFFSET` of the UDP payload, such as `u32@4`. Types: `u8`,
-/// `u16`, `u32`, `u64`; `aN`: N characters; `bN`: N bytes of two decimal digits each. `[a..b]` after it selects these bits;
-/// `+N` adds to the value. A test is `FIELD = 1,2,5..7`, or `FIELD & 6`: any of these bits is set. `and` joins two tests.
+/// `[[protocol]]`: describes where the packets of a feed carry their sequence numbers. A field is `TYPE@OFFSET` of the UDP payload,
+/// such as `u32@4`. Types: `u8`, `u16`, `u32`, `u64`; `aN`: N characters; `bN`: N bytes of two decimal digits each. `[a..b]` after it
+/// selects these bits; `+N` adds to the value. A test is `FIELD = 1,2,5..7`, or `FIELD & 6`: any of these bits is set. `and` joins two
+/// tests.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "runtime", derive(serde::Deserialize, serde::Serialize))]
 #[cfg_attr(feature = "cli", derive(schemars::JsonSchema))]
@@ -62,17 +63,17 @@ impl Fields {
 pub struct Form {
     /// Its name. A feed refers to it with `protocol`.
     pub name: String,
-    /// The byte order of its numbers.
+    /// The byte order of the numeric fields.
     pub order: ByteOrder,
     /// Bytes before the messages.
     pub header: u16,
     /// Bytes of the packet, header included; the rest of the datagram is padding. Without it the packet ends with the datagram.
     #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "Option::is_none"))]
     pub length: Option<String>,
-    /// The number of the packet's first message.
+    /// The field that contains the sequence number of the packet's first message.
     #[cfg_attr(feature = "runtime", serde(default))]
     pub sequence: String,
-    /// Bits above those of `sequence`.
+    /// A second field that contains the high bits of the sequence number.
     #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "Option::is_none"))]
     pub sequence_high: Option<String>,
     /// How many sequence numbers the packet uses. Without it a packet uses one.
@@ -81,50 +82,53 @@ pub struct Form {
     /// Names the stream if several streams share an address: one field, or a list.
     #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "Fields::is_none"))]
     pub channel: Fields,
-    /// Changes when the numbers begin again: one field, or a list.
+    /// The field, or a list of fields, whose value changes when the sequence numbers restart.
     #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "Fields::is_none"))]
     pub session: Fields,
     /// Send time since 1970: a field and its unit (`u64@4 ns`; also `us`, `ms`, `s`), or a sum of two.
     #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "Option::is_none"))]
     pub time: Option<String>,
-    /// Test for a heartbeat: the packet uses no number, and all numbers below `sequence` were sent. Without it: `count` is 0.
+    /// Test for a heartbeat: the packet uses no sequence number, and all messages before `sequence` were sent. By default, a packet
+    /// with a `count` of 0 is a heartbeat.
     #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "Option::is_none"))]
     pub heartbeat: Option<String>,
-    /// The next number in a heartbeat, if that is not `sequence`. With `+1` if a heartbeat has the last number.
+    /// The field of a heartbeat that contains the next sequence number, if that is not `sequence`. Add `+1` if the field contains the
+    /// last one sent.
     #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "Option::is_none"))]
     pub heartbeat_sequence: Option<String>,
     /// The most bytes after the header of a heartbeat, or of the packet that ends a session. A longer one is also stored as unplaced.
     #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "is_zero"))]
     pub heartbeat_bytes: u16,
-    /// Test: this heartbeat can come before the message with its number, so `sequence` is the next number.
+    /// Test: this heartbeat can come before the message with the same sequence number, so `sequence` is the next one to expect.
     #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "Option::is_none"))]
     pub heartbeat_early: Option<String>,
-    /// Test: the session is over, and this packet uses no number.
+    /// Test: the session is over, and this packet uses no sequence number.
     #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "Option::is_none"))]
     pub end: Option<String>,
-    /// The next number in an end packet, if that is not `sequence`.
+    /// The field of an end packet that contains the next sequence number, if that is not `sequence`.
     #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "Option::is_none"))]
     pub end_sequence: Option<String>,
-    /// Test: this last message of a packet ends the session. Positions count from the start of the message.
-    /// It has a number, and is stored. Without `messages` it must be alone in its packet. Compressed messages are not read.
+    /// Test: this last message of a packet ends the session. Positions count from the start of the message. The message has a sequence
+    /// number, and is stored. Without `messages` it must be alone in its packet. Compressed messages are not read.
     #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "Option::is_none"))]
     #[doc(hidden)]
     pub end_message: Option<String>,
-    /// Bytes of that message, if they are always the same. This makes the test faster.
+    /// The length of the `end_message` in bytes, if it is fixed. This makes the test faster.
     #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "is_zero"))]
     #[doc(hidden)]
     pub end_message_bytes: u16,
-    /// Test: the numbers begin again with this packet.
+    /// Test: the sequence numbers restart with this packet.
     #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "Option::is_none"))]
     pub reset: Option<String>,
-    /// The number that follows a reset packet, if its own number means nothing. Its messages get the numbers just below.
+    /// The field of a reset packet that announces the next sequence number, if the packet's own one is meaningless. The packet's
+    /// messages are stored with the sequence numbers just below it.
     #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "Option::is_none"))]
     pub reset_next: Option<String>,
     /// Test: the packet is not in the numbered stream, such as a packet that is sent again, or a snapshot.
     #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "Option::is_none"))]
     pub skip: Option<String>,
-    /// Where a message has its length, counted from the message's start; all its bytes are counted. Without it the packet is stored
-    /// as one record.
+    /// The field that contains the length of a whole message. Its offset counts from the start of the message. Without it the packet is
+    /// stored as one record.
     #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "Option::is_none"))]
     pub messages: Option<String>,
     /// The type of a message; positions count from the start of the message.
@@ -134,7 +138,7 @@ pub struct Form {
     #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "is_zero"))]
     #[doc(hidden)]
     pub schema_offset: u16,
-    /// How many messages a packet has, if that is not `count`. Exports and generated packets have it.
+    /// How many messages a packet has, if that is not `count`. sluice fills in this field when it exports or generates packets.
     #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "Option::is_none"))]
     pub message_count: Option<String>,
     /// Test: the messages of the packet are compressed with zlib. They are stored as one record.
@@ -143,16 +147,16 @@ pub struct Form {
     /// Test: the messages of the packet are one block of LZ4. They are stored as one record.
     #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "Option::is_none"))]
     pub lz4: Option<String>,
-    /// Each message has its own channel and number. The fields give their positions in the first message of a packet.
+    /// Each message has its own channel and sequence number. The fields give their positions in the first message of a packet.
     #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "std::ops::Not::not"))]
     pub by_message: bool,
     /// A datagram contains several packets, each `length` long.
     #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "std::ops::Not::not"))]
     pub repeat: bool,
-    /// The first number of a session, for feeds with `start = "session"`.
+    /// The first sequence number of a session, for feeds with `start = "session"`.
     #[cfg_attr(feature = "runtime", serde(default = "one", skip_serializing_if = "is_one"))]
     pub start: u64,
-    /// More numbers of the header, by name, such as `{ flags = "u16@6" }`. Tables and `feed decode` show them.
+    /// Further numeric fields of the header, by name, such as `{ flags = "u16@6" }`. Tables and `feed decode` show them.
     #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "BTreeMap::is_empty"))]
     #[doc(hidden)]
     pub fields: BTreeMap<String, String>,

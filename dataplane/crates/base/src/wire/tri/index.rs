@@ -166,9 +166,9 @@ pub(super) fn stream_entry(get: &mut Get<'_>) -> Result<(u32, String), BlockErro
     let (id, length) = (get.u32(), usize::from(get.u16()));
     get.at += 2;
     if length > KEY_BYTES_MAX || get.left() < length {
-        return Err(BlockError::Index("stream key"));
+        return Err(BlockError::Index("stream name"));
     }
-    let key = std::str::from_utf8(&get.bytes[get.at..get.at + length]).map_err(|_| BlockError::Index("stream key"))?;
+    let key = std::str::from_utf8(&get.bytes[get.at..get.at + length]).map_err(|_| BlockError::Index("stream name"))?;
     get.at += length;
     Ok((id, key.to_string()))
 }

@@ -224,7 +224,7 @@ impl SegmentIndex {
         match self.streams[place].as_str() {
             "" => self.streams[place] = key.to_string(),
             known if known == key => {}
-            _ => return Err(BlockError::Index("one stream id has two keys")),
+            _ => return Err(BlockError::Index("one stream id has two names")),
         }
         Ok(())
     }

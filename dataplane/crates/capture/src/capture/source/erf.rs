@@ -33,7 +33,7 @@ pub(super) fn next(erf: &mut Erf, input: &mut Input, damage: &mut DamageLog) -> 
         if input.rest().iter().take(HEADER_BYTES).all(|byte| *byte == 0) {
             return match joined::zeros(input, offset, damage)? {
                 Next::Again => {
-                    damage.add(offset, "; ERF has no marks, so the next record cannot be found");
+                    damage.add(offset, "; ERF has no record separators, so the next record cannot be found");
                     Ok(Next::End)
                 }
                 next => Ok(next),
@@ -51,7 +51,7 @@ pub(super) fn next(erf: &mut Erf, input: &mut Input, damage: &mut DamageLog) -> 
             let (kind, bytes) = (record.kind, record.record_bytes);
             damage.report(
                 offset,
-                format!("not an ERF record (type {kind}, {bytes} bytes, or a timestamp far from the one before); ERF has no marks, so the next record cannot be found"),
+                format!("not an ERF record (type {kind}, {bytes} bytes, or a timestamp far from the one before); ERF has no record separators, so the next record cannot be found"),
             );
             return Ok(Next::End);
         }

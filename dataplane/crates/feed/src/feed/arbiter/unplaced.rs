@@ -62,12 +62,12 @@ impl Reason {
     pub fn cause(self) -> &'static str {
         match self {
             Reason::Differs => {
-                "the stream has other messages with these numbers: compare the groups of the sides. The log of a capture and \"sluice FILE\" show wrong UDP checksums"
+                "the stream has other messages with these sequence numbers: compare the groups of the sides. The log of a capture and \"sluice FILE\" show wrong UDP checksums"
             }
             Reason::Old => "too old for a comparison, or older than the first packet since the start",
-            Reason::Unnumbered => "the protocol gives them no number",
+            Reason::Unnumbered => "the protocol gives them no sequence number",
             Reason::Implausible => {
-                "no second packet confirmed the number: check the protocol, and other senders to the group"
+                "no second packet confirmed the sequence number: check the protocol, and other senders to the group"
             }
             Reason::Misfit => "the bytes do not fit the protocol: check the protocol, and other senders to the group",
             Reason::Cut => "only a part arrived: check the snap length and the MTU",

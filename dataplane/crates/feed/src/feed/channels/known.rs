@@ -163,7 +163,8 @@ impl Known {
             let shared = of_positions.get(&position).copied().filter(|number| is_free(&found, at, *number));
             let highest = self.used(wanted.protocol).chain(found.iter().flatten().map(|found| found.number)).max();
             let next = highest.unwrap_or(0).checked_add(1).filter(|number| *number < u16::MAX);
-            let number = shared.or(next).ok_or("the store has no key left for a new channel: use a new store")?;
+            let number =
+                shared.or(next).ok_or("the store has no stream name left for a new channel: use a new store")?;
             of_positions.insert(position, number);
             found[at] = Some(self.as_new(wanted, number));
         }

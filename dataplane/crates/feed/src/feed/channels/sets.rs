@@ -159,7 +159,7 @@ impl<'a> Sets<'a> {
             if let (true, [Some(a), Some(b)]) = (self.try_join(a, b), groups) {
                 channels.has_parts = true;
                 channels.first_copies.extend([a, b]);
-                let what = "each has the numbers that the other is missing, so they are read as one channel";
+                let what = "each has the sequence numbers that the other is missing, so they are read as one channel";
                 channels.notes.push(format!("{a} and {b} have only the first copy of each packet: {what}"));
             }
         }

@@ -195,7 +195,7 @@ impl<H: Host> Reader<H> {
         let keys = || named.iter().map(String::as_str).chain(self.store.keys().filter(|key| self.has_protocol(key)));
         if let Some(only) = self.settings.stream.as_ref().filter(|_| !keys().any(|key| self.streams.wants(key))) {
             let keys = listed(keys().collect::<BTreeSet<_>>().into_iter());
-            self.warnings.push(format!("no stream's key contains {only:?} yet: the feed has {keys}"));
+            self.warnings.push(format!("no stream name contains {only:?} yet: the feed has {keys}"));
         }
         Ok(())
     }
@@ -329,7 +329,8 @@ impl<H: Host> Reader<H> {
                 fitting.dedup();
             } else if self.has_ring() && fitting.len() > 1 {
                 let (count, oldest) = (fitting.len(), &fitting[0]);
-                self.warnings.push(format!("the store has {count} streams: {sequence} is a sequence of {oldest}"));
+                self.warnings
+                    .push(format!("the store has {count} streams: {sequence} is a sequence number of {oldest}"));
                 fitting.truncate(1);
             }
         }

@@ -129,7 +129,7 @@ impl BookAnswer {
     ) -> Result<BookAnswer, StoreError> {
         let mut book = BookAnswer::new(store, layout, symbols, levels)?;
         if selection.arrival.is_some() || selection.unplaced {
-            return refusal("select the rows of the table book by time or by sequence".into());
+            return refusal("select the rows of the table book by time or by sequence number".into());
         }
         let reader = Answer::open_with_notes(store, asked.notes(), &Selection::default())?;
         let sessions = sessions::selected(store, &reader, asked, selection.sequence)?;
@@ -273,7 +273,7 @@ impl BookAnswer {
                 let defined: HashSet<&String> = self.definitions.symbols().collect();
                 let symbol = self.books.wanted.iter().find(|symbol| !defined.contains(symbol))?.escape_debug();
                 let instruments = counted(undefined, "instrument");
-                format!("{instruments} may be {symbol}: the store defines neither the symbol nor their numbers")
+                format!("{instruments} may be {symbol}: the store defines neither the symbol nor their instrument ids")
             }
             bad => format!("{} could not be decoded (see the table \"other\")", counted(bad, "message")),
         };

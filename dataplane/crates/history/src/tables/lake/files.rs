@@ -159,7 +159,7 @@ impl<'a> Files<'a> {
             let what = format!(
                 "a segment would give more than {FILES_MAX} files, because its send times are of too many days"
             );
-            return Err(StoreError::Unsupported(format!("{what}: check the key \"time\" of its protocol")));
+            return Err(StoreError::Unsupported(format!("{what}: check the setting \"time\" of its protocol")));
         }
         self.write(piece).map_err(|source| self.spool.failed(source))
     }

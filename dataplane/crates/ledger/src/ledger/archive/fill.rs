@@ -57,7 +57,7 @@ impl Packer {
 /// Why a ledger was not added.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FillError {
-    #[error("ledger {0} is not a real ledger: it has no header with its sequence and its hash")]
+    #[error("ledger {0} is not a real ledger: it has no header with its sequence number and its hash")]
     NotReal(u32),
     #[error(transparent)]
     OtherHistory(Box<OtherHistory>),

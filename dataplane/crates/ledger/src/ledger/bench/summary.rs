@@ -258,7 +258,7 @@ impl Summary {
         } else {
             "; they have no timestamps, so delivery, t_emit and pipeline exclude them"
         };
-        line("replays", format!("{} ledgers came from the archive{excluded}", self.replays))?;
+        line("replays", format!("{} ledgers came from the ledger store{excluded}", self.replays))?;
         if !measured.others.is_empty() {
             line("subscribers", self.crowd_text())?;
         }
@@ -302,7 +302,7 @@ impl Summary {
             _ if self.measured.samples.is_empty() => "no ledger came",
             Mode::Local => "a pipe in this process has no timestamps: this mode shows cadence and throughput only",
             Mode::LocalTap => "nothing is delivered: this mode shows only the source's own window",
-            Mode::Loopback | Mode::Remote => "every ledger came from the archive, which has no timestamps",
+            Mode::Loopback | Mode::Remote => "every ledger came from the ledger store, which has no timestamps",
         }
     }
 }
@@ -420,7 +420,7 @@ compression        7.60x (8000000 bytes in chunks)
 checksum failures  0
 verified           4 ledgers are equal to the sent ones
 fallbacks          0 partial deliveries dropped; 0 chunks sent raw because encoding was behind
-replays            0 ledgers came from the archive
+replays            0 ledgers came from the ledger store
 cpu per ledger     both ends 10.300 ms (server 7.100 ms, client 3.200 ms); all of this host 12.000 ms, over 3 cadences
 clock offset       none: one host, one clock
 
@@ -453,7 +453,7 @@ throughput         25.3 MB/s over 1.800 s
 compression        7.60x (6000000 bytes in chunks)
 checksum failures  1
 fallbacks          2 partial deliveries dropped; chunks sent raw because encoding was behind: the server does not report it
-replays            2 ledgers came from the archive; they have no timestamps, so delivery, t_emit and pipeline exclude them
+replays            2 ledgers came from the ledger store; they have no timestamps, so delivery, t_emit and pipeline exclude them
 clock offset       -400.0 µs at most 150.0 µs off (16 health round trips)
 ended early        ledger 4: its checksum is wrong
 
@@ -473,7 +473,8 @@ A delivery of -30.0 µs ends before the source's last byte: the two clocks diffe
         let rows = |mode, samples| Summary::from(measured(mode, samples)).to_string();
         let all_replayed = rows(Mode::Remote, vec![replay(1), replay(2)]);
         for row in ["delivery", "t_emit", "pipeline"] {
-            let line = format!("{row:<18} not measured: every ledger came from the archive, which has no timestamps\n");
+            let line =
+                format!("{row:<18} not measured: every ledger came from the ledger store, which has no timestamps\n");
             assert!(all_replayed.contains(&line), "{all_replayed}");
         }
         let local = Sample { delivery_ns: None, pipeline_ns: None, emit_ns: None, ..sample(1, 0) };

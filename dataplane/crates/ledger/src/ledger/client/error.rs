@@ -132,7 +132,7 @@ pub enum Gap {
         found: u32,
     },
     /// A sequence outside every range.
-    #[error("ledger {found}: sequences are 1 to {SEQUENCE_MAX}, up to the end of the range")]
+    #[error("ledger {found}: sequence numbers are 1 to {SEQUENCE_MAX}, up to the end of the range")]
     Outside {
         /// The ledger that came.
         found: u32,

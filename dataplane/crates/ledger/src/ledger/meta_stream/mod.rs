@@ -201,7 +201,7 @@ pub enum RecordError {
         error: MetaError,
     },
     /// A record without a sequence.
-    #[error("record {index} of {bytes} bytes has no ledger sequence in its first {PREFIX_BYTES}")]
+    #[error("record {index} of {bytes} bytes has no ledger sequence number in its first {PREFIX_BYTES}")]
     NoSequence {
         /// Records before it.
         index: u64,

@@ -6,7 +6,7 @@ use crate::wire::ledger::SEQUENCE_MAX;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum OrderError {
     /// The ledger does not follow the last one.
-    #[error("the source gave ledger {found} after {last}: its sequences must be ascending and without gaps")]
+    #[error("the source gave ledger {found} after {last}: its sequence numbers must be ascending and without gaps")]
     NotNext {
         /// The last ledger.
         last: u32,
@@ -14,7 +14,7 @@ pub enum OrderError {
         found: u32,
     },
     /// A sequence that cannot be streamed.
-    #[error("the source gave ledger {found}: sequences are 1 to {SEQUENCE_MAX}")]
+    #[error("the source gave ledger {found}: sequence numbers are 1 to {SEQUENCE_MAX}")]
     Outside {
         /// The one that came.
         found: u32,

@@ -38,11 +38,11 @@ pub(crate) struct Archives {
 impl Archives {
     /// Why the node waits in vain for a checkpoint. `None`: an archive has it, or will have it soon. Blocks.
     pub(super) fn lack(&self, checkpoint: u32) -> Option<String> {
-        let needs = format!("the node needs ledger {checkpoint} from an archive");
+        let needs = format!("the node needs ledger {checkpoint} from a history archive");
         match self.latest() {
             Some(latest) if checkpoint.saturating_sub(latest) <= AHEAD_LEDGERS_MAX => None,
-            Some(latest) => Some(format!("{needs}, but the archives end at ledger {latest}")),
-            None => Some(format!("{needs}, but no archive answers")),
+            Some(latest) => Some(format!("{needs}, but the history archives end at ledger {latest}")),
+            None => Some(format!("{needs}, but no history archive answers")),
         }
     }
 

@@ -87,7 +87,7 @@ impl Cause {
             Cause::OldProgram => "; install a newer stellar-core",
             Cause::OtherHistory => "; the network has another history: if it was reset, run \"sluice ledger reset\"",
             Cause::OtherPassphrase => "; correct the passphrase, or run \"sluice ledger reset\"",
-            Cause::Archive => "; check start_ledger and the archives",
+            Cause::Archive => "; check start_ledger and the history archives",
             _ => "",
         }
     }

@@ -182,7 +182,7 @@ pub(crate) fn contradiction(other: &OtherHistory, suspect: Option<Suspect>, data
 pub(crate) fn not_real(sequence: u32, latest: &Link) -> String {
     let (stored, hash) = (latest.sequence, Hex(&latest.hash));
     refusal(format_args!(
-        "ledger {sequence} is generated or damaged: its header does not have its sequence and its hash, and cannot follow the real \
+        "ledger {sequence} is generated or damaged: its header does not have its sequence number and its hash, and cannot follow the real \
          ledger {stored} with the hash {hash}"
     ))
 }

@@ -343,7 +343,7 @@ fn complete(table: &mut Table, passphrase: &str, archives: &[String], path: &Pat
     }
     if archive_commands(table).is_empty() {
         let what = "history_archive_urls is missing, and there is no HISTORY in";
-        return Err(refused(format!("{what} {}: core catches up from an archive", path.display())));
+        return Err(refused(format!("{what} {}: core catches up from a history archive", path.display())));
     }
     with_event_keys(table).map_err(|error| refused(format!("{}: {error}", path.display())))
 }

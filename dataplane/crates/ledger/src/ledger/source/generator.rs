@@ -96,7 +96,7 @@ pub enum SyntheticError {
         bytes: u64,
     },
     /// A sequence of the run cannot be streamed.
-    #[error("{count} synthetic ledgers from {start}: sequences are 1 to {SEQUENCE_MAX}")]
+    #[error("{count} synthetic ledgers from {start}: sequence numbers are 1 to {SEQUENCE_MAX}")]
     Sequences {
         /// The first.
         start: u32,

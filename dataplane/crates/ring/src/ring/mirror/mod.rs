@@ -176,7 +176,7 @@ pub enum CloseReason {
     #[error("the local ring could not be created")]
     RingFailed,
     /// A sequence outside the range of a ring.
-    #[error("the source sent an impossible sequence")]
+    #[error("the source sent an impossible sequence number")]
     SequenceLimit,
     /// Nothing came from the source for [`receiver::DEAD_NS`].
     #[error("the source is silent")]

@@ -54,7 +54,7 @@ counters! {
     /// Counters of one `[[ring.serve]]`.
     pub enum ServeCounter ["serve"] of ServeState {
         flag attached as Attached("Whether a ring is there to serve", "sluice_ring_serve_attached");
-        gauge head as Head("Last published sequence of the served ring", "sluice_ring_serve_head_sequence");
+        gauge head as Head("Last published sequence number of the served ring", "sluice_ring_serve_head_sequence");
         hidden incarnation as Incarnation("Incarnation: a random number, new for each new ring");
         flag producer_alive as ProducerAlive("Whether the served ring's producer is running", "sluice_ring_serve_producer_alive");
         flag producer_stalled as ProducerStalled("Whether the producer's heartbeat is old", "sluice_ring_serve_producer_stalled");
@@ -166,9 +166,9 @@ counters! {
         flag connected as Connected("Whether the source is connected", "sluice_ring_mirror_connected");
         flag live as Live("Whether records are being written", "sluice_ring_mirror_live");
         hidden transport as Transport("The transport: 0 none, 1 TCP, 2 multicast, 3 unicast");
-        gauge next as Next("Next sequence of the local ring", "sluice_ring_mirror_next_sequence");
-        gauge first as First("First sequence of the local ring's file");
-        gauge source_head as SourceHead("Highest sequence that the source is known to have", "sluice_ring_mirror_source_head_sequence");
+        gauge next as Next("Next sequence number of the local ring", "sluice_ring_mirror_next_sequence");
+        gauge first as First("First sequence number of the local ring's file");
+        gauge source_head as SourceHead("Highest sequence number that the source is known to have", "sluice_ring_mirror_source_head_sequence");
         gauge lag as Lag("Records that the mirror is behind", "sluice_ring_mirror_lag_records");
         hidden heartbeat_age_ns as HeartbeatAge("Time since the last message of the source", "sluice_ring_mirror_heartbeat_age_seconds");
         hidden datagram_age_ns as DatagramAge("Time since the last datagram of the source", "sluice_ring_mirror_datagram_age_seconds");

@@ -78,7 +78,7 @@ impl LocalSettings {
             return bad("--join-after: needs --mirror");
         }
         if self.join_after.as_secs_f64() >= self.load.seconds {
-            return bad("--join-after: the mirror must join before the run of --for ends");
+            return bad("--join-after: the mirror must join before the time of --for is over");
         }
         if ![0, 2, ROLES].contains(&self.cpus.len()) {
             return bad("--cpus: give two (source end, mirror end) or four (producer, server, mirror, reader)");

@@ -120,7 +120,7 @@ impl RunState<'_> {
                 return Ok(Some(found));
             }
             if state.phase == Phase::Off {
-                return Err(StressError::Failed("the run has failed".into()));
+                return Err(StressError::Failed("the test has failed".into()));
             }
             check_stop(self.stop)?;
             if monotonic_ns() > until_ns {

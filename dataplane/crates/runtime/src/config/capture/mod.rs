@@ -41,8 +41,12 @@ pub enum Idle {
     /// Polls briefly, then sleeps in the kernel until something arrives.
     Park,
     /// Handles all waiting data, then sleeps for the time of `nap`, whatever arrives. This takes little CPU time, but a message can be
-    /// late by that time. Only for cores that capture and store. [`Core::idle`] has the time.
-    Nap(#[serde(skip)] Span),
+    /// late by that time. Only for cores that capture and store.
+    Nap(
+        /// [`Core::idle`] returns it with the configured time.
+        #[serde(skip)]
+        Span,
+    ),
 }
 
 /// The schema of an enum of plain words. One word may have a field that another key sets, such as `idle = "nap"`.
@@ -72,11 +76,11 @@ pub struct Core {
     /// The CPU to which it is pinned. Without it, the kernel chooses among the CPUs that have no pinned core.
     #[serde(default = "Core::no_cpu", skip_serializing_if = "Core::is_no_cpu")]
     pub cpu: usize,
-    /// Behaviour without work. Default: `"nap"` if the core only captures and stores, otherwise `"park"`.
+    /// What the core does while it has no work. Default: `"nap"` if the core only captures and stores, otherwise `"park"`.
     #[serde(default = "Core::idle_default")]
     #[cfg_attr(feature = "cli", schemars(transform = without_default))]
     pub idle: Idle,
-    /// How long it sleeps at a time if it naps.
+    /// How long the core sleeps each time, with `idle = "nap"`.
     #[serde(default = "Core::nap_default")]
     pub nap: Span,
 }
@@ -214,7 +218,7 @@ pub struct Interface {
     /// How it is captured.
     #[serde(default = "Interface::through_default")]
     pub through: Through,
-    /// Cores that serve its receive queues: queue *i* runs on core *i* modulo their number.
+    /// Cores that serve its receive queues: queue *i* runs on core *i* modulo the number of cores.
     pub cores: Vec<String>,
     /// The number of receive queues to open, from queue 0 on; 0: all queues of the interface. With fewer, a steering rule must send each
     /// group to one of them (`sluice steer` prints the rules).
@@ -232,9 +236,9 @@ pub struct Interface {
     /// Bytes of memory for each frame: 2048 or 4096. 0: the smallest size that is known to lose no frame with this driver and MTU.
     #[serde(default)]
     pub frame_bytes: u32,
-    /// Descriptors of each receive and fill ring; a power of two. 0: the queues that the NIC's RSS table and rules can reach
-    /// share 32,768, and have at least 4,096 each.
-    /// If a core of the interface naps, they share 65,536. The other queues have 1,024, unless `frames` is set.
+    /// Descriptors of each receive and fill ring; a power of two. With 0, sluice divides 32,768 descriptors among the queues to which
+    /// the NIC's RSS table and rules send frames, with at least 4,096 for each. If a core of the interface naps, it divides 65,536. The
+    /// other queues have 1,024, unless `frames` is set.
     #[serde(default)]
     pub ring: u32,
     /// The cores fetch frames from the driver, without interrupts. Only for cores with `idle = "spin"`.
@@ -312,7 +316,7 @@ impl Interface {
 pub enum StartAt {
     /// At the first packet seen. In a running capture, a channel's later sessions begin at 1.
     First,
-    /// At 1: what was sent before the capture began is a gap.
+    /// At sequence number 1, so messages sent before the capture began count as a gap.
     Session,
 }
 
@@ -323,13 +327,13 @@ pub enum StartAt {
 pub enum Record {
     /// The arbitrated messages.
     Merged,
-    /// Every frame of every side.
+    /// Every frame of every line.
     Raw,
     /// Both.
     Both,
 }
 
-/// `[[feed]]`: one sequenced feed, its sides and its arbiter.
+/// `[[feed]]`: one sequenced feed, its lines and its arbiter.
 #[derive(Clone, PartialEq, Debug, Deserialize, Serialize)]
 #[cfg_attr(feature = "cli", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -341,8 +345,8 @@ pub struct Feed {
     /// The arbiter's core. A feed has either `core` or `cores`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub core: String,
-    /// Several cores for a live feed of many groups. Group *i* of each side goes to core *i* modulo their number. Each core merges,
-    /// stores and publishes its groups.
+    /// Several cores for a live feed of many groups. Group *i* of each line goes to core *i* modulo the number of cores. Each core
+    /// merges, stores and publishes its groups.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cores: Vec<String>,
     /// Its sides.
@@ -388,16 +392,17 @@ pub struct Feed {
     /// The time that a message waits for missing messages before it. Default: 20 ms for live feeds, no limit for files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<Span>,
-    /// A side without packets for this long is marked as down, and the arbiter stops waiting for it. Default: 3 s for live feeds, only the
-    /// end for files.
+    /// A line without packets for this long is marked as down, and the arbiter stops waiting for it. Default: 3 s for live feeds. A
+    /// line that is read from a file is down only when the file ends.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub side_timeout: Option<Span>,
-    /// A group without packets for this long, beside live groups, makes the process unhealthy. Without the key, only the verdict names
-    /// the group. The time is then the longest of 10 s, three heartbeats of the protocol, and `side_timeout`.
+    /// The process is unhealthy if a group sends nothing for this long while other groups are live. Without this setting, a silent
+    /// group is named in the verdict but does not affect the health, and the timeout is the longest of 10 s, three heartbeats of the
+    /// protocol, and `side_timeout`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group_timeout: Option<Span>,
-    /// Groups of its sides that are quiet by design, such as those for snapshots. Their gaps count, but their silence does not.
-    /// An entry also covers the same channel on the other sides.
+    /// Groups whose silence is not reported, such as snapshot groups that rarely send. Their gaps still count as losses. An entry also
+    /// covers the same channel on the other lines.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub quiet: Vec<String>,
     /// A jump over more messages than this is implausible, and must be confirmed by the next packets.
@@ -409,14 +414,15 @@ pub struct Feed {
     /// Where a session begins.
     #[serde(default = "Feed::start_default")]
     pub start: StartAt,
-    /// The newest messages of which a fingerprint is kept, with 8.5 bytes each. A copy that comes later is stored as unplaced.
+    /// How many of the newest messages the arbiter keeps a fingerprint of, at 8.5 bytes each. A copy of an older message cannot be
+    /// recognised, so it is stored as unplaced.
     #[serde(default = "Feed::fingerprints_default")]
     pub fingerprints: u32,
     /// The most bytes of unplaced packets that a live feed stores in a second. Further ones are counted as lost.
     #[serde(default = "Feed::unplaced_rate_default")]
     pub unplaced_rate: Bytes,
-    /// A live packet with a wrong UDP checksum is unplaced. The test of a group begins after 16 right checksums in a row, and ends after
-    /// 16 wrong ones.
+    /// Keep a live packet with a wrong UDP checksum aside as unplaced. This rule applies to a group after 16 correct checksums in a
+    /// row, and is suspended after 16 wrong ones in a row.
     #[serde(default = "Feed::udp_checksums_default")]
     pub udp_checksums: bool,
     /// After a restart of sluice within this time, a stream without a session id continues its run.
@@ -425,10 +431,10 @@ pub struct Feed {
     /// The most streams (sessions × runs) at one time. A feed of many groups has at least 8 for each group.
     #[serde(default = "Feed::streams_max_default")]
     pub streams_max: u32,
-    /// The most open runs of a session. One more closes the oldest.
+    /// How many runs of a session can be open at once. If another run begins, the oldest one is closed.
     #[serde(default = "Feed::runs_max_default")]
     pub runs_max: u32,
-    /// Items of each link between a queue and the arbiter, and between the arbiter and the store.
+    /// Capacity, in items, of each link between a queue and the arbiter, and between the arbiter and the store.
     #[serde(default = "Feed::link_default")]
     pub link: u32,
     /// Frames of 66 KiB that carry messages from the reorder window to the store. A full window must fit.
@@ -560,9 +566,9 @@ pub struct Control {
     pub drain: Span,
     /// A core without a loop iteration for this long is stuck: the process logs the reason and ends.
     pub stall: Span,
-    /// Accept other hosts. The server answers every client.
+    /// Allow `listen` to be an address that other hosts can reach. The server has no authentication, so it answers every client.
     pub insecure: bool,
-    /// Further names of this host that clients may ask for, such as its name in the DNS.
+    /// Additional host names that clients may use in the URL, such as this host's name in the DNS.
     pub hosts: Vec<String>,
     /// The log level, or levels by module.
     pub log: String,

@@ -19,26 +19,26 @@ pub enum SourceKind {
     File,
 }
 
-/// `[[feed.side]]`: one copy of the feed.
+/// `[[feed.side]]`: one line of the feed, such as A or B.
 #[derive(Clone, PartialEq, Debug, Deserialize, Serialize)]
 #[cfg_attr(feature = "cli", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Side {
-    /// Its name; sides are A, B, … in the order of the file.
+    /// The line's name. Lines count as A, B and so on, in the order of their sections.
     pub name: String,
     /// Where its frames come from.
     #[serde(default = "Side::source_default")]
     pub source: SourceKind,
-    /// The interface (af_xdp).
+    /// With `source = "af_xdp"`: the interface that receives the line.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interface: Option<String>,
-    /// The capture file (file).
+    /// With `source = "file"`: the capture file.
     #[serde(default, deserialize_with = "fields::some_path", skip_serializing_if = "Option::is_none")]
     pub file: Option<PathBuf>,
-    /// The core that reads the file (file).
+    /// With `source = "file"`: the core that reads the file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub core: Option<String>,
-    /// The tap or switch that wrote the capture time into each frame (file). It replaces the time of the file.
+    /// The tap or switch that wrote the capture time into each frame of `file`. That time replaces the file's own timestamp.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trailer: Option<Trailer>,
     /// Destination addresses and ports, `"233.215.21.4:10378"` or `"[ff3e::1234]:10378"`: multicast groups are joined.

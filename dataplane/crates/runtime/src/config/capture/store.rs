@@ -69,10 +69,11 @@ pub struct Store {
     /// Delete the oldest segments while the file system has less free space than this; 0: no limit.
     #[serde(default = "Store::zero_bytes")]
     pub free_min: Bytes,
-    /// Copy each sealed segment there: a directory, or `s3://BUCKET/PREFIX`, `gs://…`, `az://…`.
+    /// Copy each sealed segment to this archive: a directory, or `s3://BUCKET/PREFIX`, `gs://…`, `az://…`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upload: Option<String>,
-    /// Make the copy at `upload` a complete store, with the facts of each day. These need the rights to read and to list.
+    /// Also upload the manifest of each day, so that the archive is a complete store. sluice then needs permission to read and to list
+    /// the destination.
     #[serde(default)]
     pub upload_manifest: bool,
     /// Run this command for each sealed segment: the program and its arguments. The segment's path comes last.
@@ -81,7 +82,7 @@ pub struct Store {
     /// Kill the command of `on_seal` after this long, and try again; `"0s"`: never.
     #[serde(default = "Store::zero_span")]
     pub on_seal_timeout: Span,
-    /// Convert each sealed segment to Parquet tables there: a directory, or `s3://BUCKET/PREFIX`, `gs://…`, `az://…`.
+    /// Convert each sealed segment to Parquet tables at this destination: a directory, or `s3://BUCKET/PREFIX`, `gs://…`, `az://…`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tables: Option<String>,
     /// The feed's name in the tables. Without it: the name of the store's only feed, or else that of the store.

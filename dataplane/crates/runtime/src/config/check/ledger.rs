@@ -31,7 +31,7 @@ pub(super) fn check_ledger(config: &Config, findings: &mut Findings) {
         LedgerSource::Follow => check_follow(serve, findings),
     }
     if serve.network_passphrase.as_deref().is_some_and(|passphrase| passphrase.trim().is_empty()) {
-        findings.add(key("network_passphrase"), "is empty: write the network's passphrase, or remove the key");
+        findings.add(key("network_passphrase"), "is empty: write the network's passphrase, or remove the setting");
     }
 }
 
@@ -192,7 +192,7 @@ fn check_captive(serve: &LedgerServe, findings: &mut Findings) {
         if rest.is_none_or(|(_, rest)| rest.is_empty()) || !plain {
             findings.add(
                 key("history_archive_urls"),
-                format!("\"{url}\" is not the URL of an archive: write https://HOST/PATH"),
+                format!("\"{url}\" is not the URL of a history archive: write https://HOST/PATH"),
             );
         }
     }

@@ -224,7 +224,7 @@ fn check_feed(config: &Config, feed: &Feed, findings: &mut Findings) {
     if let Some(store) = &feed.store
         && !config.stores.iter().any(|s| &s.name == store)
     {
-        findings.add(key("store"), format!("no [[store]] is named \"{store}\": add it, or remove the key"));
+        findings.add(key("store"), format!("no [[store]] is named \"{store}\": add it, or remove the setting"));
     }
     if feed.sides.is_empty() || feed.sides.len() > SIDES_MAX {
         findings.add(key("side"), format!("there are {}, but a feed has 1 to {SIDES_MAX}", feed.sides.len()));
@@ -533,7 +533,7 @@ mod tests {
 
     #[test]
     fn unknown_keys_are_refused_with_their_line() {
-        let error = parse(&GOOD.replace("cpu = 0", "cpu = 0\ncolour = 3")).expect_err("unknown key");
+        let error = parse(&GOOD.replace("cpu = 0", "cpu = 0\ncolour = 3")).expect_err("unknown setting");
         assert!(error.to_string().contains("colour"), "{error}");
     }
 }

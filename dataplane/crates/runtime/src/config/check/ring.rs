@@ -313,7 +313,7 @@ mod tests {
     fn unknown_keys_are_refused() {
         for section in ["bind = \"0.0.0.0:7400\"", "source = \"10.0.0.5:7400\""] {
             assert!(GOOD.contains(section));
-            let error = parse(&GOOD.replace(section, &format!("{section}\ncolour = 3"))).expect_err("unknown key");
+            let error = parse(&GOOD.replace(section, &format!("{section}\ncolour = 3"))).expect_err("unknown setting");
             assert!(error.to_string().contains("colour"), "{error}");
         }
     }

@@ -131,7 +131,7 @@ fn check_uploads(config: &Config, written: &[Written], findings: &mut Findings) 
         let directory = lexical(Path::new(upload.strip_prefix("file://").unwrap_or(upload)));
         let is_around = |other: &&Written| other.path.file_name().is_some() && directory.starts_with(&other.path);
         if upload.trim().is_empty() {
-            findings.add(key, "is empty: name a directory or a bucket, or remove the key");
+            findings.add(key, "is empty: name a directory or a bucket, or remove the setting");
         } else if let Some(other) = written.iter().find(is_around) {
             findings.add(key, format!("is \"{upload}\", which is in {}: set a directory outside of it", other.owner));
         }

@@ -106,8 +106,7 @@ fn warn_side_order(feed: &Feed, warnings: &mut Findings) {
 
 fn warn_capture(config: &Config, warnings: &mut Findings) {
     for feed in config.feeds.iter().filter(|feed| feed.is_arena_reduced) {
-        let what =
-            "because the default does not fit the ring's file system: set the key, or make that larger (--shm-size)";
+        let what = "because the default does not fit the ring's file system: set a size, or enlarge the file system (--shm-size)";
         warnings.add(format!("feed \"{}\": publish_arena", feed.name), format!("is {}, {what}", feed.publish_arena));
     }
     for store in &config.stores {

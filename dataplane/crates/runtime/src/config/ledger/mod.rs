@@ -186,7 +186,8 @@ as_text!(LedgerSync);
 
 /// `[ledger.serve]`: streams raw ledgers from one source to any number of subscribers while they are being written, and stores them.
 ///
-/// Its workers are the source (or the relay), the encoders and the fan-out. The flags of `sluice ledger serve` are these keys.
+/// Its workers are the source (or the relay), the encoders and the fan-out. The flags of `sluice ledger serve` have the same names as
+/// these settings.
 #[derive(Clone, PartialEq, Debug, Deserialize, Serialize)]
 #[cfg_attr(feature = "cli", derive(schemars::JsonSchema, clap::Args))]
 #[cfg_attr(feature = "cli", command(mut_args = flags::flag_of_key()))]
@@ -207,10 +208,10 @@ pub struct LedgerServe {
     pub listen: Listen,
     /// Where the ledgers come from: synthetic, captive, file, pipe or follow.
     pub source: LedgerSource,
-    /// When a core without work polls instead of sleeping: open (while a ledger is open) or never.
+    /// When a core without work polls instead of sleeping: open (while the source is writing a ledger) or never.
     pub spin: LedgerSpin,
 
-    /// The most stored ledgers.
+    /// The maximum number of stored ledgers.
     pub retention: u32,
     /// The most bytes of stored ledgers; 0: no limit.
     pub retention_bytes: Bytes,
@@ -218,27 +219,29 @@ pub struct LedgerServe {
     pub retention_age: Span,
     /// Bytes of a segment file.
     pub segment_bytes: Bytes,
-    /// When written ledgers are made durable: seal (at the end of a segment), every-ledger, or at the latest after this time.
-    /// With a time, a node's live ledgers are synced at once.
+    /// When written ledgers are made durable: seal (at the end of a segment), every-ledger, or at the latest after this time. If you
+    /// give a time, the live ledgers of a node are still synced immediately.
     pub sync: LedgerSync,
     /// The most bytes of completed ledgers that wait in memory for the disk.
     pub backlog_bytes: Bytes,
     /// The ledgers are stored in the subdirectory ledgers of this directory.
     #[serde(deserialize_with = "fields::path")]
     pub data_dir: PathBuf,
-    /// Delete the stored ledgers if a ledger of the source proves another history or network, or follows a gap.
+    /// Delete all stored ledgers if the source turns out to have a different history or network, or if it skips ledgers.
     pub reset: bool,
 
-    /// The first ledger of the source; 0: 1, or the source's own first one. captive: 0 continues the stored ledgers, or begins at the latest checkpoint.
+    /// The ledger at which the source starts. 0 means the source's own first ledger, or else ledger 1. With 0, a captive node continues
+    /// after the stored ledgers, or starts at the latest checkpoint if none is stored.
     pub start_ledger: u32,
     /// file, synthetic: the time over which the bytes of a ledger arrive.
     pub emit_window: Span,
     /// file: the time between the beginnings of two ledgers.
     pub cadence: Span,
-    /// The network. captive: must agree with `core_config`, which is read without it. pipe, file: sent to subscribers.
+    /// The network's passphrase. captive: the default comes from `core_config`, and the two must agree. pipe, file: it is sent to
+    /// subscribers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub network_passphrase: Option<String>,
-    /// captive: the program. Without it stellar-core from PATH.
+    /// captive: the node's program. The default is stellar-core from PATH.
     #[serde(deserialize_with = "fields::some_path", skip_serializing_if = "Option::is_none")]
     pub core_binary: Option<PathBuf>,
     /// captive: the configuration file of stellar-core.
@@ -248,7 +251,7 @@ pub struct LedgerServe {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[cfg_attr(feature = "cli", arg(value_delimiter = ',', num_args = 1))]
     pub history_archive_urls: Vec<String>,
-    /// captive: the directory of the node. Without it captive-core in `data_dir`.
+    /// captive: the directory of the node. The default is captive-core in `data_dir`.
     #[serde(deserialize_with = "fields::some_path", skip_serializing_if = "Option::is_none")]
     pub storage_dir: Option<PathBuf>,
     /// pipe: the command that writes ledgers to its descriptor 3.
@@ -261,7 +264,7 @@ pub struct LedgerServe {
     pub file_dir: Option<PathBuf>,
     /// file: the number of ledgers; 0: repeat them without end.
     pub file_count: u32,
-    /// Number the ledgers from `start_ledger` on, whatever number they have. Without it only file does.
+    /// Number the ledgers from `start_ledger` on, ignoring their own sequence numbers. By default, only the file source does this.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub renumber: Option<bool>,
     /// synthetic: bytes of a ledger.
@@ -272,14 +275,16 @@ pub struct LedgerServe {
     pub synthetic_interval: Span,
     /// synthetic: the number of ledgers; 0: no end.
     pub synthetic_count: u32,
-    /// follow: the URL of the server whose ledgers are sent on. Give up to 8, with commas between them, to use the next when one fails.
+    /// follow: the URL of the server whose ledgers this server relays. Give up to 8, with commas between them, to use the next when one
+    /// fails.
     #[serde(deserialize_with = "fields::some_list", skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "cli", arg(action = clap::ArgAction::Append))]
     pub upstream: Option<String>,
     /// follow: a file with the bearer token.
     #[serde(deserialize_with = "fields::some_path", skip_serializing_if = "Option::is_none")]
     pub upstream_token_file: Option<PathBuf>,
-    /// follow: certificates (PEM) that the server's certificate is checked against. Without it those of this host.
+    /// follow: certificates (PEM) that the server's certificate is checked against. By default, this host's trusted certificates are
+    /// used.
     #[serde(deserialize_with = "fields::some_path", skip_serializing_if = "Option::is_none")]
     pub upstream_ca: Option<PathBuf>,
     /// follow: connections that share the chunks, if the server offers this.

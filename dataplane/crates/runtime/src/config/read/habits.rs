@@ -19,7 +19,7 @@ pub(crate) fn habit(line: &str) -> Option<String> {
         return None;
     }
     if rest.starts_with(':') {
-        return Some(format!("write \"=\" between key and value: {key} = …"));
+        return Some(format!("write \"=\" between the setting and its value: {key} = …"));
     }
     value(key, rest.strip_prefix('=')?.trim())
 }
@@ -73,7 +73,7 @@ mod tests {
         for (line, part) in [
             ("drain = 20ms", "drain = \"20ms\""),
             ("listen = 127.0.0.1:9480 # here", "listen = \"127.0.0.1:9480\""),
-            ("listen: \"x\"", "write \"=\" between key and value: listen = "),
+            ("listen: \"x\"", "write \"=\" between the setting and its value: listen = "),
             ("  mlock = True", "write mlock = true"),
             ("mlock = no", "write mlock = false"),
             ("drain = \"1s\",", "remove the \",\""),

@@ -85,7 +85,7 @@ fn twice(text: &str, message: &str, span: Range<usize>) -> Option<String> {
     }
     let section = text[..begin].lines().rev().find(|line| header(line));
     let section = section.map_or("before the first section".into(), |line| format!("in {}", line.trim()));
-    Some(format!("key \"{key}\" is there twice {section}: keep one"))
+    Some(format!("setting \"{key}\" is there twice {section}: keep one"))
 }
 
 fn line(text: &str, span: &Range<usize>) -> usize {
@@ -187,10 +187,10 @@ fn unknown(message: &str, near: Option<&str>) -> String {
     match near {
         // Its flag stands among those of `[ledger.serve]`, so users write it there.
         _ if message.starts_with("unknown field `node_restart`") => {
-            "unknown key here: move it to the section [supervise]".into()
+            "unknown setting here: move it to the section [supervise]".into()
         }
-        Some(name) => format!("unknown key: did you mean \"{name}\"?"),
-        None => format!("unknown key: remove it, or write one of {}", listed(&names(message))),
+        Some(name) => format!("unknown setting: did you mean \"{name}\"?"),
+        None => format!("unknown setting: remove it, or write one of {}", listed(&names(message))),
     }
 }
 
@@ -346,12 +346,12 @@ mod tests {
     #[test]
     fn a_key_that_is_there_twice_is_named_with_its_section() {
         let text = "[[core]]\nname = \"rx\"\ncpu = 1\n  cpu = 2\n";
-        assert_eq!(reported(text), ["config line 4: key \"cpu\" is there twice in [[core]]: keep one"]);
+        assert_eq!(reported(text), ["config line 4: setting \"cpu\" is there twice in [[core]]: keep one"]);
         let text = "[process]\nuser = \"x\"\n[control]\n[process]\n";
         assert_eq!(reported(text), ["config line 4: section \"process\" is there twice: join the two"]);
         assert_eq!(
             reported("a = 1\na = 2\n"),
-            ["config line 2: key \"a\" is there twice before the first section: keep one"]
+            ["config line 2: setting \"a\" is there twice before the first section: keep one"]
         );
     }
 
@@ -389,14 +389,14 @@ listen = "here"
             reported(text),
             [
                 "config core \"rx\": cpu: line 4: is \"0\", but must be a whole number, 0 or more, without quotes (0 to 1023; one `[[core]]` for each CPU)",
-                "config core \"rx\": colour: line 5: unknown key: remove it, or write one of \"name\", \"cpu\", \"idle\", \"nap\"",
-                "config core: nme: line 7: unknown key: did you mean \"name\"?",
+                "config core \"rx\": colour: line 5: unknown setting: remove it, or write one of \"name\", \"cpu\", \"idle\", \"nap\"",
+                "config core: nme: line 7: unknown setting: did you mean \"name\"?",
                 "config core: cpu: line 8: is -1, but must be a whole number, 0 or more (0 to 1023; one `[[core]]` for each CPU)",
-                "config procces: line 11: unknown key: did you mean \"process\"?",
+                "config procces: line 11: unknown setting: did you mean \"process\"?",
                 "config feed \"deep\": hold: line 17: \"5 parsecs\" is not a duration (\"parsecs\" is not a unit: use ns, us, ms, s, min, h, days, weeks, months or years); write for example \"20ms\" or \"3s\"",
                 "config feed \"deep\": publish_arena: line 18: is true, but must be a size in quotes, for example \"64KiB\", or a number of bytes (128KiB to 1TiB; a power of two)",
                 "config feed \"deep\" side \"A\": source: line 21: is \"fil\", but must be one of \"af_xdp\", \"file\"; did you mean \"file\"?",
-                "config feed \"deep\" side \"A\": groups: line 22: is 1, but must be text in quotes (IP address and port; on one VLAN of an interface each belongs to one side)",
+                "config feed \"deep\" side \"A\": groups: line 22: is 1, but must be text in quotes (IP address and port; on one VLAN of an interface each belongs to one line)",
                 "config ledger.serve: insecure: line 25: is \"yes\", but must be true or false",
                 "config control: listen: line 27: \"here\" is not an address and port (the port is missing); write for example 10.0.0.5:7400 or localhost:7400",
             ]

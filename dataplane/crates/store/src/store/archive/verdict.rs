@@ -43,7 +43,7 @@ pub fn answer(url: &str, question: &Question) -> Result<Report, StoreError> {
     let unknown: usize = parts.iter().map(|part| part.choice.unknown.len()).sum();
     let doubt = (unknown > 0).then(|| {
         let segments = counted(unknown as u64, "segment");
-        format!("{segments} without facts can have this time: run `sluice store restore`, and judge the copy")
+        format!("{segments} without a manifest may belong to this time range: run `sluice store restore`, and check the copy")
     });
     let has_facts = !spans.is_empty() || parts.iter().any(|part| part.has_facts_until(asked.to_ns));
     // Numbers prove a given time, whatever other segments have. But only facts show where an archive begins.

@@ -82,5 +82,5 @@ pub fn doubled<'a>(readers: impl Iterator<Item = &'a Reader> + Clone) -> Vec<&'a
 
 /// The damage for one of the [`doubled`] streams.
 pub fn doubled_damage(store: &Path, key: &str) -> Damage {
-    whole_file(store, 0, format!("several parts have messages of {key} with the same sequences"))
+    whole_file(store, 0, format!("several parts have messages of {key} with the same sequence numbers"))
 }

@@ -82,7 +82,7 @@ impl Overlaps {
         let sequences: Vec<_> = spans().filter(is_known).filter_map(|(totals, _)| sequences_of(totals)).collect();
         if let Some(doubled) = sequences.first() {
             let what = format!(
-                "another segment has messages of {} with the same sequences: move away the segments of the other store",
+                "another segment has messages of {} with the same sequence numbers: move away the segments of the other store",
                 doubled.stream
             );
             let extent = Extent { arrivals: summary.arrivals, times: summary.time_span, sequences, has_others: false };

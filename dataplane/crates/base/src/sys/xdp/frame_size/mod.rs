@@ -73,7 +73,7 @@ pub enum FrameRemedy {
     Set(&'static str),
 }
 
-const LARGER_CHUNKS: FrameRemedy = FrameRemedy::Set("set frame_bytes = 4096, or remove the key");
+const LARGER_CHUNKS: FrameRemedy = FrameRemedy::Set("set frame_bytes = 4096, or remove the setting");
 
 impl FrameRefusal {
     fn of_mtu(why: String, chunk_bytes: u32, mtu_max: u32) -> FrameRefusal {

@@ -103,14 +103,14 @@ fn a_refusal_names_the_limit_and_a_key_or_an_mtu() {
             SMALL,
             driver("ice"),
             3000,
-            "frame_bytes = 2048 is enough up to MTU 1754, but the MTU is 3000: set frame_bytes = 4096, or remove the key",
+            "frame_bytes = 2048 is enough up to MTU 1754, but the MTU is 3000: set frame_bytes = 4096, or remove the setting",
         ),
         (
             SMALL,
             driver("igb"),
             1500,
             "with frame_bytes = 2048 and zero-copy, driver igb can lose every frame above 1024 bytes (igb_setup_srrctl): \
-             set frame_bytes = 4096, or remove the key",
+             set frame_bytes = 4096, or remove the setting",
         ),
         (
             required,

@@ -106,7 +106,7 @@ impl Plan {
             return Err(error("name")(what));
         }
         if form.sequence.is_empty() {
-            let what = "is missing: set the position of the packet's number, for example \"u32@4\"";
+            let what = "is missing: set the position of the packet's sequence number, for example \"u32@4\"";
             return Err(error("sequence")(what.into()));
         }
         let header = usize::from(form.header);
@@ -564,7 +564,7 @@ fn keys_agree(form: &Form) -> Result<(), FormError> {
             "heartbeat_early",
             form.heartbeat_early.is_some(),
             &form.heartbeat_sequence,
-            "is set, but heartbeat_sequence is missing: set that key, or remove this one",
+            "is set, but heartbeat_sequence is missing: add that setting, or remove this one",
         ),
         ("end_sequence", form.end_sequence.is_some(), &form.end, "is set, but end is missing: set the test for an end"),
         (

@@ -78,7 +78,7 @@ impl RelayWorker {
         let token_file = extras.fill.as_ref().and_then(|fill| fill.token_file.clone());
         let start = match parts.latest {
             Some(latest) => {
-                latest.checked_add(1).ok_or("the latest stored ledger has the highest possible sequence")?
+                latest.checked_add(1).ok_or("the latest stored ledger has the highest possible sequence number")?
             }
             None => parts.start,
         };

@@ -108,7 +108,7 @@ fn put(
             }
             Copies::HeldIsDamaged => crate::log::warn!("{name} is cut off or damaged: replacing it"),
             Copies::Other(_) => {
-                let what = "already has another ledger with this number";
+                let what = "already has another ledger with this sequence number";
                 return Err(ExportError::Nothing(format!("{name} {what}: export to another location, or use --force")));
             }
         }

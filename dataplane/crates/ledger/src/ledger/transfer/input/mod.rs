@@ -465,7 +465,7 @@ fn form(begin: &[u8]) -> Option<Form> {
 
 /// The error for the record streams of a history archive.
 const ARCHIVE: &str = "it is a file of a history archive, which has ledger headers and no LedgerCloseMeta: a ledger node \
-     (sluice ledger serve --source captive) makes ledgers from an archive";
+     (sluice ledger serve --source captive) makes ledgers from a history archive";
 
 /// Whether a stream's first record is a LedgerHeaderHistoryEntry alone.
 fn is_archive(stream: &[u8]) -> bool {

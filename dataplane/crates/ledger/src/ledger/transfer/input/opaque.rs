@@ -50,8 +50,7 @@ impl Records {
         }
         let sequence = sequence_of(ledger).filter(|&found| self.last.is_none_or(|last| last < found));
         let Some(sequence) = sequence else {
-            let what =
-                "this record does not begin with its sequence: import files that are named ledger-<sequence>.xdr";
+            let what = "this record does not begin with its sequence number: import files that are named ledger-<sequence>.xdr";
             return Err(damaged(what.into()));
         };
         (self.last, self.at) = (Some(sequence), at + MARK_BYTES as u64 + u64::from(bytes));

@@ -32,7 +32,9 @@ pub(super) fn check_rpc(config: &Config, findings: &mut Findings) {
         let name = names.key("renumber");
         findings.add(
             LISTEN,
-            format!("needs ledgers with their own numbers, but this source gives them new ones: set {name}=false"),
+            format!(
+                "needs ledgers with their own sequence numbers, but this source gives them new ones: set {name}=false"
+            ),
         );
     }
 }
@@ -40,7 +42,7 @@ pub(super) fn check_rpc(config: &Config, findings: &mut Findings) {
 /// Keys that have no effect.
 pub(super) fn warn_rpc(config: &Config, warnings: &mut Findings) {
     if config.rpc.listen.is_none() && config.rpc != Rpc::default() {
-        warnings.add(LISTEN, "is missing, so the other keys of [rpc] have no effect");
+        warnings.add(LISTEN, "is missing, so the other settings of [rpc] have no effect");
     }
     let (Some(serve), usual) = (&config.ledger.serve, LedgerServe::default()) else { return };
     let limits = |serve: &LedgerServe| (serve.retention, serve.retention_bytes, serve.retention_age);

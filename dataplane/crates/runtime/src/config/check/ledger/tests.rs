@@ -130,7 +130,7 @@ fn each_refusal_says_what_is_wrong_and_what_to_do() {
         ("synthetic_size = 268435457", "synthetic_size: is 268435457B, but must be from 1B to 256MiB"),
         (
             "network_passphrase = \" \"",
-            "network_passphrase: is empty: write the network's passphrase, or remove the key",
+            "network_passphrase: is empty: write the network's passphrase, or remove the setting",
         ),
         (
             "source = \"file\"",
@@ -176,12 +176,16 @@ fn captive_needs_what_it_needs_and_all_is_told_at_once() {
         ]
     );
     for (from, to, finding) in [
-        ("https://a/b", "a/b", "history_archive_urls: \"a/b\" is not the URL of an archive: write https://HOST/PATH"),
-        ("https://a/b", "", "history_archive_urls: \"\" is not the URL of an archive: write https://HOST/PATH"),
+        (
+            "https://a/b",
+            "a/b",
+            "history_archive_urls: \"a/b\" is not the URL of a history archive: write https://HOST/PATH",
+        ),
+        ("https://a/b", "", "history_archive_urls: \"\" is not the URL of a history archive: write https://HOST/PATH"),
         (
             "https://a/b",
             "https://a/b;c",
-            "history_archive_urls: \"https://a/b;c\" is not the URL of an archive: write https://HOST/PATH",
+            "history_archive_urls: \"https://a/b;c\" is not the URL of a history archive: write https://HOST/PATH",
         ),
         (
             "source",

@@ -90,7 +90,7 @@ impl StoreFolder {
     pub(super) fn warn_unread(&self, top: &RemoteFolder<'_>) {
         self.warning.call_once(|| {
             crate::log::warn!(
-                "{} gets the manifest, but not the facts of each day, so local retention erases its older proof: \
+                "{} receives only the current manifest, not one for each day, so it cannot prove days that local retention has deleted: \
                  give sluice the rights to read and to list it",
                 top.remote.name("")
             );

@@ -43,11 +43,11 @@ impl Boundary<'_> {
             (None, Some(_)) => "no earlier packet shows that the channel had sent nothing",
             _ if self.has_end_mark() => "the channel has no packet since its last end mark",
             (Some(before), Some(after)) if before.id == after.id => {
-                "the numbers begin again, so sluice cannot judge the end of the earlier run"
+                "the sequence numbers restart, so sluice cannot check the end of the earlier run"
             }
             (Some(before), _) if before.lacks_end_mark() => "the packets stop before the end mark",
             (Some(before), _) if before.keeps_marks => {
-                "the packets stop, and sluice cannot judge the end: this protocol has no end mark"
+                "the packets stop, and sluice cannot check the end: this protocol has no end mark"
             }
             (Some(_), _) => NO_MARKS,
         }

@@ -14,7 +14,8 @@ use crate::values::day::{DAY_NS, Day};
 
 /// The detail of a span that can still get its proof.
 pub const NOT_OVER: &str = "the day is not over";
-pub(super) const NO_MARKS: &str = "the store has no marks of this stream, so sluice cannot judge the end";
+pub(super) const NO_MARKS: &str =
+    "the store has not recorded the heartbeats and end marks of this stream, so sluice cannot check the end";
 
 pub(super) struct DayEnds<'a> {
     pub channel: &'a Channel,
@@ -138,6 +139,6 @@ fn not_proved(session: Option<&Session>, times: TimeRange, detail: &str) -> Span
 }
 
 pub(super) fn end_missing(session: &Session, times: TimeRange) -> Span {
-    let detail = format!("the packets stop before number {}, without an end mark", session.next);
+    let detail = format!("the packets stop before sequence number {}, without an end mark", session.next);
     Span { stream: Some(session.key.clone()), ..Span::during(Cause::EndMissing, times.into(), detail) }
 }

@@ -221,5 +221,5 @@ fn skipped_text(verdicts: &[ChannelVerdict]) -> Option<String> {
         ..=1 => String::new(),
         count => format!(", and channels have none on {}", counted(count as u64 - 1, "later date")),
     };
-    Some(format!("channel {channel} has no session on {first}{more}: judge a trading day with --day DATE"))
+    Some(format!("channel {channel} has no session on {first}{more}: check a trading day with --day DATE"))
 }

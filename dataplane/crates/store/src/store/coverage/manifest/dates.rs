@@ -35,7 +35,11 @@ pub(crate) fn key_of(date: i64) -> String {
 
 /// The damage of a date whose object cannot be read. It can have had a loss that no segment shows.
 pub(crate) fn lost_span(date: i64) -> Span {
-    Span::during(Cause::Damaged, times_of(date), format!("the facts in {} are missing or damaged", key_of(date)))
+    Span::during(
+        Cause::Damaged,
+        times_of(date),
+        format!("the part of the manifest in {} is missing or damaged", key_of(date)),
+    )
 }
 
 /// The part of a manifest that only an upload has.

@@ -33,7 +33,7 @@ pub fn repair(path: &Path, forget_imports: bool) -> Result<Vec<String>, StoreErr
         lines.push(match &first.was_broken {
             Some(why) => format!("{name}: the manifest {why}: made it again; repeat each import that did not end"),
             None if is_absent => format!("{name}: made a manifest from the segments"),
-            None => format!("{name}: the manifest is whole; made the spans again"),
+            None => format!("{name}: the manifest is intact; rebuilt its list of ranges"),
         });
         let forgotten = first.state.imports.iter().filter(|_| forget_imports);
         lines.extend(forgotten.map(|import| format!("{name}: forgot the import of {}", import.name)));

@@ -195,7 +195,11 @@ impl Spans {
     }
 
     fn with_id(self, id: u64) -> io::Result<Spans> {
-        if self.heads.id == id { Ok(self) } else { Err(io::Error::other("the spans are of another store")) }
+        if self.heads.id == id {
+            Ok(self)
+        } else {
+            Err(io::Error::other("the manifest's list of ranges belongs to another store"))
+        }
     }
 
     /// Opens all spans that belong to a manifest.

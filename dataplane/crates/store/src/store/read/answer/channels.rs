@@ -44,7 +44,9 @@ impl Selection {
             return Ok((self.clone(), None));
         }
         if self.day.is_some() && (self.time.is_some() || self.sequence.is_some() || self.arrival.is_some()) {
-            return Err(StoreError::Unsupported("give a day without times, sequences or arrival indexes".into()));
+            return Err(StoreError::Unsupported(
+                "give a day without times, sequence numbers or arrival indexes".into(),
+            ));
         }
         if group.is_some() && (self.unplaced || self.arrival.is_some()) {
             return Err(StoreError::Unsupported("give a group without unplaced packets or arrival indexes".into()));
@@ -99,7 +101,7 @@ fn by_group(scopes: Vec<Scope>, group: SocketAddr) -> Result<[Vec<Scope>; 2], St
     }
     let known = Vec::from_iter(others.iter().flat_map(|scope| addresses(&scope.groups)).map(String::from));
     Err(StoreError::Unsupported(match known.is_empty() {
-        true => format!("the store does not know the groups of its streams: give a stream's key in place of {group}"),
+        true => format!("the store does not know the groups of its streams: give a stream name in place of {group}"),
         false => format!("no channel has the group {group}: give one of: {}", some_keys(&known)),
     }))
 }

@@ -75,11 +75,13 @@ impl Selection {
         let asks_unplaced = self.unplaced || self.stream.as_deref().is_some_and(is_unplaced);
         let is_selected = |stream: usize| is_unplaced(&streams[stream].key) == asks_unplaced;
         match self {
-            Selection { sequence: Some(_), time: Some(_), .. } => refusal("give either sequences or times, not both"),
+            Selection { sequence: Some(_), time: Some(_), .. } => {
+                refusal("give either sequence numbers or times, not both")
+            }
             Selection { arrival: Some(_), stream, sequence, time, .. }
                 if stream.is_some() || sequence.is_some() || time.is_some() =>
             {
-                refusal("give arrival indexes without a stream, sequences or times")
+                refusal("give arrival indexes without a stream, sequence numbers or times")
             }
             Selection { stream: Some(wanted), .. } => match streams.iter().position(|stream| stream.key == *wanted) {
                 Some(stream) => Ok(Some(stream)),

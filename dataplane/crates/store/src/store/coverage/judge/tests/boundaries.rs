@@ -109,7 +109,7 @@ fn numbers_that_begin_again_on_the_same_day_can_be_a_failover() {
     assert_eq!(report.state, State::NotProved);
     let doubt = report.all_spans().find(|span| span.cause == Cause::NotProved).unwrap();
     assert_eq!((doubt.from_ns, doubt.to_ns), (12 * HOUR, 13 * HOUR));
-    assert!(doubt.detail.starts_with("the numbers begin again"), "{doubt:?}");
+    assert!(doubt.detail.starts_with("the sequence numbers restart"), "{doubt:?}");
 }
 
 #[test]

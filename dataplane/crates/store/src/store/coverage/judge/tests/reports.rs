@@ -83,7 +83,7 @@ fn a_warning_names_the_first_date_without_a_session_unless_hours_judge_it() {
     facts.runs.remove(3);
     facts.runs.extend(runs_of(2, &feed(2, ALL_MARKS), ALL_MARKS, 0));
     let expected = "channel own/c0/0 has no session on 1970-01-02, and channels have none on 1 later date: \
-        judge a trading day with --day DATE";
+        check a trading day with --day DATE";
     assert_eq!(report(&facts, None).warnings, [expected]);
     assert_eq!(report(&live(kept(ALL_MARKS, |hour| hour / 24 != 1), OPEN), None).warnings, Vec::<String>::new());
 }

@@ -8,6 +8,7 @@ use crate::store::read::snapshot::RUNS_APART;
 
 /// The numbers from here on stay for the capture's own runs.
 const RUNS_END: u32 = 4_000_000_000;
+const _: () = assert!(RUNS_END / RUNS_APART - 1 == 399, "the message for `Reason::NeedsRun` names this limit");
 
 /// The free numbers of a session whose highest run is `newest`.
 pub(super) fn free_runs(newest: Option<u32>) -> Range<u32> {

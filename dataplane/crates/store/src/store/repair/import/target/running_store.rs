@@ -180,11 +180,11 @@ impl Admission {
                 warnings.add(|| format!("left out {} of {session}, {first}..{last}", counted(*messages, "message")));
             }
             let line = warnings.line(match reason {
-                Reason::Ahead => "the running capture has not passed these numbers, and their session is not over",
+                Reason::Ahead => "the running capture has not reached these sequence numbers, and their session is not over",
                 Reason::NeedsRun => "while the capture is running, at most 399 repairs can add runs to one session, and no free run number is left: \
                      stop the capture, and repeat the command",
                 Reason::TwoNumberings => {
-                    "the numbers began again during an outage, so the stored run mixes two runs: keep the input, or import it into a new store"
+                    "the sequence numbers restarted during an outage, so the stored run mixes two runs: keep the input, or import it into a new store"
                 }
                 Reason::Differs => "they differ from the stored ones: check that store and input are of the same feed",
             });
