@@ -75,7 +75,7 @@ impl<'a> Summary<'a> {
                 Some(day) => format!("Closed: {} is no trading day, so no message is expected.", day.date),
                 None => "Closed: no message is expected outside the trading hours.".into(),
             },
-            _ if self.is_empty() => "No data: there is no channel to judge.".into(),
+            _ if self.is_empty() => "No data: there is no channel to check.".into(),
             (State::Incomplete, _) if lacks(spans) => format!("{word}: messages can be missing in each channel{time}."),
             (State::Complete, _) | (_, 0) => format!("{word}: {count}{time}."),
             (_, harmed) => format!("{word}: {harmed} of {count}{time}."),
@@ -90,13 +90,13 @@ impl<'a> Summary<'a> {
     /// The lines below the verdict.
     pub fn details(&self) -> Vec<String> {
         let cut = |times| {
-            format!("The capture is cut at an edge of the asked time. The verdict covers {}.", range_text(times))
+            format!("The capture is cut at an edge of the selected time range. The verdict covers {}.", range_text(times))
         };
         let mut lines = Vec::from_iter(self.report.proved_ns.map(cut));
         for CauseTotal { name, total, next_step, spans, .. } in &self.causes {
             lines.push(format!("{name}: {total}"));
             lines.extend(spans.iter().take(LINES_MAX).map(|(channel, span)| span_line(*channel, span)));
-            lines.extend(more_line(spans.len(), "more span"));
+            lines.extend(more_line(spans.len(), "more range"));
             lines.push(format!("  next: {next_step}"));
         }
         lines.extend(self.complete_lines());
@@ -134,7 +134,7 @@ impl<'a> Summary<'a> {
 impl<'a> CauseTotal<'a> {
     /// The spans of one channel are next to each other.
     fn new(cause: Cause, mut spans: Vec<(Option<&'a str>, &'a Span)>, report: &Report) -> CauseTotal<'a> {
-        let mut total = counted(spans.len() as u64, "span");
+        let mut total = counted(spans.len() as u64, "range");
         if spans.iter().all(|(channel, _)| channel.is_some()) {
             total += &format!(" in {}", counted(spans.chunk_by(|a, b| a.0 == b.0).count() as u64, "channel"));
         }
@@ -147,7 +147,7 @@ impl<'a> CauseTotal<'a> {
         let mut next_step = next_step(cause, &details, report.day.is_some());
         if let Some(date) = report.cut_date.filter(|_| cause.state() != State::Complete) {
             next_step = format!(
-                "this UTC date cuts through a session: judge the trading day with --day {date}. If that fails too: {next_step}"
+                "this UTC date cuts through a session: check the trading day with --day {date}. If that fails too: {next_step}"
             );
         }
         CauseTotal { cause, name: cause.text(), total, next_step, spans }
@@ -177,7 +177,7 @@ fn next_step(cause: Cause, details: &[&str], is_day: bool) -> String {
     let repair = "\"sluice store repair STORE SOURCE\" adds the messages from another host or a capture";
     let if_closed = match is_day {
         true => "if the feed was closed then, add that time to closed in [feed.hours]",
-        false => "if the feed was closed then, judge a trading day with --day, or give its hours with --time",
+        false => "if the feed was closed then, check a trading day with --day, or give its hours with --time",
     };
     let is_refusal = |detail: &&str| Refused::ALL.iter().any(|refused| detail.ends_with(refused.text()));
     match cause {
@@ -188,7 +188,7 @@ fn next_step(cause: Cause, details: &[&str], is_day: bool) -> String {
         Cause::LostOnThisHost => format!("check the disk's space and speed, or a recorded ring's size. {repair}"),
         Cause::NotRunning => format!("{if_closed}. Otherwise {repair}"),
         Cause::LostOnAllSides => format!("check the network and the NIC's drops. {repair}"),
-        Cause::LateStart => format!("{repair}. To judge only the trading hours, give them with --time"),
+        Cause::LateStart => format!("{repair}. To check only the trading hours, give them with --time"),
         Cause::EndMissing if !details.iter().any(|detail| detail.ends_with("end mark")) => {
             format!("{if_closed}. Otherwise {repair}")
         }
@@ -203,11 +203,11 @@ fn next_step(cause: Cause, details: &[&str], is_day: bool) -> String {
         Cause::NotProved => format!("{if_closed}. Otherwise check the lines: {repair}"),
         Cause::ImportNotEnded => "run the same import again. It adds only what is missing".into(),
         Cause::Pruned => {
-            "\"sluice store restore\" fetches this time from the upload. To keep more, raise retain or retain_age"
+            "\"sluice store restore\" fetches this range from the archive. To keep more, raise retain or retain_age"
                 .into()
         }
         Cause::Silent if details.iter().any(is_refusal) => {
-            "look at the refused packets with \"sluice store export --unplaced\". For other spans, check the joins"
+            "look at the refused packets with \"sluice store export --unplaced\". For other ranges, check the joins"
                 .into()
         }
         Cause::Silent => "the exchange may have sent nothing. If it has sent, check the groups and their joins".into(),

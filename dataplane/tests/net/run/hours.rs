@@ -54,10 +54,10 @@ fn a_stop_outside_the_hours_leaves_the_day_complete_but_a_loss_does_not() {
         // New hours do not change the past.
         expect(day_after(&open(-3), &[]), true, "Complete: 1 channel");
         let missed = day_after(&open(3), &[]);
-        expect(missed.clone(), false, "sluice was not running: 1 span in 1 channel");
+        expect(missed.clone(), false, "sluice was not running: 1 range in 1 channel");
         expect(missed, false, &format!("{}:00.000  ", hour(4)));
         expect(day_after("", &[]), false, "sluice was not running");
         publisher.frame(500);
-        expect(day_after(&closed(), &[publisher.frame(1)]), false, "1 span in 1 channel, 500 messages");
+        expect(day_after(&closed(), &[publisher.frame(1)]), false, "1 range in 1 channel, 500 messages");
     });
 }

@@ -40,7 +40,7 @@ fn the_verdict_comes_first_and_the_text_is_short_for_100_channels() {
     );
     let bad = ended(folder, "store coverage s --check --time 2024-03-15T13:30:01..13:30:09", 1);
     assert!(bad.starts_with("Incomplete: 40 of 100 channels") && bad.lines().count() <= 10, "{bad}");
-    for part in ["lost on every side: 40 spans in 40 channels, 40 messages", "/r0  7..7", "next: ", "complete: 60"] {
+    for part in ["lost on every side: 40 ranges in 40 channels, 40 messages", "/r0  7..7", "next: ", "complete: 60"] {
         assert!(bad.contains(part), "{part}: {bad}");
     }
     assert!(ended(folder, "store coverage s --check --time 2023", 1).contains("sluice was not running"));
