@@ -1,6 +1,10 @@
 //! The next step: for a flag that users expect but a command does not have, and after a command has written a store.
 
-use clap::{Command, Subcommand};
+use std::path::Path;
+
+use clap::Command;
+
+use crate::store::coverage::verdict_command;
 
 /// Commands, their missing flags, and the advice.
 const ADVICE: &[(&[&str], &[&str], &str)] = &[
@@ -39,12 +43,9 @@ const NAMES: [(&str, &str); 9] = [
     ("-o", "--out"),
 ];
 
-/// The line that suggests the verdict of a store. `path` is already quoted for a shell.
-pub(super) fn check_store(path: &str) -> String {
-    let looks_like_command =
-        path.trim_start_matches('\'').starts_with('-') || path == "help" || super::Noun::has_subcommand(path);
-    let prefix = if looks_like_command { "./" } else { "" };
-    format!("next: sluice {prefix}{path}  # check whether the store is complete")
+/// The line that suggests the verdict of a store.
+pub(super) fn check_store(path: &Path) -> String {
+    format!("next: {}  # check whether the store is complete", verdict_command(path))
 }
 
 /// The advice for `flag`, which `command` does not have. `words` are those of the command: `store query`.

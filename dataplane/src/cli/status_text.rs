@@ -4,11 +4,11 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use super::feed::nothing::quoted;
 use super::next_step::check_store;
 use crate::appliance::output;
 use crate::metrics::fields::items;
 use crate::metrics::{summary, tables};
+use crate::units::quoted;
 
 const DETAILS: &str = "Add --details to print all counters.";
 
@@ -35,7 +35,7 @@ pub(super) fn stopped(status: &Value, report: Option<&Path>) -> String {
     let Some(mut lines) = summary::stopped(status) else { return tables::status(status) };
     lines.push(String::new());
     let stores = items(&status["stores"]).iter().filter_map(|store| store["path"].as_str());
-    lines.extend(stores.map(|path| check_store(&quoted(path))));
+    lines.extend(stores.map(|path| check_store(Path::new(path))));
     lines.push(report.map_or(DETAILS.into(), |file| {
         format!("All counters: sluice stat --from {} --details", quoted(&file.to_string_lossy()))
     }));

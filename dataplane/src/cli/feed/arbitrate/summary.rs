@@ -3,7 +3,6 @@
 use std::path::Path;
 
 use super::report::{NamedStream, Report, forced, gaps, print_result, print_unattributed};
-use crate::cli::feed::nothing::quoted;
 use crate::cli::next_step::check_store;
 use crate::feed::arbiter::{SUM_OF_ENDED, StreamReport};
 use crate::units::counted;
@@ -23,7 +22,7 @@ pub fn print(report: &Report, out: Option<&Path>, has_side_b: bool, is_whole: bo
     print_result(report, out);
     println!();
     match out {
-        Some(out) if report.stored.is_some() => println!("{}", check_store(&quoted(&out.to_string_lossy()))),
+        Some(out) if report.stored.is_some() => println!("{}", check_store(out)),
         Some(_) => {}
         None => println!("next: add --out DIR to store the merged messages"),
     }
