@@ -280,7 +280,7 @@ fn ends_with(good: usize, last: &'static [Shape], named: Option<&'static str>) {
         let report = run.stop();
         assert_eq!(feed(&report)["refused"][0].is_object(), named.is_some());
         let warnings = sluice::store::coverage::read(&folder.path().join("store"), None).expect("a store").warnings;
-        assert_eq!(warnings.concat().contains(named.unwrap_or("refused")), named.is_some(), "{warnings:?}");
+        assert_eq!(warnings.concat().contains(named.unwrap_or("latest packets")), named.is_some(), "{warnings:?}");
     });
 }
 
@@ -294,12 +294,12 @@ const FOREIGN: Shape = |_, payload| v4(66, payload).frame();
 
 #[test]
 fn an_end_that_all_sides_damage_may_be_a_loss() {
-    ends_with(20, &[DAMAGED, DAMAGED], Some("refused (checksum)"));
+    ends_with(20, &[DAMAGED, DAMAGED], Some("unplaced (checksum)"));
 }
 
 #[test]
 fn a_channel_with_only_a_foreign_sender_may_lack_messages() {
-    ends_with(0, &[FOREIGN], Some("refused (sender)"));
+    ends_with(0, &[FOREIGN], Some("unplaced (sender)"));
 }
 
 #[test]

@@ -19,9 +19,9 @@ impl Refused {
     /// The cause and the next step.
     pub fn text(self) -> &'static str {
         match self {
-            Refused::Checksum => "the latest packets were refused (checksum): check the cables and switches",
+            Refused::Checksum => "the latest packets are unplaced (checksum): check the cables and switches",
             Refused::Sender => {
-                "the latest packets were refused (sender): add the sender in the log to join_from if it belongs to the feed"
+                "the latest packets are unplaced (sender): add the sender in the log to join_from if it belongs to the feed"
             }
         }
     }

@@ -52,7 +52,7 @@ fn feed(feed: &FeedDay, lost_here: &[&HostLoss], stops: &[&NotRunning], text: &m
         ("filled late", terms.late_fills, "messages that arrived after they were counted as lost".into()),
         ("late", terms.late, "other late messages".into()),
         (
-            "rejected",
+            "not merged",
             terms.rejected_wild + terms.rejected_overflow + terms.rejected_limit,
             format!(
                 "wild {}, overflow {}, limit {}",

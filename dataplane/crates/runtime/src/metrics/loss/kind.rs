@@ -108,7 +108,7 @@ kinds! {
         "lost-on-every-side",
     ];
     Refused "refused": Feed, Recent, None, None, "messages may be missing", [
-        "sluice refused the packets, and no side has a good copy",
+        "the packets are unplaced, and no side has a good copy",
         "read the log for their sender",
         "unplaced-packets",
     ];

@@ -108,5 +108,5 @@ fn ledgers(status: &Value) -> Option<Row> {
         _ => (Level::Good, "no estimate yet".into()),
     };
     let advice = Advice("", "free some space, or lower retention", "disk-full");
-    Some(Row::new(level, "ledger store", state, detail).advised(advice))
+    Some(Row::new(level, "ledger archive", state, detail).advised(advice))
 }

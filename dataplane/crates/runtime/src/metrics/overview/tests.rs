@@ -160,7 +160,7 @@ fn a_weak_side_a_late_subscriber_and_a_filling_disk_are_not_good() {
             "bad",
             "store s: the disk has no free space.",
         ),
-        ("ledger", ledger(10_000, 0), "bad", "ledger store: the disk is full in about 30 s."),
+        ("ledger", ledger(10_000, 0), "bad", "ledger archive: the disk is full in about 30 s."),
         ("ledger", ledger(120, 0), "good", "Nothing is lost, and nothing is wrong."),
         ("ledger", ledger(120, 15), "warn", "subscribers: 1 connected, one is 15 ledgers behind."),
     ] {

@@ -34,7 +34,7 @@ function searchBox(values, search) {
     make("span", {}, words), make("input", { name, value: values.get(name) || "", autocomplete: "off", ...attributes }), make("small", {}, hint));
   const form = make("form", { class: "search", role: "search" },
     field("stream", "Stream", "its name, or a part of it"),
-    field("sequence", "Sequences", "e.g. 5..900"),
+    field("sequence", "Sequence numbers", "e.g. 5..900"),
     field("time", "Capture times (UTC)", "e.g. 2024-03-15T13:30..13:31"),
     field("table", "Table", "e.g. trade", { list: "tables" }),
     field("symbol", "Symbol", "e.g. AAPL"),
