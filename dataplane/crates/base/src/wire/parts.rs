@@ -1,4 +1,4 @@
-//! The names of the parts of a store and of a ring. docs/store.md and docs/rings.md describe both directories.
+//! The names of the parts of a store and of a ring. docs/reference/stores.md and docs/reference/rings.md describe both directories.
 
 /// The name of a part's directory in a store.
 #[cfg(feature = "runtime")]

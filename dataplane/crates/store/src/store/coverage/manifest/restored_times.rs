@@ -1,4 +1,4 @@
-//! Says which time of an archive a restored part has. docs/archive.md describes the file.
+//! Says which time of an archive a restored part has. docs/reference/archives.md describes the file.
 //!
 //! Its spans also describe the days around that time, because the proof needs the packets beyond both edges.
 //! The segments of these days are left out on purpose. So nothing may count as complete outside the restored time.
