@@ -507,7 +507,7 @@ groups:
           summary: "TAI - UTC is not set on {{ $labels.instance }}"
           description: >-
             Timestamps are right now. But if a program sets the offset while sluice runs, stored times are wrong for
-            up to a second. First configure chrony or ptp4l to set it, outside of trading hours.
+            up to two seconds. First configure chrony or ptp4l to set it, outside of trading hours.
           runbook: /usr/share/doc/sluice/docs/troubleshoot.md#clock-step
 
       - alert: SluiceNicClockFar

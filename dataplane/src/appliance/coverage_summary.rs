@@ -90,7 +90,10 @@ impl<'a> Summary<'a> {
     /// The lines below the verdict.
     pub fn details(&self) -> Vec<String> {
         let cut = |times| {
-            format!("The capture is cut at an edge of the selected time range. The verdict covers {}.", range_text(times))
+            format!(
+                "The capture is cut at an edge of the selected time range. The verdict covers {}.",
+                range_text(times)
+            )
         };
         let mut lines = Vec::from_iter(self.report.proved_ns.map(cut));
         for CauseTotal { name, total, next_step, spans, .. } in &self.causes {
@@ -207,7 +210,7 @@ fn next_step(cause: Cause, details: &[&str], is_day: bool) -> String {
                 .into()
         }
         Cause::Silent if details.iter().any(is_refusal) => {
-            "look at the refused packets with \"sluice store export --unplaced\". For other ranges, check the joins"
+            "look at the unplaced packets with \"sluice store export --unplaced\". For other ranges, check the joins"
                 .into()
         }
         Cause::Silent => "the exchange may have sent nothing. If it has sent, check the groups and their joins".into(),
