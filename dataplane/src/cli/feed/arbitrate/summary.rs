@@ -15,7 +15,7 @@ pub fn print(report: &Report, out: Option<&Path>, has_side_b: bool, is_whole: bo
     if !is_whole {
         println!("The merge has a problem, so these counts may be incomplete: read the warnings.");
     }
-    println!("{}", answer(report));
+    println!("{}", answer(report, has_side_b));
     print_gaps(&report.streams);
     print_sides(report, has_side_b);
     print_unusual(report);
@@ -35,13 +35,15 @@ fn total(report: &Report, count: impl Fn(&StreamReport) -> u64) -> u64 {
 }
 
 /// A merge sees no loss before the first packet or after the last one, so the answer never says "complete".
-fn answer(report: &Report) -> String {
+fn answer(report: &Report, has_side_b: bool) -> String {
     let messages = counted(total(report, |stream| stream.counts.unique + stream.counts.late_fill), "message");
     let streams = total(report, |stream| u64::from(stream.stream != SUM_OF_ENDED)) + report.ended_streams;
     let merged = format!("Merged {messages} of {}", counted(streams, "stream"));
     match total(report, |stream| stream.counts.gap) {
-        0 => format!("{merged}, and found no gap."),
-        lost => format!("{} lost on every side. {merged}.", counted(lost, "message")),
+        0 => format!("{merged}, with no gap between them. The start and the end were not checked."),
+        lost if has_side_b => format!("{} lost on every side. {merged}.", counted(lost, "message")),
+        // The other line, or the store of `--out`, may have them.
+        lost => format!("The input lacks {}. {merged}.", counted(lost, "message")),
     }
 }
 

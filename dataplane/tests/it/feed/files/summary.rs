@@ -38,10 +38,24 @@ Add --details to print all counters, or --csv to list each gap.
 }
 
 #[test]
+fn the_gaps_of_one_line_are_not_lost_on_every_side() {
+    let text = captures(&[]).ends(0, "feed arbitrate a --out alone").out;
+    assert!(text.starts_with("The input lacks 3 messages. Merged 17 messages"), "{text}");
+}
+
+#[test]
+fn a_stop_says_that_it_omits_older_gaps() {
+    let folder = Folder::new();
+    folder.capture("a", mold_packets(1, 1, without(1..=20, &[3, 6, 9, 12])));
+    let text = folder.run("moldudp64", &["a"]).out;
+    assert!(text.matches("gap at ").count() == 3 && text.contains("and older gaps"), "{text}");
+}
+
+#[test]
 fn a_damaged_capture_does_not_look_good() {
     let folder = captures(&[]);
     let good = folder.ends(0, "feed arbitrate a b").out;
-    assert!(good.starts_with("Merged 20 messages of 1 stream, and found no gap.\n"), "{good}");
+    assert!(good.starts_with("Merged 20 messages of 1 stream, with no gap between them. The start and"), "{good}");
     let alone = folder.ends(0, "feed arbitrate b --out alone").out;
     assert!(!alone.contains("side"), "{alone}");
     let bytes = std::fs::read(folder.path("b")).expect("readable");

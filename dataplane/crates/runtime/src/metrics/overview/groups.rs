@@ -21,7 +21,9 @@ pub(super) fn answer(status: &Value) -> Option<Answer> {
             rows.extend((group["state"] == "silent").then(|| row(level, word(&feed["feed"]), group)));
         }
     }
-    let if_good = format!("No. Live now: {} of {}.", grouped(live), amount(count, "group"));
+    // A group counts as silent only beside live ones, so "No" would mislead while the whole feed is silent.
+    let no = if live > 0 { "No. " } else { "" };
+    let if_good = format!("{no}Live now: {} of {}.", grouped(live), amount(count, "group"));
     (count > 0).then(|| Answer::of(TOPIC, "Is a group silent?", rows, if_good))
 }
 

@@ -119,6 +119,9 @@ fn gaps(gaps: &[Value], lines: &mut Vec<Line<'_>>) {
         text.extend(addresses(gap).flat_map(|group| [", ", group]));
         lines.push(Line { indent: 2, level: None, text });
     }
+    if gaps.len() > GAPS_MAX {
+        lines.push(Line { indent: 2, level: None, text: "and older gaps (--json lists them)".into() });
+    }
     if let Some(way) = gaps.first().and_then(|gap| gap["search"].as_str().or(gap["command"].as_str())) {
         lines.push(Line { indent: 2, level: None, text: format!("the newest gap in the store: {way}") });
     }
