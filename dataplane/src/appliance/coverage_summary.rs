@@ -201,7 +201,8 @@ fn next_step(cause: Cause, details: &[&str], is_day: bool) -> String {
         ),
         Cause::NotProved if details.contains(&NEEDS_HOURS) => HOW_TO_GIVE_HOURS.into(),
         Cause::NotProved if details.iter().all(|detail| *detail == NOT_OVER) => {
-            "ask again after the day's end. Messages can still come until the end of its range".into()
+            "messages can still arrive until the time shown, so check again then. If the market has closed, the feed's end mark \
+             has not arrived: run \"sluice stat\" on the capture host".into()
         }
         Cause::NotProved => format!("{if_closed}. Otherwise check the lines: {repair}"),
         Cause::ImportNotEnded => "run the same import again. It adds only what is missing".into(),

@@ -44,6 +44,8 @@ pub enum Command {
     /// Decode every message of a capture, one row for each message.
     Decode(decode::Args),
     /// Write a generated session of a protocol as pcapng. The same flags give the same file.
+    ///
+    /// Only the sessions of IEX end with an end mark, so the verdict of any other whole session is not `Complete`.
     Generate(generate::Args),
     /// Send the frames of a capture on an interface.
     Play(play::Args),

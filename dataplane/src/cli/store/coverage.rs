@@ -9,7 +9,8 @@ use crate::appliance::output;
 use crate::cli::feed::nothing::quoted;
 use crate::cli::question::{QuestionArgs, exit_of};
 use crate::cli::{Exit, Failure, Outcome};
-use crate::store::{StoreError, archive, coverage};
+use crate::store::coverage::{self, Cause, Span};
+use crate::store::{StoreError, archive};
 use crate::values::day::{DAY_NS, Day};
 use crate::values::{archive_argument, is_archive_url};
 use crate::wire::url_secrets::without_secrets;
@@ -68,6 +69,11 @@ pub(super) fn run(args: &Args) -> Outcome {
             }
             false => format!("next: sluice store info {name}  # show the streams"),
         });
+    }
+    // An archive cannot tell these causes from an upload that is still to come.
+    let may_be_pending = |span: &Span| matches!(span.cause, Cause::NotRunning | Cause::EndMissing | Cause::NotProved);
+    if is_archive && !args.json && report.all_spans().any(may_be_pending) {
+        lines.push("note: recent data may not be uploaded yet, because a capture uploads only sealed segments".into());
     }
     print(&lines)?;
     Ok(match () {

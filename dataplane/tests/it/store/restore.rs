@@ -98,7 +98,7 @@ fn a_trading_day_is_judged_in_the_archive_and_restored() {
         assert_eq!(verdict(copy), verdict("./store"));
         assert_eq!(site.run(0, &format!("store query {copy} {day}")).matches(",message,").count(), 200);
     }
-    site.run(1, "URL --day 2024-03-08 --hours site.toml --check");
+    assert!(site.run(1, "URL --day 2024-03-08 --hours site.toml --check").contains("may not be uploaded yet"));
     site.run(6, "store restore URL --day 2024-03-09 --hours site.toml --out saturday");
     assert!(site.run(2, "store repair up store").contains("is an archive"));
 }

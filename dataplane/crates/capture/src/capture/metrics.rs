@@ -125,7 +125,8 @@ type OfSide = Field<SideReport>;
 type OfPeak = Field<Peak>;
 
 const UNATTRIBUTED: &str = "sluice_capture_unattributed_messages";
-const UNATTRIBUTED_HELP: &str = "Messages refused without a stream. \"limit\": streams_max or runs_max is reached";
+const UNATTRIBUTED_HELP: &str =
+    "Messages that were not merged, and belong to no stream. \"limit\": streams_max or runs_max is reached";
 const FEEDS: [OfFeed; 2] = [
     OfFeed::counter("", |report| report.unattributed.rejected_limit)
         .metric(UNATTRIBUTED, &["feed", "reason"], UNATTRIBUTED_HELP)
@@ -140,7 +141,7 @@ const FEEDS: [OfFeed; 2] = [
 const STREAM: &[&str] = &["feed", "stream"];
 const STREAM_REASON: &[&str] = &["feed", "stream", "reason"];
 const REJECTED: &str = "sluice_capture_rejected_messages";
-const REJECTED_HELP: &str = "Messages refused. \"wild\": an implausible sequence number, not confirmed by a second packet, or a copy that differs. \"overflow\": a sequence number of 2^63 or more. \"limit\": runs_max or streams_max is reached";
+const REJECTED_HELP: &str = "Messages that were not merged. \"wild\": an implausible sequence number, not confirmed by a second packet, or a copy that differs. \"overflow\": a sequence number of 2^63 or more. \"limit\": runs_max or streams_max is reached";
 const STREAMS: [OfStream; 14] = [
     OfStream::counter("", |stream| stream.counts.rejected_wild)
         .metric(REJECTED, STREAM_REASON, REJECTED_HELP)
