@@ -91,7 +91,8 @@ pub fn readme(records: &[Record]) -> Option<String> {
     let (other, other_ns) = live.best_other(COST)?;
     let text = format!(
         "When the same frames [pass through the kernel](docs/benchmarks.md#capture) from tap devices, a frame costs {} ns of CPU time \
-        with sluice, and {} ns with {other}, the best of the other capture programs. There the sending CPU limits sluice's rate.",
+        with sluice, and {} ns with {other}, the best of the other capture programs. That program stores both copies, and its frames \
+        also enter the IP stack. In this test the sending CPU limits sluice's rate.",
         grouped(ours_ns.round() as u64),
         grouped(other_ns.round() as u64)
     );
