@@ -26,7 +26,7 @@ const CASES: &[Row] = &[
     ("sluice, publish", "clean lines, with `publish`"),
     ("sluice, late_publish", "late line, with `publish`"),
     ("sluice, dead", "B is down, and A lacks one packet in 1,000"),
-    ("sluice, dying", "the same, while B is silent but does not count as down yet"),
+    ("sluice, dying", "B is silent but does not count as down yet, and A lacks one packet in 1,000"),
     ("floor", "the floor, clean lines"),
     ("DPDK", "DPDK, clean lines"),
 ];
