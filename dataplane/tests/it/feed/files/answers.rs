@@ -72,7 +72,7 @@ fn the_leads_of_the_real_cme_pair_are_within_one_percent() {
         assert!(found.as_i64().is_some_and(|found| 100 * (found - exact).abs() <= exact), "{found} for {exact}");
     };
     let command = "feed arbitrate day/data/cme-310-a.pcap.xz day/data/cme-310-b.pcap.xz";
-    let by_file = folder.ends(0, command);
+    let by_file = folder.ends(0, &format!("{command} --details"));
     for part in ["p50 1.53 µs", "p99 8.67 µs", "p50 1.72 ms", "224.0.31.1:14310  224.0.32.1:15310", "90.3 %"] {
         assert!(by_file.out.contains(part), "{part}: {by_file:?}");
     }
