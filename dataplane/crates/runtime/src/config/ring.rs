@@ -307,7 +307,7 @@ pub struct Mirror {
     /// Without datagrams and heartbeats for this long the source is silent, and the heartbeat of the local ring stops.
     #[serde(default = "Mirror::silence_default")]
     pub silence: Span,
-    /// As `silence`, but for a TCP stream, which has a heartbeat every 200 ms.
+    /// Over TCP, the source counts as silent if nothing arrives for this long. An idle source sends a heartbeat every 200 ms.
     #[serde(default = "Mirror::silence_stream_default")]
     pub silence_stream: Span,
     /// Accept datagrams from these addresses too, for a source that sends multicast from another address.
