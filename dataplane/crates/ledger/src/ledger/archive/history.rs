@@ -126,7 +126,7 @@ impl History {
     }
 
     /// The data directory, which contains the directory of the segments.
-    pub fn data_dir(&self) -> &Path {
+    pub(crate) fn data_dir(&self) -> &Path {
         self.0.directory.parent().unwrap_or(&self.0.directory)
     }
 
