@@ -6,6 +6,9 @@ use super::ranges::count;
 use super::time_range::TimeRange;
 use crate::values::day::Day;
 
+/// The detail of a span whose records `ring record` has missed.
+pub(super) const LAP_DETAIL: &str = "the recorder missed records of its ring";
+
 /// What a store has and what it lacks.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]
 pub struct Report {
@@ -117,6 +120,13 @@ impl Span {
     pub fn with_numbers(self, key: &str, numbers: (u64, u64)) -> Span {
         let messages = Some(count(numbers));
         Span { stream: Some(key.into()), first: Some(numbers.0), last: Some(numbers.1), messages, ..self }
+    }
+
+    /// Whether it shows one or more notes of [`Notes::lapped`](super::Notes::lapped). Its times contain theirs.
+    #[doc(hidden)]
+    pub fn is_lap(&self) -> bool {
+        // The released type has no field for this, and the detail can name further reasons.
+        self.cause == Cause::LostOnThisHost && self.stream.is_none() && self.detail.contains(LAP_DETAIL)
     }
 
     pub(crate) fn times(&self) -> TimeRange {

@@ -35,6 +35,8 @@ pub(crate) enum Evidence {
     Groups,
     /// In an upload: the object of this date was missing or damaged. No key.
     Forgotten(i64),
+    /// A repair has added all that a recorder missed between two times. No key.
+    LapRepaired((i64, i64)),
 }
 
 impl Evidence {
@@ -55,6 +57,7 @@ impl Evidence {
             Evidence::Groups => (8, (0, 0), (0, 0)),
             Evidence::Forgotten(date) => (9, (0, 0), times_of(date)),
             Evidence::GapEdge(point) => (10, (point.next, 0), (point.at_ns, point.at_ns)),
+            Evidence::LapRepaired(times) => (11, (0, 0), times),
         };
         Fact { reason, ..Fact::new(Kind::Filled, &format!("\t{key}"), numbers, times) }
     }
@@ -81,6 +84,7 @@ impl Evidence {
             8 => Evidence::Groups,
             9 => Evidence::Forgotten(date_of(fact.times.0)),
             10 => Evidence::GapEdge(point),
+            11 => Evidence::LapRepaired(fact.times),
             _ => return None,
         };
         Some((key, evidence))

@@ -33,6 +33,8 @@ pub(crate) enum Kind {
 /// The reasons of [`Kind::Unplaced`]. Version 0.3.0 wrote one fact for both, with the reason 0.
 pub(crate) const MISFIT: u8 = 1;
 pub(super) const DIFFERS: u8 = 2;
+/// The reason of a loss or a gap whose records `ring record` has missed.
+pub(crate) const LAPPED: u8 = 8;
 
 /// By their numbers in a file.
 const KINDS: [Kind; 12] = [
@@ -71,6 +73,12 @@ impl<'a> Fact<'a> {
 
     pub(crate) fn is_loss(&self) -> bool {
         matches!(self.kind, Kind::Lost | Kind::Vanished)
+    }
+
+    /// Whether it is a recorder's note of a lap, and lies within these times.
+    pub(crate) fn is_lap_within(&self, (from_ns, to_ns): (i64, i64)) -> bool {
+        let is_lap = self.kind == Kind::Lost && self.reason == LAPPED && self.key.is_empty();
+        is_lap && from_ns <= self.times.0 && self.times.1 <= to_ns
     }
 
     /// Whether a later state of it can have a later end.

@@ -53,6 +53,15 @@ impl FileNotes {
         })
     }
 
+    /// The calls of [`Notes::lap_repaired`].
+    #[cfg(feature = "cli")]
+    pub(crate) fn repaired_laps(&self) -> impl Iterator<Item = (i64, i64)> {
+        self.facts.iter().filter_map(|fact| match Evidence::parse(fact)? {
+            (_, Evidence::LapRepaired(times)) => Some(times),
+            _ => None,
+        })
+    }
+
     pub(crate) fn facts(&self) -> &[Fact<'static>] {
         &self.facts
     }

@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::capture_period::{Expected, OpenPeriod, Watched};
 use super::evidence::{Evidence, OpenMarks};
-use super::fact::{Fact, Kind};
+use super::fact::{Fact, Kind, LAPPED};
 use super::file::{Import, ManifestFile, SegmentEnd};
 use crate::store::StoreError;
 use crate::store::block::progress::Progress;
@@ -142,7 +142,15 @@ impl Notes {
 
     /// Tells that a recorder missed records of its ring between two capture times. They can be of each stream.
     pub fn lapped(&self, times: (i64, i64)) {
-        lock(&self.pending).closed.push(Fact { reason: 8, ..Fact::new(Kind::Lost, "", (0, 0), times) });
+        lock(&self.pending).closed.push(Fact { reason: LAPPED, ..Fact::new(Kind::Lost, "", (0, 0), times) });
+    }
+
+    /// Ends the notes of [`Notes::lapped`] that lie within these times, both included.
+    ///
+    /// Flush the repaired records first: the manifest's thread can write this fact at any moment.
+    #[doc(hidden)]
+    pub fn lap_repaired(&self, times: (i64, i64)) {
+        lock(&self.pending).closed.push(Evidence::LapRepaired(times).fact(""));
     }
 
     /// Asks the manifest's thread to write all notes so far.

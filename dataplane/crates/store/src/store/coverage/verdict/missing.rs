@@ -5,12 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use crate::store::coverage::manifest::fact::{Fact, Kind};
+use crate::store::coverage::manifest::evidence::Evidence;
+use crate::store::coverage::manifest::fact::{Fact, Kind, LAPPED};
 use crate::store::coverage::manifest::file::ManifestState;
 use crate::store::coverage::manifest::part::{Faults, Part, Source};
 use crate::store::coverage::manifest::segment_facts::is_numbered;
 use crate::store::coverage::ranges::{around, count, meet};
-use crate::store::coverage::report::Cause;
+use crate::store::coverage::report::{Cause, LAP_DETAIL};
 use crate::store::coverage::time_range::ALL_TIMES;
 use crate::store::parts::number_of;
 use crate::store::segments::holes::{Position, times_between, whole_file};
@@ -83,7 +84,7 @@ pub(super) fn reason_text(reason: u8) -> &'static str {
         Some(LostCause::Unregistered) => "the stream had not begun",
         None if reason == 6 => "the link to the store was full",
         None if reason == 7 => "the arbiter had no free frame",
-        None if reason == 8 => "the recorder missed records of its ring",
+        None if reason == LAPPED => LAP_DETAIL,
         None => "the store dropped records",
     }
 }
@@ -164,6 +165,7 @@ impl Part {
             let mut absent = Absent::default();
             let is_needed = |number| near.contains(&number) || filling.contains(&number);
             let faults = self.each(is_needed, |source, facts| absent.take(source, facts))?;
+            absent.forget_repaired_laps();
             let mut behind = absent.losses.split_off(&end);
             for jump in jumps.iter().rev() {
                 // The record of a loss comes behind its jump.
@@ -307,6 +309,8 @@ struct Absent {
     had: HashMap<String, Fact<'static>>,
     /// The streams that got these sequences at another time: a new run has taken the key.
     reused: BTreeSet<String>,
+    /// The times within which a repair has ended the laps of a recorder.
+    repaired_laps: Vec<(i64, i64)>,
 }
 
 pub(crate) fn is_other_run(had: &Fact<'_>, new: &Fact<'_>) -> bool {
@@ -318,6 +322,11 @@ impl Absent {
     fn take(&mut self, source: Source, facts: &[Fact<'_>]) {
         let mut arrival = if let Source::Writer { arrival_next } = source { arrival_next } else { 0 };
         for fact in facts {
+            if let Some((_, Evidence::LapRepaired(times))) = Evidence::parse(fact) {
+                self.repaired_laps.push(times);
+                continue;
+            }
+
             let list = match (source, fact.kind) {
                 (_, Kind::Records) => {
                     arrival = fact.numbers.0;
@@ -344,6 +353,13 @@ impl Absent {
                 let had = self.had.entry(fact.key.to_string()).or_insert_with(|| fact.owned());
                 (had.numbers, had.times) = (around(had.numbers, fact.numbers), around(had.times, fact.times));
             }
+        }
+    }
+
+    /// A lap names no numbers, so no fill can end it.
+    fn forget_repaired_laps(&mut self) {
+        for losses in self.losses.values_mut() {
+            losses.retain(|loss| !self.repaired_laps.iter().any(|&times| loss.is_lap_within(times)));
         }
     }
 

@@ -237,6 +237,8 @@ impl StoreFacts {
                 }
             }
             Evidence::Forgotten(date) => self.facts.spans.push(lost_span(date)),
+            // The missing records of its part leave these laps out.
+            Evidence::LapRepaired(_) => {}
             Evidence::Damaged(packets, times) => {
                 let detail = format!("a checksum shows damage in {}", counted(packets, "kept packet"));
                 self.facts.spans.push(Span::during(Cause::NotProved, times, detail));

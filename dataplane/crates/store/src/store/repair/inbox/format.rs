@@ -67,6 +67,9 @@ pub(super) struct Table {
     pub gap_edges: Vec<(String, Vec<(u64, i64)>)>,
     /// Packets that were kept with a wrong checksum, with the times around them.
     pub damaged: Vec<(u64, (i64, i64))>,
+    /// The times within which the file ends the laps of a recorder. Earlier versions ignore this key.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub repaired_laps: Vec<(i64, i64)>,
     pub ended_imports: Vec<Import>,
 }
 

@@ -103,6 +103,12 @@ impl InboxFile {
         self.table.damaged.push((packets, times));
     }
 
+    /// Ends the laps of a recorder within these times, once all records are durable.
+    #[doc(hidden)]
+    pub fn lap_repaired(&mut self, times: (i64, i64)) {
+        self.table.repaired_laps.push(times);
+    }
+
     /// Ends an earlier import, once all records are durable.
     pub fn import_ends(&mut self, import: &Import) {
         self.table.ended_imports.push(import.clone());

@@ -169,6 +169,10 @@ impl Reading {
         })?;
         self.ask(Task::Append(batch))?;
         let messages = self.ask(Task::Seal)?;
+        if !table.repaired_laps.is_empty() {
+            table.repaired_laps.iter().for_each(|&times| self.notes.lap_repaired(times));
+            self.save_notes()?;
+        }
         if !table.ended_imports.is_empty() {
             table.ended_imports.iter().for_each(|import| self.notes.import_ends(import));
             self.notes.imports_end_at(0);

@@ -174,11 +174,12 @@ impl Target {
         let admission =
             is_running.then(|| Admission::decide(importer, &waiting.store, waiting.opened_ns)).transpose()?;
         let file = waiting.store.join(FOLDER_NAME).join(FILE_NAME);
-        let mut transfer = Transfer::new(waiting, repair, admission);
+        let mut transfer = Transfer::new(waiting, repair, admission, notes);
         if file.exists() {
             transfer.records(&file)?;
         }
         transfer.notes(notes)?;
+        transfer.end_laps()?;
         ended.iter().try_for_each(|(part, import)| transfer.end_import(*part, import))?;
         lines.extend(transfer.lines());
         Ok(Delivered { messages: transfer.close()?, lines })

@@ -49,6 +49,8 @@ pub(super) struct Transfer<'a> {
     ids: u32,
     free_ids: Vec<StreamId>,
     messages: u64,
+    /// The times of the repaired laps. One is dropped if the store does not take a message of its time.
+    repaired_laps: Vec<(i64, i64)>,
 }
 
 fn meta_of(header: &RecordHeader, stream: StreamId) -> RecordMeta {
@@ -59,8 +61,22 @@ fn meta_of(header: &RecordHeader, stream: StreamId) -> RecordMeta {
 }
 
 impl<'a> Transfer<'a> {
-    pub fn new(target: &'a mut Waiting, repair: &'a Repair, admission: Option<Admission>) -> Transfer<'a> {
-        Transfer { target, repair, admission, writers: BTreeMap::new(), ids: 0, free_ids: Vec::new(), messages: 0 }
+    pub fn new(
+        target: &'a mut Waiting,
+        repair: &'a Repair,
+        admission: Option<Admission>,
+        notes: &FileNotes,
+    ) -> Transfer<'a> {
+        Transfer {
+            target,
+            repair,
+            admission,
+            writers: BTreeMap::new(),
+            ids: 0,
+            free_ids: Vec::new(),
+            messages: 0,
+            repaired_laps: notes.repaired_laps().collect(),
+        }
     }
 
     pub fn records(&mut self, file: &Path) -> Result<(), StoreError> {
@@ -127,6 +143,7 @@ impl<'a> Transfer<'a> {
                 let reason = if let Admitted::Nothing(reason) = share { *reason } else { Reason::Ahead };
                 let admission = self.admission.as_mut().expect("a stopped store takes all");
                 admission.leave_out(&stream.key, meta.sequence, reason);
+                self.repaired_laps.retain(|&(from_ns, to_ns)| !(from_ns..=to_ns).contains(&meta.capture_ns));
                 return Ok(());
             }
             _ => return Ok(()),
@@ -217,6 +234,20 @@ impl<'a> Transfer<'a> {
             match self.writer(self.target.routes.first())? {
                 Writer::Own(store) => store.notes().kept_damaged(packets, times),
                 Writer::Inbox(file) => file.kept_damaged(packets, times),
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends the repaired laps, also if they hid no message. A recorder writes only the first part.
+    pub fn end_laps(&mut self) -> Result<(), StoreError> {
+        for times in std::mem::take(&mut self.repaired_laps) {
+            match self.writer(self.target.routes.first())? {
+                Writer::Own(store) => {
+                    store.flush()?;
+                    store.notes().lap_repaired(times);
+                }
+                Writer::Inbox(file) => file.lap_repaired(times),
             }
         }
         Ok(())
