@@ -43,6 +43,8 @@ pub(crate) struct HttpClient {
 pub(crate) enum GetError {
     /// Why the answer has not arrived. The text can come from the server.
     Transfer(String),
+    /// The answer is longer than its limit.
+    TooLong,
     Write(io::Error),
 }
 
@@ -113,7 +115,7 @@ impl HttpClient {
                 *bytes += chunk.len() as u64;
                 let seconds = ((clock::monotonic_ns() - begin_ns) / NANOS_PER_SECOND).unsigned_abs();
                 if received > bytes_max {
-                    return Err(format!("the answer of /{route} is longer than its limit of {bytes_max} bytes").into());
+                    return Err(GetError::TooLong);
                 }
                 if seconds > SILENCE_TIME.as_secs() + received / BYTES_PER_SECOND_MIN {
                     return Err(format!("the answer of /{route} is too slow: {received} bytes in {seconds} s").into());

@@ -6,8 +6,9 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use crate::appliance::coverage_summary::Summary;
-use crate::store::StoreError;
 use crate::store::coverage::{self, Question};
+use crate::store::read::stream_groups;
+use crate::store::{Answer, Selection, StoreError};
 use crate::wire::framing::marks::{Marks, Point};
 
 /// The feed had sent all numbers below `next` at this capture time.
@@ -39,18 +40,43 @@ impl RunMarks {
 }
 
 /// The JSON of `store coverage`, with the key `marks` for the streams that it names. A stream whose writer kept no marks has no entry.
+/// The key `idle` has the groups of the runs that consist of heartbeats. No span names these.
 pub(crate) fn coverage_with_marks(store: &Path, question: &Question) -> Result<String, StoreError> {
     #[derive(Serialize)]
     struct Answer<'a> {
         #[serde(flatten)]
         summary: Summary<'a>,
         marks: BTreeMap<&'a str, RunMarks>,
+        #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+        idle: BTreeMap<&'a str, String>,
     }
     // The marks are read first. So none lies behind the messages that the report names, also while the store grows.
     let all = coverage::marks(store)?;
     let report = coverage::answer(store, question)?;
     let keys: HashSet<&str> = report.all_spans().filter_map(|span| span.stream.as_deref()).collect();
-    let marks = keys.into_iter().filter_map(|key| Some((key, RunMarks::of(all.get(key)?)))).collect();
-    let answer = Answer { summary: Summary::new(&report, question.times), marks };
+    let is_asked =
+        |point: Point| question.times.is_none_or(|(from_ns, to_ns)| (from_ns..=to_ns).contains(&point.at_ns));
+    let others = all.iter().filter(|(key, marks)| {
+        question.day.is_none() && !keys.contains(key.as_str()) && marks.heartbeats().any(is_asked)
+    });
+    let idle = idle_runs(store, &others.map(|(key, _)| key.as_str()).collect())?;
+
+    let marks =
+        keys.iter().chain(idle.keys()).copied().filter_map(|key| Some((key, RunMarks::of(all.get(key)?)))).collect();
+    let answer = Answer { summary: Summary::new(&report, question.times), marks, idle };
     Ok(serde_json::to_string(&answer).expect("a report is plain data"))
+}
+
+/// The groups of those streams among `keys` that have no message.
+fn idle_runs<'a>(store: &Path, keys: &HashSet<&'a str>) -> Result<BTreeMap<&'a str, String>, StoreError> {
+    if keys.is_empty() {
+        return Ok(BTreeMap::new());
+    }
+    let mut answer = match Answer::open(store, &Selection::default()) {
+        Err(StoreError::NoStore(_)) => return Ok(BTreeMap::new()),
+        answer => answer?,
+    };
+    let groups = stream_groups::of_answer(&mut answer);
+    let idle = answer.streams().iter().zip(groups).filter(|(stream, _)| stream.sequences.is_none());
+    Ok(idle.filter_map(|(stream, groups)| Some((*keys.get(stream.key.as_str())?, groups.to_string()))).collect())
 }

@@ -11,25 +11,30 @@ use crate::cli::feed::arbitrate::{ending, import_day};
 use crate::cli::question::{QuestionArgs, exit_of};
 use crate::cli::{Exit, Failure, Outcome};
 use crate::offline::arbitrate;
-use crate::offline::arbitrate::settings::Settings;
+use crate::offline::arbitrate::error::MergeError;
+use crate::offline::finding::Finding;
 use crate::offline::path_kind::Kind;
 use crate::offline::protocol::nothing::quoted;
 use crate::offline::protocol::{self, Transport};
 use crate::offline::repair::comparison::Comparison;
+use crate::offline::repair::plan;
 use crate::offline::repair::source::Source;
-use crate::offline::repair::{self, plan};
+use crate::offline::repair::writer::Added;
 use crate::offline::shown::time_text;
+use crate::store::StoreError;
 use crate::store::coverage::{self, Cause, Question};
-use crate::store::{StoreError, some_keys};
 use crate::units::counted;
 use crate::values::day::Day;
 use crate::values::path_argument;
 use crate::wire::url_secrets::without_secrets;
 
+/// The most notes of one step that are printed, and the most faults.
+const LINES_MAX: usize = 12;
+
 /// Arguments of `sluice store repair`.
 ///
 /// With a SOURCE, the command adds the messages and marks that the store lacks, also while its capture runs. It adds only to the
-/// store's own channels. From a server it fetches the difference between both stores; with --day last, also that of the seven days
+/// store's own channels. --day and --time limit what it adds, and --day last also repairs the seven days
 /// before. It stores no message twice, and you can repeat it after any failure.
 ///
 /// Without a SOURCE, it rebuilds a broken manifest from the segments. Stop the store's writer first.
@@ -139,42 +144,38 @@ fn add_missing(args: &Args, source: &str, question: &Question) -> Outcome {
             "{source} is the store itself: give another copy of the feed as the source"
         )));
     }
-    let has_time = question.times.is_some() || question.day.is_some();
-    let opened = match Kind::of(Path::new(source)) {
-        _ if is_server(source) => Some(Source::server(source, args.token_file.as_deref(), args.ca.as_deref())?),
-        _ if args.token_file.is_some() || args.ca.is_some() => {
-            return Err(Failure::usage(format!(
-                "--token-file and --ca need a URL as the source, but {source} is a path"
-            )));
-        }
-        kind if has_time && (kind == Some(Kind::Store) || crate::store::has_parts(Path::new(source))) => {
-            Some(Source::Store(source.into()))
-        }
-        _ => None,
-    };
-
-    // A wrong store or question must fail before anything is added.
-    coverage::answer(&args.path, question).map_err(failure)?;
-    match opened {
-        // A source without an index must be read whole. It can also have sessions that the store has never seen.
-        None if Kind::of(Path::new(source)) == Some(Kind::DayFile) => {
-            import_day(Path::new(source), &args.path, 0, false)
-        }
-        None => merge(args, [repair::from_source(source, &args.path, args.protocol).map_err(failure)?]),
-        Some(opened) => add_difference(args, source, Comparison::new(&args.path, opened, question)?, question),
+    if !is_server(source) && (args.token_file.is_some() || args.ca.is_some()) {
+        return Err(Failure::usage(format!("--token-file and --ca need a URL as the source, but {source} is a path")));
     }
+
+    // A wrong store or question must fail before the source is read.
+    coverage::answer(&args.path, question).map_err(failure)?;
+    if Kind::of(Path::new(source)) == Some(Kind::DayFile) {
+        return import_day(Path::new(source), &args.path, 0, false);
+    }
+
+    let mut stored = 0;
+    add_difference(args, source, question, &mut stored).or_else(|error| {
+        ending::of_error(match error {
+            MergeError::Input(Failure { message, exit: Exit::Host }) => {
+                let result = if stored == 0 { "Nothing was added" } else { "The added messages stay" };
+                Failure::host(format!("{message}. {result}: you can repeat the command")).into()
+            }
+            MergeError::NothingAdded(error) if stored > 0 => MergeError::Unfinished(error),
+            error => error,
+        })
+    })
 }
 
 /// Adds what only the source has: that of the earlier days, and then that of the judged time. Only the latter gives the exit code.
-fn add_difference(args: &Args, source: &str, mut comparison: Comparison<'_>, question: &Question) -> Outcome {
-    if !comparison.other_channels.is_empty() {
-        warn(&format!("left out the source's other channels: {}", some_keys(&comparison.other_channels)));
-    }
-    if comparison.has_only_other_channels() {
-        warn("the source has none of this store's channels: check that it is a store of the same feed");
-        return Ok(Exit::Damage);
-    }
-    if let Some((from_ns, to_ns)) = comparison.older_ns {
+fn add_difference(args: &Args, source: &str, question: &Question, stored: &mut u64) -> Result<Exit, MergeError> {
+    let opened = match is_server(source) {
+        true => Source::server(source, args.token_file.as_deref(), args.ca.as_deref())?,
+        false => Source::local(source, &args.path, args.protocol)?,
+    };
+    let mut comparison = Comparison::new(&args.path, opened, question, args.protocol.fixed())?;
+    let mut has_fault = report("", &comparison.channels_left_out());
+    if let Some((from_ns, to_ns)) = comparison.older_times() {
         let [store, source] = [&*args.path.to_string_lossy(), &without_secrets(source)].map(quoted);
         warn(&format!(
             "the source has messages from before this store's first trading day. Retention deletes in the order of writing, so they \
@@ -184,76 +185,63 @@ fn add_difference(args: &Args, source: &str, mut comparison: Comparison<'_>, que
         ));
     }
 
-    let earlier_days = std::mem::take(&mut comparison.earlier_days);
-    let mut exits = Vec::new();
-    for (date, question) in &earlier_days {
-        exits.push(fetch_and_add(args, &mut comparison, question, Some(*date))?);
+    if let Some(earlier) = comparison.earlier_days() {
+        add_time(args, &mut comparison, &earlier, "earlier days: ", stored)?;
     }
-    let exit = fetch_and_add(args, &mut comparison, question, None)?;
+    has_fault |= add_time(args, &mut comparison, question, "", stored)?;
+    if let Some((merged, settings)) = comparison.source.last_merge() {
+        has_fault |= ending::of_merge(merged, settings, false)? != Exit::Done;
+    }
 
     // A later day's messages can complete an earlier one, so these verdicts come last.
-    let mut incomplete = Vec::new();
-    for ((date, question), exit) in earlier_days.iter().zip(exits) {
-        let verdict = coverage::answer(&args.path, question).map_err(failure)?;
-        let is_pruned = verdict.all_spans().any(|span| span.cause == Cause::Pruned);
-        if !is_pruned && (!verdict.complete || exit != Exit::Done) {
-            incomplete.push(date.to_string());
-        }
-    }
+    let incomplete = Vec::from_iter(comparison.incomplete_days()?.iter().map(Day::to_string));
     if !incomplete.is_empty() {
         warn(&format!("earlier days that are still not complete: {}; --day DATE shows why", incomplete.join(", ")));
     }
-    Ok(exit)
+    Ok(if has_fault { Exit::Damage } else { Exit::Done })
+}
+
+/// One step of a repair. Returns whether it has left out messages. With a `prefix`, it prints nothing if there is no difference.
+fn add_time(
+    args: &Args,
+    comparison: &mut Comparison<'_>,
+    question: &Question,
+    prefix: &str,
+    stored: &mut u64,
+) -> Result<bool, MergeError> {
+    let mut added = Added::default();
+    let repaired = comparison.repair(question, &mut added);
+    *stored += added.stored;
+
+    let has_fault = report(prefix, &added.findings);
+    if added.runs > 0 && (repaired.is_ok() || added.stored > 0) {
+        let traffic = comparison.source.take_traffic();
+        let traffic =
+            traffic.map(|(requests, bytes)| format!(" in {} ({})", counted(requests, "request"), HumanBytes(bytes)));
+        let fetched = format!("{} of {}", counted(added.fetched, "message"), counted(added.runs, "run"));
+        if !comparison.reads_whole_source() {
+            print(&[format!("{prefix}fetched {fetched}{}", traffic.unwrap_or_default())])?;
+        }
+        print(&[format!("{prefix}{} stored in {}", counted(added.stored, "message"), args.path.display())])?;
+    } else if prefix.is_empty() && repaired.is_ok() && !has_fault {
+        print(&["the source has no further message of this time, so nothing was fetched".into()])?;
+    }
+    repaired.map(|()| has_fault)
+}
+
+/// Prints the first notes and the first faults. Returns whether there is a fault.
+fn report(prefix: &str, findings: &[Finding]) -> bool {
+    let (faults, notes): (Vec<_>, Vec<_>) = findings.iter().partition(|finding| finding.fault);
+    for lines in [&notes, &faults] {
+        lines.iter().take(LINES_MAX).for_each(|finding| warn(&format!("{prefix}{}", finding.text)));
+        if lines.len() > LINES_MAX {
+            warn(&format!("{prefix}and {} more of this kind", lines.len() - LINES_MAX));
+        }
+    }
+    !faults.is_empty()
 }
 
 /// The names in a line can come from the other host.
 fn warn(line: &str) {
     eprintln!("sluice: {}", line.replace(char::is_control, "?"));
-}
-
-/// One step of a repair. An `earlier_day` without a difference prints nothing.
-fn fetch_and_add(
-    args: &Args,
-    comparison: &mut Comparison<'_>,
-    question: &Question,
-    earlier_day: Option<Day>,
-) -> Outcome {
-    let staged = comparison.fetch(question)?;
-
-    let day = earlier_day.map(|date| format!("{date}: ")).unwrap_or_default();
-    if staged.runs > 0 {
-        let traffic = comparison.source.take_traffic();
-        let traffic =
-            traffic.map(|(requests, bytes)| format!(" in {} ({})", counted(requests, "request"), HumanBytes(bytes)));
-        let fetched = format!("{} of {}", counted(staged.messages, "message"), counted(staged.runs, "run"));
-        print(&[format!("{day}fetched {fetched}{}", traffic.unwrap_or_default())])?;
-    } else if earlier_day.is_none() && staged.faults.is_empty() {
-        print(&["the source has no further message of this time, so nothing was fetched".into()])?;
-    }
-    staged.notes.iter().chain(&staged.faults).for_each(|line| warn(&format!("{day}{line}")));
-
-    let exit = merge(args, repair::from_staged(&staged, &args.path, args.protocol))?;
-    Ok(if staged.faults.is_empty() { exit } else { Exit::Damage })
-}
-
-/// Runs the merges, one after the other. Returns the last exit code that is not 0.
-fn merge(args: &Args, merges: impl IntoIterator<Item = Settings>) -> Outcome {
-    let mut stored = None;
-    let mut exit = Exit::Done;
-    for settings in merges {
-        let ended = match repair::add(&settings) {
-            Ok(merged) => {
-                *stored.get_or_insert(0) += merged.report.stored.unwrap_or(0);
-                ending::of_merge(&merged, &settings, false)?
-            }
-            Err(error) => ending::of_error(error)?,
-        };
-        if ended != Exit::Done {
-            exit = ended;
-        }
-    }
-
-    let line = stored.map(|stored| format!("{} stored in {}", counted(stored, "message"), args.path.display()));
-    print(line.as_slice())?;
-    Ok(exit)
 }

@@ -30,7 +30,7 @@ pub fn merge(settings: Settings, channels: Channels, sides: Sides) -> Result<Mer
     let layout = Layout::new(settings.protocol, channels, Some(sides));
     let mut no_stores = [None, None];
     let inputs = super::open_inputs(&settings, &settings.paths, &mut no_stores, &layout)?;
-    let mut output = open_output(None, 0, std::iter::empty()).expect("only a store can fail");
+    let mut output = open_output(None, 0, None).expect("only a store can fail");
 
     let mut arbiter = settings.arbiter();
     let mut merge = Merge::new(&mut arbiter, &mut output, layout, &settings);

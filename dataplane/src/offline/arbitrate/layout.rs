@@ -1,9 +1,9 @@
 //! The first reading of a merge. It finds the protocol, the channels, the sides, and the offset between their clocks.
 
 use super::error::MergeError;
-use super::own_channels::OwnChannels;
 use super::settings::Settings;
 use super::stored::Store;
+use super::tap::KeptChannels;
 use crate::feed::channels::{Channels, ClockOffset, Survey};
 use crate::offline::protocol::{self, Transport};
 use crate::offline::sides::one_file::{self, Sides};
@@ -15,6 +15,7 @@ use crate::units::Side;
 const SAMPLED_MAX: usize = 8;
 
 /// What the first reading has found.
+#[derive(Clone)]
 pub struct Layout {
     pub protocol: Transport,
     pub channels: Channels,
@@ -22,7 +23,7 @@ pub struct Layout {
     pub sides: Option<Sides>,
     pub offset: ClockOffset,
     /// If the merge leaves out all other channels.
-    pub own_channels: Option<OwnChannels>,
+    pub kept: Option<KeptChannels>,
 }
 
 impl Layout {
@@ -31,7 +32,7 @@ impl Layout {
             Some(sides) => sides.clock_offset(&channels),
             None => channels.clock_offset(|_, input| Some(Side(input as u8))),
         };
-        Layout { protocol, channels, sides, offset, own_channels: None }
+        Layout { protocol, channels, sides, offset, kept: None }
     }
 
     /// Whether one input has both sides with different clocks. Each side then needs its own reader.
@@ -53,14 +54,16 @@ pub fn find(
         named.known = known_channels::known(out).map_err(MergeError::Store)?;
     }
     stores.iter().flatten().try_for_each(|store| store.add_groups(&mut named))?;
-    let own_channels = settings.keeps_to_own_channels.then(|| OwnChannels::of(&named));
 
     let captures = paths.iter().zip(&*stores).filter(|(_, store)| store.is_none());
     let mut sampled: Vec<String> =
         captures.flat_map(|(files, _)| protocol::spread(files, SAMPLED_MAX)).cloned().collect();
     sampled.dedup();
+    // A repair has named the channels of its store, and reads the captures in their protocol.
     let given = match settings.protocol {
-        Transport::Auto if own_channels.is_some() => protocol::of_store(&named.known.channels, &sampled),
+        Transport::Auto if !settings.named.known.channels.is_empty() => {
+            protocol::of_store(&named.known.channels, &sampled)
+        }
         given => given,
     };
     let protocol = protocol::settled(given, &sampled)?;
@@ -71,10 +74,11 @@ pub fn find(
         return Err(Failure::usage(format!("{}: a store has one copy of the feed: {remedy}", paths[0][0])).into());
     }
     if paths[1].is_empty() && stores[0].is_none() {
-        let found = one_file::find(&paths[0], protocol, settings.trailer, &named, settings.out.is_some())?;
+        let takes_one_side = settings.takes_one_side || settings.out.is_some();
+        let found = one_file::find(&paths[0], protocol, settings.trailer, &named, takes_one_side)?;
         let (sides, channels) =
             found.map_err(|nothing| MergeError::NoFeed { inputs: vec![*nothing], has_stored_packets: false })?;
-        return Ok(Layout { own_channels, ..Layout::new(protocol, channels, Some(sides)) });
+        return Ok(Layout::new(protocol, channels, Some(sides)));
     }
 
     let mut survey = Survey::default();
@@ -100,5 +104,5 @@ pub fn find(
         channels.follow_stores(&named);
     }
     sides::check_proved(&channels)?;
-    Ok(Layout { own_channels, ..Layout::new(protocol, channels, None) })
+    Ok(Layout::new(protocol, channels, None))
 }

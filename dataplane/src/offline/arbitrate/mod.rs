@@ -6,13 +6,14 @@ pub mod for_gaps;
 mod layout;
 mod limits;
 pub mod merge;
-mod output;
-mod own_channels;
+pub(super) mod output;
 pub mod report;
 pub mod settings;
-mod stored;
+pub(super) mod stored;
+pub(super) mod tap;
 mod timed;
 
+use std::fs::Metadata;
 use std::path::Path;
 
 use self::error::MergeError;
@@ -22,6 +23,7 @@ use self::output::{Output, open_output};
 use self::report::Report;
 use self::settings::Settings;
 use self::stored::Store;
+use self::tap::Tap;
 use super::capture_file::has_cpus;
 use super::finding::Finding;
 use super::inputs::{self, Inputs};
@@ -96,17 +98,34 @@ pub fn run(settings: &Settings) -> Result<Merged, MergeError> {
     let paths = [with_folders(&settings.paths[0])?, with_folders(&settings.paths[1])?];
     let mut stores = [Store::open(Side::A, &paths[0], out)?, Store::open(Side::B, &paths[1], out)?];
     let layout = layout::find(settings, &paths, &mut stores)?;
+    merge_inputs(settings, paths, stores, layout, None)
+}
+
+/// The second reading. A `tap` gets the merged messages in place of a store.
+fn merge_inputs(
+    settings: &Settings,
+    paths: [Vec<String>; 2],
+    mut stores: [Option<Store>; 2],
+    layout: Layout,
+    tap: Option<&mut tap::Take<'_>>,
+) -> Result<Merged, MergeError> {
+    let out = settings.out.as_deref();
 
     // The inputs are opened first, so that a wrong one leaves no store behind.
     let mut import = ImportInputs::default();
     stores.iter().flatten().flat_map(|store| store.answer.readers()).for_each(|part| import.add_store(part));
     let mut inputs = open_inputs(settings, &paths, &mut stores, &layout)?;
-    let mut output = open_output(out, settings.zstd, paths.iter().flatten()).map_err(MergeError::Store)?;
+    let files = paths.iter().flatten().map(|input| std::fs::metadata(input).ok().filter(Metadata::is_file));
+    let input_bytes = files.map(|file| Some(file?.len())).sum();
+    let mut output = open_output(out, settings.zstd, input_bytes).map_err(MergeError::Store)?;
     begin_import(settings, &mut inputs, &mut import, &mut output).map_err(MergeError::Store)?;
 
     let mut arbiter = settings.arbiter();
     arbiter.continue_after(output.stored_runs.clone(), Feed::resume_max_default().nanos());
     let mut merge = Merge::new(&mut arbiter, &mut output, layout, settings);
+    if let Some(take) = tap {
+        merge.set_tap(Tap::new(take));
+    }
     let read = merge.run(inputs);
     let found = merge.finish();
     let interrupted = stop::asked();
@@ -228,7 +247,7 @@ fn begin_import(
             }
         }
     }
-    if settings.tracks_import { output.begin_import(import) } else { Ok(()) }
+    output.begin_import(import)
 }
 
 /// Gives a stream of the report the run that it has in the store.

@@ -1,7 +1,6 @@
 //! Where `sluice feed arbitrate` puts the merged messages: a store, or nowhere.
 
 use std::collections::HashMap;
-use std::fs::Metadata;
 use std::net::SocketAddr;
 use std::path::Path;
 
@@ -69,11 +68,7 @@ pub struct Output {
 }
 
 /// Opens the store at `path`, with segments that fit the size of the inputs. `zstd` is a level, or 0.
-pub fn open_output<'a>(
-    path: Option<&Path>,
-    zstd: i32,
-    inputs: impl Iterator<Item = &'a String>,
-) -> Result<Output, StoreError> {
+pub fn open_output(path: Option<&Path>, zstd: i32, input_bytes: Option<u64>) -> Result<Output, StoreError> {
     // The disk works during the merge. Otherwise the last sync would wait for all bytes.
     let sync = SyncPolicy::Interval(SYNC_EVERY_NS);
     let mut settings = SyncSettings { direct: true, sync, blocks_in_flight: BLOCKS, ..SyncSettings::default() };
@@ -81,8 +76,7 @@ pub fn open_output<'a>(
         (settings.codec, settings.zstd_level) = (Codec::Zstd, zstd);
     }
     // A segment reserves its full size, and a small capture needs less.
-    let sizes = inputs.map(|input| std::fs::metadata(input).ok().filter(Metadata::is_file));
-    if let Some(bytes) = sizes.map(|file| Some(file?.len())).sum::<Option<u64>>() {
+    if let Some(bytes) = input_bytes {
         settings.segment_bytes = settings.segment_bytes.min(bytes.saturating_mul(4).max(SEGMENT_BYTES_MIN));
     }
     let opened = path.map(|path| Target::open(path, settings)).transpose()?;
@@ -126,6 +120,21 @@ impl Output {
             self.latest_ns = self.latest_ns.max(Some(meta.capture_ns));
         }
         self.write(&meta, body);
+    }
+
+    /// Stores a message that comes from no arbiter.
+    pub fn add_message(&mut self, meta: RecordMeta, body: &[u8], begins_packet: bool) {
+        if let Some(importer) = self.importer.as_mut().filter(|_| begins_packet) {
+            importer.note_arrival();
+        }
+        self.append(meta, body);
+    }
+
+    /// Sets the capture time of the next record that has none of its own, such as a gap.
+    pub fn set_time(&mut self, capture_ns: i64) {
+        self.packet_ns = capture_ns;
+        self.common_ns = capture_ns;
+        self.latest_ns = Some(capture_ns);
     }
 
     /// Stores the messages of a packet one by one, from that of `meta` on, below `to`.

@@ -25,10 +25,8 @@ pub struct Settings {
     pub out: Option<PathBuf>,
     /// A level, or 0.
     pub zstd: i32,
-    /// The store's verdict names the import until the same input has been read to its end.
-    pub tracks_import: bool,
-    /// The store gets only the channels that it has, and captures are read in their protocol.
-    pub keeps_to_own_channels: bool,
+    /// A capture with only one side is no mistake, although there is no `out`.
+    pub takes_one_side: bool,
     /// The losses with which the result is compared.
     pub truth: Option<ExpectedLoss>,
     /// Keeps the capture times around each gap. Each packet then takes the slowest path.
@@ -54,8 +52,7 @@ impl Settings {
             named: Named::default(),
             out: None,
             zstd: 0,
-            tracks_import: true,
-            keeps_to_own_channels: false,
+            takes_one_side: false,
             truth: None,
             keeps_gap_times: false,
             keeps_whole_streams: false,

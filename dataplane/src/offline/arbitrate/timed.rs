@@ -5,6 +5,8 @@ use std::net::SocketAddr;
 use foldhash::HashMap;
 
 use super::output::Output;
+use super::tap::{Event, Tap};
+use crate::feed::arbiter::unplaced::Unplaced;
 use crate::feed::arbiter::{Arrival, Sink};
 use crate::units::{CaptureClock, Side, StreamId};
 use crate::wire::framing::envelope::Envelope;
@@ -35,9 +37,10 @@ impl Shifts {
     }
 }
 
-/// Passes the merged stream on to the output, and notes when each stream begins.
+/// Passes the merged stream on to the output or a tap, and notes when each stream begins.
 pub struct Timed<'a> {
     pub output: &'a mut Output,
+    pub tap: Option<Tap<'a>>,
     pub shifts: Shifts,
     /// `None` if the command does not use them.
     pub beginnings: Option<Beginnings>,
@@ -46,6 +49,18 @@ pub struct Timed<'a> {
 }
 
 impl Timed<'_> {
+    #[inline(always)]
+    pub fn has_failed(&self) -> bool {
+        self.output.error.is_some() || self.tap.as_ref().is_some_and(|tap| tap.has_failed)
+    }
+
+    pub fn unplaced(&mut self, feed: &str, packet: Unplaced<'_>) {
+        if let Some(tap) = &mut self.tap {
+            tap.give(Event::Unplaced { feed, packet });
+        }
+        self.output.unplaced(feed, packet);
+    }
+
     #[inline(always)]
     fn note(&mut self, stream: StreamId, capture_ns: i64) {
         if let Some(beginnings) = self.beginnings.as_mut().filter(|_| !self.waiting.is_empty()) {
@@ -59,11 +74,17 @@ impl Sink for Timed<'_> {
         if self.beginnings.is_some() {
             self.waiting.insert(stream, format!("{key}/r{run}"));
         }
+        if let Some(tap) = &mut self.tap {
+            tap.give(Event::Begin { stream, session: *key, run });
+        }
         self.output.stream_begin(stream, key, run, base);
     }
 
     #[inline(always)]
     fn set_envelope(&mut self, envelope: Option<&Envelope<'_>>) {
+        if let Some(tap) = &mut self.tap {
+            tap.set_envelope(envelope);
+        }
         self.output.set_envelope(envelope);
     }
 
@@ -73,6 +94,9 @@ impl Sink for Timed<'_> {
 
     #[inline]
     fn set_clock(&mut self, clock: CaptureClock) {
+        if let Some(tap) = &mut self.tap {
+            tap.clock = clock;
+        }
         self.output.set_clock(clock);
     }
 
@@ -80,11 +104,17 @@ impl Sink for Timed<'_> {
     fn emit_arrival(&mut self, stream: StreamId, a: &Arrival<'_>, from: u64, to: u64, last: bool, late_fill: bool) {
         self.note(stream, a.capture_ns);
         let a = &Arrival { capture_ns: self.shifts.own(a.side, a.capture_ns), ..*a };
+        if let Some(tap) = &mut self.tap {
+            tap.packet(stream, a, from, to);
+        }
         self.output.emit_arrival(stream, a, from, to, last, late_fill);
     }
 
     fn emit_held(&mut self, stream: StreamId, sequence: u64, side: Side, capture_ns: i64, send_ns: i64, body: &[u8]) {
         self.note(stream, capture_ns);
+        if let Some(tap) = &mut self.tap {
+            tap.messages(stream, side, self.shifts.own(side, capture_ns), send_ns, [(sequence, body)]);
+        }
         self.output.emit_held(stream, sequence, side, self.shifts.own(side, capture_ns), send_ns, body);
     }
 
@@ -97,16 +127,25 @@ impl Sink for Timed<'_> {
         send_ns: i64,
         body: &[u8],
     ) {
+        if let Some(tap) = &mut self.tap {
+            tap.messages(stream, side, self.shifts.own(side, capture_ns), send_ns, [(sequence, body)]);
+        }
         self.output.emit_late_copy(stream, sequence, side, self.shifts.own(side, capture_ns), send_ns, body);
     }
 
     fn gap(&mut self, stream: StreamId, first: u64, last: u64) {
+        if let Some(tap) = &mut self.tap {
+            tap.give(Event::Gap { stream, numbers: (first, last) });
+        }
         self.output.gap(stream, first, last);
     }
 
     /// Marks get the clock that most records of their stream have.
     fn marks(&mut self, stream: StreamId, side: Side, marks: &Marks) {
         let marks = marks.filter_map(|point| Some(Point { at_ns: self.shifts.own(side, point.at_ns), ..point }));
+        if let Some(tap) = &mut self.tap {
+            tap.give(Event::Marks { stream, marks: &marks });
+        }
         self.output.marks(stream, side, &marks);
     }
 

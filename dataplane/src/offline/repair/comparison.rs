@@ -1,111 +1,210 @@
-//! Compares a store with its source, and divides the repair into steps. The source is asked for its coverage once, also on a good day.
+//! Compares a store with its source, and adds the difference. The source is asked for its runs once, also on a good day.
 
 use std::path::Path;
 
-use super::plan::{Offer, Plan, Wanted, hull, is_missing};
-use super::source::Source;
-use super::staging::{self, Staged};
+use super::channels::{self, Pair, Paired};
+use super::days::{self, Days};
+use super::edges::{self, Checked};
+use super::limit;
+use super::offer::{Offer, OfferedChannel};
+use super::plan::{Fetch, Plan, Wanted};
+use super::runs::{CLOCKS_APART_NS, Times, common, count, hull, moved, widened};
+use super::sample::{Clock, SAMPLED_MAX};
+use super::source::{Access, Source};
+use super::writer::{self, Added};
 use crate::offline::Failure;
+use crate::offline::arbitrate::error::MergeError;
+use crate::offline::finding::Finding;
 use crate::offline::shown::failure;
-use crate::store::coverage::{self, ALL_TIMES, AskedDay, Cause, Question, Report};
+use crate::store::coverage::{self, ALL_TIMES, Cause, Question, Report};
+use crate::store::some_keys;
 use crate::values::day::{DAY_NS, Day};
-
-/// A repair of the last day also takes so many days before it, because a host can miss some nights.
-const EARLIER_DAYS: i64 = 7;
+use crate::wire::framing::segment::Protocol;
 
 pub struct Comparison<'a> {
     store: &'a Path,
+    question: &'a Question,
     pub source: Source,
+    /// Without its channels, which are in `paired`.
     offer: Offer,
     /// The time for which the source was asked.
-    offered_ns: Option<(i64, i64)>,
-    /// The questions for the days before the judged one, oldest first.
-    pub earlier_days: Vec<(Day, Question)>,
-    /// Nothing older is fetched unasked. Retention deletes in the order of writing, so older days could push out the newest ones.
-    from_ns: i64,
-    /// The groups of the channels that only the source has.
-    pub other_channels: Vec<String>,
-    /// The time that the source has from before the store's first trading day, if the repair leaves it out.
-    pub older_ns: Option<(i64, i64)>,
+    offered: Option<Times>,
+    paired: Paired,
+    days: Days,
+    /// How far the source's clock is ahead, if a plan must know that.
+    offset_ns: i64,
+    /// The time of the store's oldest message.
+    oldest_ns: i64,
 }
 
 impl<'a> Comparison<'a> {
-    pub fn new(store: &'a Path, mut source: Source, question: &Question) -> Result<Comparison<'a>, Failure> {
-        let verdict = coverage::answer(store, question).map_err(failure)?;
-        let all_time = Question { times: None, day: None, ..question.clone() };
-        let whole = coverage::answer(store, &all_time).map_err(failure)?;
+    /// `named` is the protocol that the user has given.
+    pub fn new(
+        store: &'a Path,
+        mut source: Source,
+        question: &'a Question,
+        named: Option<Protocol>,
+    ) -> Result<Comparison<'a>, MergeError> {
+        let whole =
+            coverage::answer(store, &Question { times: None, day: None, ..question.clone() }).map_err(failure)?;
+        let days = Days::new(store, question, &whole, source.is_local()).map_err(failure)?;
 
-        // A user who names a time gets all of it that is not pruned.
-        let names_time = question.times.is_some() || matches!(question.day, Some(AskedDay::Date(_)));
-        let kept_from_ns = coverage::kept_from(store).map_err(failure)?;
-        let mut first_day_ns = if names_time { None } else { start_of_first_day(store, &whole, &all_time) };
-        let last_day = verdict.day.as_ref().filter(|_| !names_time);
-        if let Some(day) = last_day {
-            first_day_ns = Some(first_day_ns.unwrap_or(i64::MAX).min(day.widest_ns.0));
+        // A lost beginning or end of a session can lie up to a day from its span.
+        let (from_ns, to_ns) = widened(days.compared, DAY_NS);
+        let offered = (days.compared != ALL_TIMES && source.has_index()).then_some((from_ns.max(0), to_ns));
+        let mut offer = source.offer(offered)?;
+
+        let channels = std::mem::take(&mut offer.channels);
+        let paired = if whole.channels.is_empty() && question.without.is_empty() {
+            Paired { pairs: channels.into_iter().map(Pair::unchanged).collect(), ..Paired::default() }
+        } else {
+            let paired = channels::pair(channels, &mut source, store, &whole, named)?;
+            source.keep(paired.pairs.iter().map(|pair| &pair.offered))?;
+            paired
+        };
+
+        let offset_ns = channels::clock_offset(&paired.pairs, &mut source, store, &whole)?;
+        let oldest_ns = days::stored_times(&whole).map(|times| times.0).min().unwrap_or(i64::MAX);
+        Ok(Comparison { store, question, source, offer, offered, paired, days, offset_ns, oldest_ns })
+    }
+
+    /// Whether each message of the source is compared with the store, and not only the numbers of both.
+    pub fn reads_whole_source(&self) -> bool {
+        self.source.is_local() && self.question.times.is_none() && self.question.day.is_none()
+    }
+
+    /// Names the source's channels that the store does not take.
+    pub fn channels_left_out(&self) -> Vec<Finding> {
+        let Paired { pairs, others, misread } = &self.paired;
+        let names = |channels: &[OfferedChannel]| some_keys(&Vec::from_iter(channels.iter().map(OfferedChannel::name)));
+        let mut findings = Vec::new();
+        if !others.is_empty() {
+            findings.push(Finding::note(format!("left out the source's other channels: {}", names(others))));
         }
-        let from_ns = first_day_ns.max(kept_from_ns).unwrap_or(i64::MIN);
 
-        let mut needed = needed_times(question, &verdict);
-        let mut earlier_days = Vec::new();
-        for date in last_day.into_iter().flat_map(|last| last.date.0 - EARLIER_DAYS..last.date.0).map(Day) {
-            let question = Question { day: Some(AskedDay::Date(date)), ..all_time.clone() };
-            let verdict = coverage::answer(store, &question).map_err(failure)?;
-            let Some(times) = verdict.day.as_ref().and_then(|day| day.times_ns) else { continue };
-            needed = hull(needed, times);
-            if times.1 > from_ns {
-                needed = hull(needed, needed_times(&question, &verdict));
-                earlier_days.push((date, question));
+        if !misread.is_empty() {
+            let why = "the store has another protocol for these groups: check the source, or give --protocol";
+            findings.push(Finding::fault(format!("left out {}: {why}", names(misread))));
+        } else if pairs.is_empty() {
+            let remedy = "\"sluice feed arbitrate SOURCE --out STORE\" adds new channels";
+            findings.push(Finding::fault(format!(
+                "the source has none of this store's channels: check that it is of the same feed. {remedy}"
+            )));
+        }
+        findings
+    }
+
+    /// From the source's first message of the store's channels to its last one, by the source's clock.
+    fn offered_times(&self) -> Option<Times> {
+        self.paired.pairs.iter().flat_map(|pair| pair.offered.runs.all()).map(|run| run.times).reduce(hull)
+    }
+
+    /// The time that the source has from before the store's first trading day, if the repair leaves it out.
+    pub fn older_times(&self) -> Option<Times> {
+        let first_day_ns = self.days.first_day_ns.filter(|_| self.days.kept_from_ns.is_none())?;
+        let (first_ns, _) = moved(self.offered_times()?, self.offset_ns.saturating_neg());
+        let is_older = first_ns.saturating_add(CLOCKS_APART_NS.1) < self.oldest_ns;
+        (is_older && first_ns.max(self.days.compared.0) < first_day_ns).then_some((first_ns, first_day_ns))
+    }
+
+    /// The question for all days before the judged one together.
+    pub fn earlier_days(&self) -> Option<Question> {
+        let times = self.days.earlier.iter().map(|(_, times)| *times).reduce(hull)?;
+        Some(Question { times: Some(times), day: None, ..self.question.clone() })
+    }
+
+    /// Those of these days that are neither complete nor pruned.
+    pub fn incomplete_days(&self) -> Result<Vec<Day>, Failure> {
+        let mut incomplete = Vec::new();
+        for &(date, _) in &self.days.earlier {
+            let verdict = coverage::answer(self.store, &days::for_date(self.question, date)).map_err(failure)?;
+            if !verdict.complete && verdict.all_spans().all(|span| span.cause != Cause::Pruned) {
+                incomplete.push(date);
+            }
+        }
+        Ok(incomplete)
+    }
+
+    /// Adds what only the source has of a question's time. After a failure, `added` has the result until then.
+    pub fn repair(&mut self, question: &Question, added: &mut Added) -> Result<(), MergeError> {
+        let verdict = coverage::answer(self.store, question).map_err(failure)?;
+        let own = coverage::read(self.store, self.offered).map_err(failure)?;
+        let (from_ns, to_ns) = days::asked_times(question, &verdict);
+        let wanted = Wanted {
+            times: (from_ns.max(self.days.first_day_ns.unwrap_or(i64::MIN)), to_ns),
+            verdict: &verdict,
+            first_day_ns: self.days.first_day_ns,
+            kept_from_ns: self.days.kept_from_ns,
+            is_whole: self.reads_whole_source(),
+            offset_ns: self.offset_ns,
+        };
+        let Plan { rounds, mut findings } = Plan::new(&wanted, &own, &self.paired.pairs, &self.offer);
+        added.findings.append(&mut findings);
+
+        let source = &mut self.source;
+        let mut access = if wanted.is_whole { Access::Everything } else { Access::ByTime };
+        for mut round in rounds {
+            while !round.is_empty() {
+                let fetches = Vec::from_iter(round.drain(..fitting_in_memory(&round, source)));
+                let mut checked = edges::check(fetches, source, self.store, &mut added.findings)?;
+                if limit::cut(&mut checked, self.days.limit, source)? {
+                    let fetches = checked.into_iter().map(|checked| checked.fetch).collect();
+                    checked = edges::check(fetches, source, self.store, &mut added.findings)?;
+                }
+
+                added.findings.extend(clock_notes(&checked).map(Finding::note));
+                writer::write(checked, source, access, self.store, added)?;
+                access = Access::ByTime;
             }
         }
 
-        // A lost beginning or end of a session can lie up to a day from its span.
-        let offered_ns =
-            (needed != ALL_TIMES).then(|| (needed.0.saturating_sub(DAY_NS).max(0), needed.1.saturating_add(DAY_NS)));
-        let mut offer = source.offer(offered_ns)?;
-        let takes_all = whole.channels.is_empty() && question.without.is_empty();
-        let other_channels = if takes_all { Vec::new() } else { offer.keep_channels(&whole.channels) };
-
-        let older_ns = offer.first_ns().map(|first_ns| (first_ns, from_ns));
-        let older_ns = older_ns.filter(|older| kept_from_ns.is_none() && older.0.max(needed.0) < from_ns);
-        Ok(Comparison { store, source, offer, offered_ns, earlier_days, from_ns, other_channels, older_ns })
+        let laps = Vec::from_iter(days::laps(&verdict).filter(|&lap| self.is_source_complete(lap, &own)));
+        if laps.is_empty() || added.findings.iter().any(|finding| finding.fault) {
+            return Ok(());
+        }
+        writer::end_laps(&laps, self.store, added)
     }
 
-    pub fn has_only_other_channels(&self) -> bool {
-        !self.other_channels.is_empty() && !self.offer.has_groups()
-    }
-
-    /// Fetches what only the source has of a question's time. It adds nothing yet, so a failed transfer leaves the store as it was.
-    pub fn fetch(&mut self, question: &Question) -> Result<Staged, Failure> {
-        // The step before may have added a run that reaches into this time.
-        let verdict = coverage::answer(self.store, question).map_err(failure)?;
-        let own = coverage::read(self.store, self.offered_ns).map_err(failure)?;
-
-        let wanted = Wanted { verdict: &verdict, times: asked_times(question, &verdict), from_ns: self.from_ns };
-        staging::stage(Plan::new(&wanted, &own, &self.offer), &mut self.source, self.store)
+    /// Whether the source has all messages of all the store's channels in a time.
+    fn is_source_complete(&self, times: Times, own: &Report) -> bool {
+        let Paired { pairs, .. } = &self.paired;
+        let times = moved(times, self.offset_ns);
+        let is_proved =
+            |pair: &Pair| pair.offered.unproved.iter().all(|&time| common(widened(time, -1), times).is_none());
+        self.offered_times().is_some_and(|offered| common(offered, times) == Some(times))
+            && own.channels.iter().all(|channel| pairs.iter().any(|pair| pair.has(channel)))
+            && pairs.iter().all(is_proved)
     }
 }
 
-fn asked_times(question: &Question, verdict: &Report) -> (i64, i64) {
-    let day = verdict.day.as_ref().map(|day| day.times_ns.unwrap_or(day.widest_ns));
-    day.or(question.times).unwrap_or(ALL_TIMES)
-}
-
-/// The asked time, and that of the losses which reach into it.
-fn needed_times(question: &Question, verdict: &Report) -> (i64, i64) {
-    let missing = verdict.all_spans().filter(|span| is_missing(span));
-    missing.map(|span| (span.from_ns, span.to_ns)).fold(asked_times(question, verdict), hull)
-}
-
-/// The start of the trading day that has the store's oldest message. Without trading hours, it is the start of that UTC date.
-fn start_of_first_day(store: &Path, whole: &Report, all_time: &Question) -> Option<i64> {
-    let first_ns = whole.all_spans().filter(|span| span.cause == Cause::Complete).map(|span| span.from_ns).min()?;
-    let utc_date = Day::at(first_ns, 0).0;
-
-    // A message of the weekend belongs to Friday or to Monday, and so can one of Friday night.
-    let start_ns = [0, 1, -1, 2, -2, 3].into_iter().find_map(|shift| {
-        let question = Question { day: Some(AskedDay::Date(Day(utc_date + shift))), ..all_time.clone() };
-        let (from_ns, to_ns) = coverage::answer(store, &question).ok()?.day?.times_ns?;
-        (from_ns < first_ns && first_ns <= to_ns).then_some(from_ns)
+/// The number of fetches whose edges are read together; at least one.
+fn fitting_in_memory(fetches: &[Fetch<'_>], source: &Source) -> usize {
+    let mut sampled = 0;
+    let fitting = fetches.iter().take_while(|fetch| {
+        sampled +=
+            fetch.windows.iter().flat_map(|window| edges::edges_of(fetch, window, source)).map(count).sum::<u64>();
+        sampled <= SAMPLED_MAX
     });
-    Some(start_ns.unwrap_or(utc_date * DAY_NS))
+    fitting.count().max(1)
+}
+
+/// Tells which capture times the added messages get, unless both clocks agree.
+fn clock_notes(all: &[Checked<'_>]) -> impl Iterator<Item = String> {
+    let adding = all.iter().filter(|checked| checked.fetch.windows.iter().any(|window| !window.missing.is_empty()));
+    let mut clocks = adding.flat_map(|checked| checked.clocks.iter().map(move |(_, clock)| (checked, *clock)));
+
+    let offsets = clocks.clone().filter_map(|(_, clock)| if let Clock::Offset(ns) = clock { Some(ns) } else { None });
+    let moved = offsets.max_by_key(|ns| ns.unsigned_abs()).map(|offset_ns| {
+        let seconds = offset_ns.unsigned_abs() as f64 / 1e9;
+        let direction = if offset_ns > 0 { "ahead of" } else { "behind" };
+        format!("the source's clock is {seconds:.3} s {direction} the store's, so the messages that are added to stored runs get the store's clock")
+    });
+    let varies = clocks.find(|(_, clock)| *clock == Clock::Varies).map(|(checked, _)| {
+        format!(
+            "the messages around a loss of {} disagree about the offset between the two clocks, so the added ones keep the \
+             source's times. A query by time can miss them",
+            checked.fetch.session
+        )
+    });
+    moved.into_iter().chain(varies)
 }

@@ -75,6 +75,14 @@ pub fn scanner() -> CopyScanner {
     CopyScanner::new(settings())
 }
 
+/// The clone begins a reading of its own, so it does not get the state that separates twins.
+impl Clone for Sides {
+    fn clone(&self) -> Sides {
+        let twins = self.twins.as_ref().map(|_| CopyScanner::of_paths(settings()));
+        Sides { copies: self.copies.clone(), groups: self.groups.clone(), twins, ..*self }
+    }
+}
+
 impl Sides {
     /// The sides of the copies that a first reading has found.
     pub fn new(sessions: &[Joined<'_>], named: &Named) -> Sides {

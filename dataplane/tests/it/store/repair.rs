@@ -1,5 +1,8 @@
 //! A trading day as a user asks for it, and its repair from the `store serve` of another host.
 
+#[cfg(feature = "object-store")]
+mod sources;
+
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::path::Path;
@@ -277,7 +280,7 @@ fn a_file_of_the_other_line_is_matched_by_its_contents() {
     import_payloads(folder, "foreign", "mitch", line(3, 500));
 
     for source in ["foreign", "foreign.pcap"] {
-        assert!(expect(folder, &format!("store repair own {source}"), 3).contains("match no channel"));
+        assert!(expect(folder, &format!("store repair own {source}"), 3).contains("none of this store's"));
     }
     assert!(expect(folder, "store repair own foreign --time 2024-01-08", 3).contains("none of this store's"));
     expect(folder, "store repair own line-b.pcap", 0);
@@ -361,7 +364,7 @@ mod from_a_server {
     }
 
     /// Passes on the requests to a server, and cuts off the answer to the last one.
-    fn cut_off_last(listener: &TcpListener, server: &str, requests: usize) {
+    pub(super) fn cut_off_last(listener: &TcpListener, server: &str, requests: usize) {
         for nth in 1..=requests {
             let mut client = listener.accept().unwrap().0;
             let mut request = [0; 4_096];

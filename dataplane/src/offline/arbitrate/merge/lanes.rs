@@ -14,8 +14,9 @@ impl Merge<'_> {
     /// Merges packets as long as the buffers of the files have them. Returns whether there were any.
     #[inline(always)]
     pub(super) fn merge_buffered(&mut self, inputs: &mut [Input<'_>]) -> bool {
-        // A lane can neither compare a packet with the store, nor leave it to another reader.
-        let is_watched = self.feeder.sink.output.importer.is_some() || self.layout.reads_sides_apart();
+        // A lane can neither compare a packet with the store, nor leave it to a tap or another reader.
+        let sink = &self.feeder.sink;
+        let is_watched = sink.output.importer.is_some() || sink.tap.is_some() || self.layout.reads_sides_apart();
         !is_watched && self.may_learn() && self.skip_merged(inputs).is_some()
     }
 

@@ -10,10 +10,10 @@ use foldhash::HashMap;
 use super::layout::Layout;
 use super::limits::{self, OtherGroups};
 use super::output::Output;
-use super::own_channels::OwnChannels;
 use super::report::NamedStream;
 use super::settings::Settings;
 use super::stored::{Records, Store};
+use super::tap::{Event, Tap};
 use super::timed::{Beginnings, Shifts, Timed};
 use crate::capture::checksums::{Checksums, KeptDamaged, Sum};
 use crate::capture::source::file::FilePacket;
@@ -183,6 +183,7 @@ impl<'a> Merge<'a> {
     pub fn new(arbiter: &'a mut Arbiter, output: &'a mut Output, layout: Layout, settings: &Settings) -> Merge<'a> {
         let sink = Timed {
             output,
+            tap: None,
             shifts: Shifts::of(layout.offset.ns),
             beginnings: settings.keeps_gap_times.then(Beginnings::default),
             waiting: HashMap::default(),
@@ -212,6 +213,10 @@ impl<'a> Merge<'a> {
         }
     }
 
+    pub fn set_tap(&mut self, tap: Tap<'a>) {
+        self.feeder.sink.tap = Some(tap);
+    }
+
     /// Merges the inputs; with equal times, A comes first. Ends early if the store fails or a signal comes. Then it still finishes the
     /// arbiter. Returns the result of reading each input that is a capture.
     pub fn run(&mut self, mut inputs: Vec<Input<'_>>) -> Vec<Inputs> {
@@ -223,7 +228,7 @@ impl<'a> Merge<'a> {
             self.feeder.arbiter.end_side(Side::B, self.feeder.now, &mut self.feeder.sink);
         }
         let mut times = [0, 1].map(|at| if at < inputs.len() { self.advance(&mut inputs, at) } else { None });
-        while self.feeder.sink.output.error.is_none() {
+        while !self.feeder.sink.has_failed() {
             if self.merge_buffered(&mut inputs) {
                 times = [0, 1].map(|at| inputs.get(at)?.time_ns());
             }
@@ -248,6 +253,9 @@ impl<'a> Merge<'a> {
         self.store_unplaced(&inputs);
         if let Some(store) = &mut self.feeder.sink.output.store {
             self.kept.0.drain(..).for_each(|(packets, times)| store.notes().kept_damaged(packets, times));
+        }
+        if let Some(tap) = &mut self.feeder.sink.tap {
+            self.kept.0.drain(..).for_each(|(packets, times)| tap.give(Event::Damaged { packets, times }));
         }
         if self.layout.reads_sides_apart() {
             inputs.truncate(1);
@@ -285,7 +293,7 @@ impl<'a> Merge<'a> {
             let packet = Unplaced { capture_ns: sink.shifts.own(packet.side, packet.capture_ns), ..packet };
             match inputs.get(packet.side.index()) {
                 Some(Input::Store(records)) => records.unplaced(packet, sink.output),
-                _ => sink.output.unplaced(protocol.fixed().map_or("files", Protocol::name), packet),
+                _ => sink.unplaced(protocol.fixed().map_or("files", Protocol::name), packet),
             }
         });
     }
@@ -297,9 +305,6 @@ impl<'a> Merge<'a> {
             let origin = Origin::Stored(*side, segment.session);
             let channel = channels.channel(*side, origin, segment.session.protocol);
             segment.session = segment.session.in_group(channel.number);
-            if self.layout.own_channels.as_mut().is_some_and(|own| !own.takes(segment.session, origin)) {
-                return;
-            }
             feeder.arbiter.set_clock(stored.clock);
             feeder.packet(&stored.arrival, stored.frame, false);
             if let Some(marks) = stored.marks {
@@ -355,14 +360,8 @@ impl<'a> Merge<'a> {
         let may_learn = self.may_learn();
         let is_apart = self.layout.reads_sides_apart();
         let is_own = |side: &Side| !is_apart || side.index() == at;
-        let Merge {
-            feeder,
-            layout: Layout { protocol, channels, sides, own_channels, .. },
-            frames,
-            ethernet,
-            paths,
-            ..
-        } = self;
+        let Merge { feeder, layout: Layout { protocol, channels, sides, kept, .. }, frames, ethernet, paths, .. } =
+            self;
         let (FilePacket { capture_ns, interface, .. }, own) = (head, if is_apart { Side::A } else { Side(at as u8) });
         let cut = u16::try_from((head.original_bytes as usize).saturating_sub(head.data.len())).unwrap_or(u16::MAX);
         // A store has no place for the link type, and its exports say Ethernet.
@@ -375,7 +374,7 @@ impl<'a> Merge<'a> {
             None => (head.data, head.link),
         };
         // A message that was not captured cannot be stored. For the report, its number is enough.
-        let (headers_do, mut taken) = (feeder.sink.output.store.is_none(), None);
+        let (headers_do, mut taken) = (feeder.sink.output.store.is_none() && feeder.sink.tap.is_none(), None);
         let mut envelopes = Envelopes::default();
         let rest = frames[at].datagram(bytes, link, *protocol, headers_do, |segment, view| {
             if is_damaged {
@@ -384,7 +383,7 @@ impl<'a> Merge<'a> {
             let channel = channels.channel(own, Origin::Group(view.to()), segment.session.protocol);
             let session = segment.session;
             let segment = Segment { session: segment.session.in_group(channel.number), ..segment };
-            if own_channels.as_mut().is_some_and(|own| !own.takes(segment.session, Origin::Group(view.to()))) {
+            if kept.as_ref().is_some_and(|kept| !kept.sessions.contains(&segment.session)) {
                 return Ok(());
             }
             let mut arrival = Arrival { side: own, capture_ns, segment };
@@ -410,8 +409,8 @@ impl<'a> Merge<'a> {
         });
         if let Some(reason) = is_damaged.then_some(Reason::Checksum).or(rest) {
             let to = destination(bytes, link);
-            if let (Some(own), Destination::Udp(address, Some(port)), None) = (own_channels, to, taken)
-                && !own.has_group(SocketAddr::new(address, port))
+            if let (Some(kept), Destination::Udp(address, Some(port)), None) = (kept, to, taken)
+                && !kept.groups.contains(&SocketAddr::new(address, port))
             {
                 return;
             }
@@ -472,6 +471,11 @@ impl Found {
         let has_stream =
             |group| self.sessions.values().any(|sources| sources.groups.iter().any(|own| own.contains(&group)));
         self.frames[input].left_out(self.layout.protocol, has_stream)
+    }
+
+    /// The groups of side A and side B that have brought a session.
+    pub fn groups(&self, session: &SessionKey) -> Option<&[Vec<SocketAddr>; 2]> {
+        self.sessions.get(session).map(|sources| &sources.groups)
     }
 
     /// Adds the groups to the report of a stream.
@@ -544,8 +548,7 @@ impl Found {
         let has_old = findings.unplaced.reasons().any(|(reason, packets)| reason == Reason::Old && packets > 0);
         let limits = [self.layout.channels.limit.clone(), unmatched, limits::unfilled(streams).filter(|_| has_old)];
         let faults = limits.into_iter().flatten().map(Finding::fault);
-        let other_channels = self.layout.own_channels.as_ref().and_then(OwnChannels::finding);
-        clocks.map(Finding::note).into_iter().chain(faults).chain(other_channels).collect()
+        clocks.map(Finding::note).into_iter().chain(faults).collect()
     }
 
     /// Lines for the user. `with_times`: the output shows times that a trailer would improve.
@@ -557,20 +560,7 @@ impl Found {
             let flag = format!("--trailer {}", name.get_name());
             format!("the frames have the time of a tap or a switch: {flag} uses it instead of the time in the file")
         });
-
-        // The first reading has announced each unknown channel as a new one of the store.
-        let left_out = self.layout.own_channels.as_ref().map(OwnChannels::left_out).unwrap_or_default();
-        let is_stored = |line: &&String| {
-            !line.split(' ').filter_map(|word| word.parse().ok()).any(|group| left_out.contains(&group))
-        };
-        self.layout
-            .channels
-            .notes
-            .iter()
-            .chain(self.layout.channels.warnings.iter().filter(is_stored))
-            .cloned()
-            .chain(hint)
-            .collect()
+        self.layout.channels.notes.iter().chain(&self.layout.channels.warnings).cloned().chain(hint).collect()
     }
 
     /// The answer for each input without a feed.

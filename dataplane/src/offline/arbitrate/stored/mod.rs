@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 pub use self::records::Records;
-use crate::feed::arbiter::unplaced::Reason;
+use crate::feed::arbiter::unplaced::{Reason, Unplaced};
 use crate::feed::channels::{Named, Origin, Survey};
 use crate::offline::Failure;
 use crate::offline::finding::Finding;
@@ -18,9 +18,11 @@ use crate::offline::protocol::nothing::{Nothing, quoted};
 use crate::store::read::stream_groups;
 use crate::store::streams::channels;
 use crate::store::streams::groups::SideGroups;
-use crate::store::{Answer, NO_TIME, QueryResult, RecordKind, Selection, StoreError, UNPLACED_PREFIX, parse_key};
+use crate::store::{
+    Answer, NO_TIME, QueryResult, RecordKind, Selection, StoreError, UNPLACED_PREFIX, clock_flag, parse_key,
+};
 use crate::sys::process::stop;
-use crate::units::{Side, counted};
+use crate::units::{CaptureClock, Side, counted};
 use crate::wire::framing::marks::Marks;
 use crate::wire::framing::segment::{Framing, Segment, SegmentKind, SessionKey};
 use crate::wire::tri::RecordHeader;
@@ -33,7 +35,7 @@ const DAMAGE_SHOWN: usize = 16;
 const RAISE_NUMBERS: u64 = 1024;
 
 /// What a stream of the store is.
-enum Content {
+pub(crate) enum Content {
     /// A run of a session.
     Run(SessionKey),
     /// Unplaced packets of a feed.
@@ -78,8 +80,14 @@ fn failure(error: StoreError) -> Failure {
     Failure::host(error.to_string())
 }
 
+pub(crate) fn is_store(path: &Path) -> bool {
+    // A capture is not opened for this.
+    let may_be = path.is_dir() || path.to_string_lossy().contains(".tri");
+    may_be && (crate::store::has_parts(path) || Kind::of(path) == Some(Kind::Store))
+}
+
 impl Content {
-    fn of(key: &str) -> Content {
+    pub(crate) fn of(key: &str) -> Content {
         if let Some((rest, reason)) = key.strip_prefix(UNPLACED_PREFIX).and_then(|key| key.rsplit_once('/')) {
             let feed = rest.rsplit_once('/').map_or(rest, |(feed, _side)| feed);
             let reason = Reason::ALL.into_iter().find(|known| known.label() == reason);
@@ -87,6 +95,18 @@ impl Content {
         }
         parse_key(key).map_or(Content::Other, |(session, _)| Content::Run(session))
     }
+}
+
+/// The clock of a record's capture time.
+pub(crate) fn clock_of(header: &RecordHeader) -> CaptureClock {
+    let has_flag = |clock: &CaptureClock| header.flags & clock_flag(*clock) != 0;
+    [CaptureClock::Nic, CaptureClock::Device].into_iter().find(has_flag).unwrap_or(CaptureClock::Recorder)
+}
+
+/// A record of a stream of unplaced packets.
+pub(crate) fn unplaced_packet<'a>(side: Side, reason: Reason, header: &RecordHeader, frame: &'a [u8]) -> Unplaced<'a> {
+    let cut = u16::try_from(header.wire_bytes - header.body_bytes).unwrap_or(u16::MAX);
+    Unplaced { side, reason, capture_ns: header.capture_ns, clock: clock_of(header), cut, frame }
 }
 
 /// One stored message as a packet.
@@ -107,13 +127,7 @@ fn segment<'a>(session: SessionKey, header: &RecordHeader, body: &'a [u8]) -> Se
 impl Store {
     /// Opens the store of a side. `None` if its paths are captures.
     pub fn open(side: Side, paths: &[String], out: Option<&Path>) -> Result<Option<Store>, Failure> {
-        let is_store = |path: &&String| {
-            let path = Path::new(path);
-            // A capture is not opened for this.
-            let may_be = path.is_dir() || path.to_string_lossy().contains(".tri");
-            may_be && (crate::store::has_parts(path) || Kind::of(path) == Some(Kind::Store))
-        };
-        let Some(path) = paths.iter().find(is_store) else { return Ok(None) };
+        let Some(path) = paths.iter().find(|path| is_store(Path::new(path))) else { return Ok(None) };
         if paths.len() > 1 {
             return Err(Failure::usage(format!(
                 "{path} is a store, and side {side} has more paths: give its directory alone"

@@ -3,12 +3,12 @@
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use super::{Content, Contents, DAMAGE_SHOWN, RECORDS_PER_CHECK, segment};
+use super::{Content, Contents, DAMAGE_SHOWN, RECORDS_PER_CHECK, clock_of, segment, unplaced_packet};
 use crate::feed::arbiter::Arrival;
 use crate::feed::arbiter::unplaced::{Frame, Unplaced};
 use crate::offline::arbitrate::output::Output;
 use crate::store::export::pcap::message_payload;
-use crate::store::{Answer, FoundRecord, NO_TIME, QueryResult, RecordKind, clock_flag};
+use crate::store::{Answer, FoundRecord, NO_TIME, QueryResult, RecordKind};
 use crate::sys::process::stop;
 use crate::units::CaptureClock;
 use crate::wire::framing::envelope::Envelope;
@@ -106,13 +106,10 @@ impl<'a> Records<'a> {
         let (at, header) = current.as_ref()?;
         let (stream, (body, envelope), side, capture_ns) =
             (&contents.streams[*at], parts(header, &bytes[BODY_AT..]), contents.side, header.capture_ns);
-        let clocks = [CaptureClock::Device, CaptureClock::Nic].into_iter();
-        let clock = clocks.rev().find(|clock| header.flags & clock_flag(*clock) != 0).unwrap_or(CaptureClock::Recorder);
         let message = match &stream.content {
             Content::Run(session) => segment(*session, header, body),
             Content::Unplaced(feed, reason) => {
-                let cut = u16::try_from(header.wire_bytes - header.body_bytes).unwrap_or(u16::MAX);
-                output.unplaced(feed, Unplaced { side, reason: *reason, capture_ns, clock, cut, frame: body });
+                output.unplaced(feed, unplaced_packet(side, *reason, header, body));
                 contents.unplaced += 1;
                 return None;
             }
@@ -147,7 +144,7 @@ impl<'a> Records<'a> {
             marks.note_end(Point { next: header.sequence.saturating_add(1), at_ns: capture_ns });
         }
         let arrival = Arrival { side, capture_ns, segment };
-        Some(StoredPacket { arrival, frame, clock, marks })
+        Some(StoredPacket { arrival, frame, clock: clock_of(header), marks })
     }
 
     /// Stores a message that the arbiter has not placed, in a frame such as an export writes.

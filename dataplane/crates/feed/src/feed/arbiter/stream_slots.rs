@@ -45,6 +45,13 @@ pub struct StoredRun {
 }
 
 impl StoredRun {
+    /// Whether messages from the number `first` on continue the run, although they have no message in common with it.
+    pub fn is_continued_by(&self, protocol: Protocol, first: u64, capture_ns: i64, resume_max_ns: i64) -> bool {
+        first >= self.next
+            && self.is_recent(protocol, first, capture_ns, resume_max_ns)
+            && !self.needs_comparison(first, false, capture_ns.saturating_sub(self.last_ns))
+    }
+
     /// Whether a packet with the number `first` comes soon enough to continue the run.
     fn is_recent(&self, protocol: Protocol, first: u64, capture_ns: i64, resume_max_ns: i64) -> bool {
         if protocol.names_session() {

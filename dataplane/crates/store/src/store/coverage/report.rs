@@ -56,6 +56,10 @@ pub struct DayRange {
     /// before and after it. A restore does not know those runs yet, so it fetches this whole range.
     #[serde(skip)]
     pub widest_ns: (i64, i64),
+    /// From the close of the day before to the open of the next day; all time without trading hours.
+    /// A run that reaches beyond both needs neither its first number nor its end mark for this day.
+    #[serde(skip)]
+    pub between_days_ns: (i64, i64),
 }
 
 fn as_text<S: serde::Serializer>(date: &Day, serializer: S) -> Result<S::Ok, S::Error> {

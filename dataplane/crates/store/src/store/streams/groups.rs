@@ -26,7 +26,8 @@ pub struct SideGroups(pub [Option<SocketAddr>; SIDES_MAX]);
 
 impl SideGroups {
     /// `None` if the text names no group.
-    pub(in crate::store) fn parse(text: &str) -> Option<SideGroups> {
+    #[doc(hidden)]
+    pub fn parse(text: &str) -> Option<SideGroups> {
         let mut groups = SideGroups::default();
         for (side, group) in text.split(' ').filter_map(|part| part.split_once('=')) {
             if let Some(side) = (0..SIDES_MAX).find(|&at| side.chars().eq([Side(at as u8).letter()])) {

@@ -9,5 +9,6 @@
 pub mod channels;
 pub mod groups;
 pub(super) mod keys;
-pub(super) mod number_set;
+#[doc(hidden)]
+pub mod number_set;
 pub(super) mod seen_ranges;

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 /// The first and the last number of each range. The ranges do not touch.
 #[derive(Debug, Default)]
-pub(crate) struct NumberSet(BTreeMap<u64, u64>);
+pub struct NumberSet(BTreeMap<u64, u64>);
 
 impl NumberSet {
-    pub(crate) fn add(&mut self, mut range: (u64, u64)) {
+    pub fn add(&mut self, mut range: (u64, u64)) {
         if let Some(mut highest) = self.0.last_entry().filter(|highest| highest.get().checked_add(1) == Some(range.0)) {
             *highest.get_mut() = range.1.max(*highest.get());
             return;
@@ -21,7 +21,7 @@ impl NumberSet {
         self.0.insert(range.0, range.1);
     }
 
-    pub(crate) fn has(&self, number: u64) -> bool {
+    pub fn has(&self, number: u64) -> bool {
         self.0.range(..=number).next_back().is_some_and(|(_, &last)| number <= last)
     }
 
@@ -34,7 +34,7 @@ impl NumberSet {
     }
 
     /// The parts of a range that the set does not have, in order.
-    pub(crate) fn absent(&self, (first, last): (u64, u64)) -> Vec<(u64, u64)> {
+    pub fn absent(&self, (first, last): (u64, u64)) -> Vec<(u64, u64)> {
         let (mut absent, mut top) = (Vec::new(), Some(last));
         for (&low, &high) in self.0.range(..=last).rev().take_while(|(_, high)| **high >= first) {
             absent.extend(top.filter(|&top| top > high).map(|top| (high + 1, top)));

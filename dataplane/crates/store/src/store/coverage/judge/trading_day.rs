@@ -79,11 +79,13 @@ pub(super) struct ChannelDay {
     pub times: TimeRange,
     /// `times`, and the time that a run of another day has taken from it.
     widest: TimeRange,
+    /// See [`DayRange::between_days_ns`].
+    between_days: TimeRange,
 }
 
 impl ChannelDay {
     fn new(date: Day, basis: Basis, times: TimeRange) -> ChannelDay {
-        ChannelDay { date, basis, times, widest: times }
+        ChannelDay { date, basis, times, widest: times, between_days: TimeRange::ALWAYS }
     }
 
     fn without_records(date: Day, basis: Basis) -> ChannelDay {
@@ -109,7 +111,12 @@ impl ChannelDay {
     }
 
     pub(super) fn report(&self) -> DayRange {
-        DayRange { date: self.date, times_ns: self.records().map(Into::into), widest_ns: self.widest.into() }
+        DayRange {
+            date: self.date,
+            times_ns: self.records().map(Into::into),
+            widest_ns: self.widest.into(),
+            between_days_ns: self.between_days.into(),
+        }
     }
 }
 
@@ -155,6 +162,9 @@ pub(super) fn assign(
     let records = days.iter().filter_map(ChannelDay::records).reduce(TimeRange::hull);
     let times = records.unwrap_or(TimeRange::of_date(newest).inclusive());
     let widest = days.iter().filter(|day| day.records().is_some()).map(|day| day.widest).fold(times, TimeRange::hull);
+    let with_proof =
+        cases.iter().zip(&days).filter(|(case, day)| case.needs_proof && !matches!(day.basis, Basis::NoSession));
+    let between_days = with_proof.map(|(_, day)| day.between_days).fold(widest, TimeRange::hull);
     let has_known_day = days.iter().any(|day| !day.needs_hours());
     for (case, mut day) in cases.iter_mut().zip(days) {
         if !case.needs_proof && day.needs_hours() && has_known_day {
@@ -164,7 +174,15 @@ pub(super) fn assign(
         case.calendar.set_day(day.times, &day.open());
         case.day = Some(day);
     }
-    Ok((DayRange { date: newest, times_ns: records.map(Into::into), widest_ns: widest.into() }, times))
+    Ok((
+        DayRange {
+            date: newest,
+            times_ns: records.map(Into::into),
+            widest_ns: widest.into(),
+            between_days_ns: between_days.into(),
+        },
+        times,
+    ))
 }
 
 /// Without hours, the last day could only be the last one with data. A capture that died on Monday would then pass on Tuesday.
@@ -178,8 +196,11 @@ fn day_of(case: &Case, date: Day) -> ChannelDay {
     match case.calendar.day(date) {
         Some(hours) => match range_of(&hours, &case.calendar, &numberings) {
             Some(Range { moved, unmoved }) => {
+                let [before, after] = [-1, 1].map(|step| case.calendar.neighbour(&hours, step)?.sessions.hull());
+                let between_days =
+                    TimeRange::new(before.map_or(i64::MIN, |day| day.to_ns), after.map_or(i64::MAX, |day| day.from_ns));
                 let day = ChannelDay::new(date, Basis::Hours(hours), moved.inclusive());
-                ChannelDay { widest: moved.hull(unmoved).inclusive(), ..day }
+                ChannelDay { widest: moved.hull(unmoved).inclusive(), between_days, ..day }
             }
             None => ChannelDay::without_records(date, Basis::NoSession),
         },

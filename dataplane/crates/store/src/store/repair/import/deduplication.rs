@@ -62,6 +62,8 @@ pub(super) struct SourceRun {
     began_pruned: bool,
     pub groups: Vec<u8>,
     pub pieces: Vec<Piece>,
+    /// The stored runs that are known to be pieces, even before a common message has come.
+    pub proved: Vec<u32>,
     /// A stored run that seems to be its later part.
     pub above: Option<u32>,
     /// The piece for messages that differ from the stored ones, and whether the last stored message did.
@@ -120,6 +122,7 @@ impl SourceRun {
             began_pruned: false,
             groups,
             pieces,
+            proved: Vec::new(),
             above,
             apart,
             differs,
@@ -196,8 +199,8 @@ impl SourceRun {
         }
         if is_known || is_pruned || was_deleted {
             (self.has_messages, self.next) = (true, next);
-            cx.summary.known += u64::from(is_known);
-            cx.summary.pruned += u64::from(!is_known);
+            cx.summary.counts.known += u64::from(is_known);
+            cx.summary.counts.pruned += u64::from(!is_known);
             (cx.out)(Step::Known(meta.stream));
             return Ok(None);
         }
@@ -217,7 +220,7 @@ impl SourceRun {
         let late = if number < piece.next { FLAG_LATE_FILL } else { 0 };
         piece.next = piece.next.max(number.saturating_add(1));
         if piece.stored.contains(&number) {
-            cx.summary.filled += 1;
+            cx.summary.counts.filled += 1;
             self.filled += 1;
             piece.reached = piece.reached.max(Some(number));
         } else {

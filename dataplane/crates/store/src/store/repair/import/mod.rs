@@ -68,13 +68,19 @@ impl Warnings {
     }
 }
 
+/// What has become of the records of an import.
 #[derive(Default)]
-struct Summary {
+pub struct Counts {
     known: u64,
     filled: u64,
     frames_known: u64,
     /// Messages and whole frames of a time that retention has deleted.
     pruned: u64,
+}
+
+#[derive(Default)]
+struct Summary {
+    counts: Counts,
     below: Warnings,
     mixed: Warnings,
     differing: Warnings,
@@ -160,6 +166,16 @@ impl Importer {
         self.invariants();
     }
 
+    /// Names stored runs that are pieces of the run which has just begun. The caller has compared their common messages.
+    pub fn set_proved_runs(&mut self, stream: StreamId, runs: &[u32]) {
+        self.runs[self.streams[stream.0 as usize]].0.proved = runs.into();
+    }
+
+    /// Exchanges its counts with the caller's. A repair uses an importer for each batch, and reports the sums once.
+    pub fn swap_counts(&mut self, counts: &mut Counts) {
+        std::mem::swap(&mut self.summary.counts, counts);
+    }
+
     /// Names a stream of raw frames or unplaced packets. The caller registers it with the writer.
     pub fn begin_frames(&mut self, stream: StreamId, key: &str) {
         self.frames.insert(stream, (key.into(), 0));
@@ -241,8 +257,8 @@ impl Importer {
                 let (key, known) = self.frames.get_mut(&held.meta.stream).expect("the stream has begun");
                 let is_known = snapshot.take_frame(blocks::frame_name(key, held.meta.capture_ns, body))?;
                 let is_pruned = !is_known && Some(held.meta.capture_ns) < snapshot.kept_from_ns;
-                summary.frames_known += u64::from(is_known);
-                summary.pruned += u64::from(is_pruned);
+                summary.counts.frames_known += u64::from(is_known);
+                summary.counts.pruned += u64::from(is_pruned);
                 if is_known || is_pruned {
                     *known += 1;
                     out(Step::Known(held.meta.stream));
@@ -310,7 +326,7 @@ impl Importer {
 
     /// As [`Importer::lines`], once the store has got this many messages. An input that has only pruned time is a fault.
     pub fn lines_after(&self, stored: u64) -> Vec<(String, bool)> {
-        let Summary { known, frames_known, pruned, .. } = self.summary;
+        let Counts { known, frames_known, pruned, .. } = self.summary.counts;
         let mut lines = self.lines();
         if pruned > 0 && [stored, known, frames_known] == [0; 3] {
             lines.push((
@@ -323,7 +339,7 @@ impl Importer {
 
     /// Lines for the user, and whether each points to a fault.
     pub fn lines(&self) -> Vec<(String, bool)> {
-        let Summary { known, filled, frames_known, pruned, below, mixed, differing } = &self.summary;
+        let Summary { counts: Counts { known, filled, frames_known, pruned }, below, mixed, differing } = &self.summary;
         let count = |what: &str, count: u64, unit| (count > 0).then(|| format!("{what} {}", counted(count, unit)));
         let lines = [
             count("the store already had", *known, "message"),

@@ -50,13 +50,14 @@ impl SourceRun {
         let mut runs = snapshot.candidates(self.session, times);
         runs.extend(session.matched.last().map(|run| run.saturating_add(1)));
         runs.insert(self.run);
+        runs.extend(&self.proved);
         let mut all = Vec::new();
         for run in runs.into_iter().filter(|run| self.pieces.iter().all(|piece| piece.run != *run)) {
             all.extend(self.compare(run, &messages, times[0], snapshot)?);
         }
         all.sort_by_key(|found| (found.shift_ns, session.matched.contains(&found.run)));
         for found in &all {
-            if found.is_mixed() || self.is_copy(found, (&first, &last), session) {
+            if self.proved.contains(&found.run) || found.is_mixed() || self.is_copy(found, (&first, &last), session) {
                 self.add_piece(found, session);
             }
         }

@@ -87,7 +87,7 @@ struct Present<'a> {
 impl Admission {
     pub fn decide(importer: &mut Importer, store: &Path, opened_ns: i64) -> Result<Admission, StoreError> {
         let Importer { snapshot, sessions, runs, summary, .. } = importer;
-        summary.filled -=
+        summary.counts.filled -=
             runs.iter().filter(|(run, _)| run.meets_two_numberings()).map(|(run, _)| run.filled).sum::<u64>();
         // These warnings are about new runs.
         for warnings in [&mut summary.below, &mut summary.mixed, &mut summary.differing] {

@@ -1,0 +1,154 @@
+//! A merge of captures that gives its result to the caller, and stores nothing. A repair reads its captures this way, several times.
+
+use std::net::SocketAddr;
+
+use foldhash::HashSet;
+
+use super::error::MergeError;
+use super::layout::{self, Layout};
+use super::settings::Settings;
+use super::{Merged, merge_inputs};
+use crate::appliance::import_inputs::ImportInputs;
+use crate::feed::arbiter::Arrival;
+use crate::feed::arbiter::unplaced::Unplaced;
+use crate::offline::path_kind::with_folders;
+use crate::store::NO_TIME;
+use crate::units::{CaptureClock, Side, StreamId};
+use crate::wire::framing::envelope::Envelope;
+use crate::wire::framing::marks::Marks;
+use crate::wire::framing::segment::SessionKey;
+
+#[derive(Clone, Copy)]
+pub(crate) struct Message<'a> {
+    pub sequence: u64,
+    pub side: Side,
+    pub clock: CaptureClock,
+    pub capture_ns: i64,
+    pub send_ns: i64,
+    pub body: &'a [u8],
+    pub envelope: Option<&'a Envelope<'a>>,
+}
+
+pub(crate) enum Event<'a> {
+    Begin {
+        stream: StreamId,
+        session: SessionKey,
+        run: u32,
+    },
+    Message {
+        stream: StreamId,
+        message: Message<'a>,
+    },
+    Gap {
+        stream: StreamId,
+        numbers: (u64, u64),
+    },
+    Marks {
+        stream: StreamId,
+        marks: &'a Marks,
+    },
+    Unplaced {
+        feed: &'a str,
+        packet: Unplaced<'a>,
+    },
+    /// Packets with a wrong checksum were kept between two capture times.
+    Damaged {
+        packets: u64,
+        times: (i64, i64),
+    },
+}
+
+/// Returns false to end the reading.
+pub(crate) type Take<'a> = dyn FnMut(Event<'_>) -> bool + 'a;
+
+/// The channels that a merge reads.
+#[derive(Clone, Default)]
+pub(crate) struct KeptChannels {
+    pub sessions: HashSet<SessionKey>,
+    /// For the datagrams that have no packet of the feed.
+    pub groups: HashSet<SocketAddr>,
+}
+
+/// Captures after their first reading. Each further reading gives a run the same session and number.
+pub(crate) struct Captures {
+    pub settings: Settings,
+    paths: [Vec<String>; 2],
+    layout: Layout,
+}
+
+impl Captures {
+    pub fn open(settings: Settings) -> Result<Captures, MergeError> {
+        let settings = Settings { takes_one_side: true, ..settings };
+        let paths = [with_folders(&settings.paths[0])?, Vec::new()];
+        let mut layout = layout::find(&settings, &paths, &mut [None, None])?;
+
+        // These lines announce new channels in a store.
+        layout.channels.warnings.clear();
+        Ok(Captures { settings, paths, layout })
+    }
+
+    pub fn keep(&mut self, channels: KeptChannels) {
+        self.layout.kept = Some(channels);
+    }
+
+    pub fn read(&self, take: &mut Take<'_>) -> Result<Merged, MergeError> {
+        merge_inputs(&self.settings, self.paths.clone(), [None, None], self.layout.clone(), Some(take))
+    }
+
+    pub fn add_to(&self, import: &mut ImportInputs) {
+        self.paths[0].iter().for_each(|path| import.add_path(path.as_ref(), self.settings.trailer));
+    }
+}
+
+/// Turns the calls of the arbiter into events.
+pub(crate) struct Tap<'a> {
+    take: &'a mut Take<'a>,
+    pub has_failed: bool,
+    pub clock: CaptureClock,
+    /// The first sequence of the current packet, and its encoded envelope.
+    first: u64,
+    envelope: Vec<u8>,
+}
+
+impl<'a> Tap<'a> {
+    pub fn new(take: &'a mut Take<'a>) -> Tap<'a> {
+        Tap { take, has_failed: false, clock: CaptureClock::Recorder, first: 0, envelope: Vec::new() }
+    }
+
+    pub fn give(&mut self, event: Event<'_>) {
+        self.has_failed = self.has_failed || !(self.take)(event);
+    }
+
+    #[inline(never)]
+    pub fn set_envelope(&mut self, envelope: Option<&Envelope<'_>>) {
+        self.envelope.clear();
+        if let Some(envelope) = envelope {
+            self.first = envelope.first;
+            envelope.encode(envelope.first, &mut self.envelope);
+        }
+    }
+
+    /// Gives the messages `from..to` of a packet.
+    #[inline(never)]
+    pub fn packet(&mut self, stream: StreamId, arrival: &Arrival<'_>, from: u64, to: u64) {
+        let Arrival { side, capture_ns, segment } = arrival;
+        let messages = (from..to).zip(segment.part(from, to).1);
+        self.messages(stream, *side, *capture_ns, segment.send_ns.unwrap_or(NO_TIME), messages);
+    }
+
+    pub fn messages<'b>(
+        &mut self,
+        stream: StreamId,
+        side: Side,
+        capture_ns: i64,
+        send_ns: i64,
+        messages: impl IntoIterator<Item = (u64, &'b [u8])>,
+    ) {
+        let decoded = Envelope::decode(self.first, &self.envelope);
+        let envelope = decoded.as_ref().map(|(envelope, _)| envelope);
+        for (sequence, body) in messages {
+            let message = Message { sequence, side, clock: self.clock, capture_ns, send_ns, body, envelope };
+            self.has_failed = self.has_failed || !(self.take)(Event::Message { stream, message });
+        }
+    }
+}

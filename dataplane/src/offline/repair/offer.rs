@@ -1,0 +1,120 @@
+//! What a source has: its channels, their runs, and the marks of these. No I/O.
+
+use std::collections::HashMap;
+
+use serde::Deserialize;
+
+use super::runs::{Numbers, Runs, Stretch, Times, hull};
+use crate::offline::marks::RunMarks;
+use crate::store::coverage::addresses;
+use crate::store::{RING_PREFIX, parse_key};
+use crate::wire::framing::marks::Marks;
+use crate::wire::framing::segment::SessionKey;
+
+#[derive(Default)]
+pub(super) struct Offer {
+    pub channels: Vec<OfferedChannel>,
+    /// By stream key. Version 0.4.0 and earlier ones do not send them.
+    pub marks: Option<HashMap<String, Marks>>,
+    /// By stream key: the lowest and the highest number in the run's gaps.
+    pub gaps: HashMap<String, Numbers>,
+}
+
+#[derive(Default)]
+pub(super) struct OfferedChannel {
+    /// `A=239.1.1.1:30001 B=239.1.1.2:30001`. Empty for a recorded ring, and for the first releases.
+    pub groups: String,
+    pub runs: Runs,
+    /// The keys of the runs that have only heartbeats.
+    pub idle: Vec<String>,
+    /// The times in which the source is not proved to be complete.
+    pub unproved: Vec<Times>,
+}
+
+/// The keys of `/coverage` that a repair reads.
+#[derive(Deserialize)]
+struct Coverage {
+    channels: Vec<CoveredChannel>,
+    #[serde(default)]
+    spans: Vec<CoveredSpan>,
+    marks: Option<HashMap<String, RunMarks>>,
+    #[serde(default)]
+    idle: HashMap<String, String>,
+}
+
+#[derive(Deserialize)]
+struct CoveredChannel {
+    groups: String,
+    spans: Vec<CoveredSpan>,
+}
+
+#[derive(Deserialize)]
+struct CoveredSpan {
+    cause: String,
+    from_ns: i64,
+    to_ns: i64,
+    stream: Option<String>,
+    first: Option<u64>,
+    last: Option<u64>,
+}
+
+impl CoveredSpan {
+    /// `None` unless it has numbers of a feed. Each host numbers its raw frames itself.
+    fn stretch(&self) -> Option<(&str, Stretch)> {
+        let key = self.stream.as_deref().filter(|key| !key.starts_with("raw/") && !key.starts_with(RING_PREFIX))?;
+        Some((key, Stretch { numbers: self.first.zip(self.last)?, times: (self.from_ns, self.to_ns) }))
+    }
+}
+
+pub(super) fn shares_group(a: &str, b: &str) -> bool {
+    addresses(a).any(|group| addresses(b).any(|other| other == group))
+}
+
+impl Offer {
+    pub fn parse(coverage: &[u8]) -> serde_json::Result<Offer> {
+        let Coverage { channels, spans: of_store, marks, idle } = serde_json::from_slice(coverage)?;
+        let marks = marks.map(|all| all.into_iter().map(|(key, marks)| (key, marks.marks())).collect());
+        let mut offer = Offer { marks, ..Offer::default() };
+
+        for CoveredChannel { groups, spans } in channels {
+            let gaps = spans.iter().filter(|span| matches!(&*span.cause, "lost_on_all_sides" | "not_running"));
+            gaps.filter_map(CoveredSpan::stretch).for_each(|(key, gap)| offer.add_gap(key, gap.numbers));
+
+            let runs = Runs::new(spans.iter().filter(|span| span.cause == "complete").filter_map(CoveredSpan::stretch));
+            let unproved = spans.iter().chain(&of_store).filter(|span| !matches!(&*span.cause, "complete" | "silent"));
+            let unproved = unproved.map(|span| (span.from_ns, span.to_ns)).collect();
+            offer.channels.push(OfferedChannel { groups, runs, idle: Vec::new(), unproved });
+        }
+
+        for (key, groups) in idle {
+            if let Some(channel) = offer.channels.iter_mut().find(|channel| shares_group(&channel.groups, &groups)) {
+                channel.idle.push(key);
+            }
+        }
+        offer.channels.retain(|channel| !channel.groups.is_empty() || channel.keys().next().is_some());
+        Ok(offer)
+    }
+
+    pub fn add_gap(&mut self, key: &str, numbers: Numbers) {
+        self.gaps.entry(key.into()).and_modify(|all| *all = hull(*all, numbers)).or_insert(numbers);
+    }
+
+    pub fn marks_of(&self, key: &str) -> Option<&Marks> {
+        self.marks.as_ref()?.get(key)
+    }
+}
+
+impl OfferedChannel {
+    pub fn keys(&self) -> impl Iterator<Item = &str> {
+        self.runs.all().iter().map(|run| &run.key).chain(&self.idle).map(String::as_str)
+    }
+
+    pub fn sessions(&self) -> impl Iterator<Item = SessionKey> {
+        self.keys().filter_map(|key| Some(parse_key(key)?.0))
+    }
+
+    /// Its groups, or else a stream.
+    pub fn name(&self) -> String {
+        self.keys().next().filter(|_| self.groups.is_empty()).unwrap_or(&self.groups).into()
+    }
+}

@@ -1,0 +1,197 @@
+//! Reads the planned messages from the source, and gives them to the store's importer.
+//!
+//! A running store, or one with parts, gets records through temporary files. So a long repair stores them in batches.
+//! A batch that ends within a run also stores the run's last messages and its marks. The rest of the loss is then an ordinary gap,
+//! which the next batches fill, or the next repair after an interruption.
+
+mod batch;
+mod run;
+
+use std::path::Path;
+
+use indicatif::ProgressBar;
+
+use self::batch::Batch;
+use self::run::RunWriter;
+use super::edges::Checked;
+use super::runs::{Times, count};
+use super::source::{Access, Item, Request, Source};
+use crate::appliance::import_inputs::ImportInputs;
+use crate::offline::arbitrate::error::MergeError;
+use crate::offline::finding::Finding;
+use crate::offline::styled_bar;
+use crate::store::repair::import::Counts;
+use crate::units::counted;
+
+/// Messages between two updates of the progress bar.
+const MESSAGES_PER_UPDATE: u64 = 1 << 14;
+/// A generous size of a message, for the size of a new segment.
+const MESSAGE_BYTES: u64 = 256;
+
+/// The result of a repair so far.
+#[derive(Default)]
+pub(crate) struct Added {
+    /// The source's runs and messages that were read for the importer.
+    pub runs: u64,
+    pub fetched: u64,
+    pub stored: u64,
+    pub findings: Vec<Finding>,
+}
+
+/// The writer of one round.
+struct Writer<'a> {
+    store: &'a Path,
+    added: &'a mut Added,
+    /// In the order of their times.
+    runs: Vec<RunWriter<'a>>,
+    /// The runs before this index are written, or wait for the source.
+    reached: usize,
+    batch: Option<Batch>,
+    /// Of the earlier batches.
+    counts: Counts,
+    planned_messages: u64,
+    bar: ProgressBar,
+}
+
+/// Adds the messages of one round. What has arrived before a failure of the source is stored too.
+pub(super) fn write(
+    checked: Vec<Checked<'_>>,
+    source: &mut Source,
+    access: Access,
+    store: &Path,
+    added: &mut Added,
+) -> Result<(), MergeError> {
+    let rest = checked.iter().enumerate().flat_map(|(run, checked)| checked.rest.iter().map(move |&rest| (run, rest)));
+    let rest = Vec::from_iter(rest);
+    let unread = rest.iter().map(|(_, request)| count(request.numbers)).fold(0, u64::saturating_add);
+    let planned_messages = checked.iter().map(|checked| checked.sampled.len() as u64).fold(unread, u64::saturating_add);
+    added.runs += checked.len() as u64;
+
+    // Captures show the progress of their own reading.
+    let template = "{bar:40} {human_pos}/{human_len} messages {eta}";
+    let bar = if source.has_index() { styled_bar(unread, template) } else { ProgressBar::hidden() };
+    let runs = checked.into_iter().map(RunWriter::new).collect();
+    let counts = Counts::default();
+    let mut writer = Writer { store, added, runs, reached: 0, batch: None, counts, planned_messages, bar };
+    let read = writer.read_all(source, rest, access);
+    writer.bar.finish_and_clear();
+
+    // A source that was read whole repeats an interrupted import of the same input.
+    let is_read = read.is_ok() && source.last_merge().is_none_or(|(merged, _)| merged.report.unread.is_empty());
+    let inputs = (is_read && access == Access::Everything).then(|| source.inputs());
+    let stored = writer.store_batch(true, inputs.as_ref());
+    writer.added.fetched += writer.runs.iter().map(|run| run.messages).sum::<u64>();
+    stored.and(read)
+}
+
+/// Notes in the store that all messages which a recorder has missed in these times are there now.
+pub(super) fn end_laps(laps: &[Times], store: &Path, added: &mut Added) -> Result<(), MergeError> {
+    let mut batch = Batch::open(store, 0, &mut Counts::default())?;
+    laps.iter().for_each(|&times| batch.notes().lap_repaired(times));
+    batch.store(store, None, None, added)
+}
+
+impl<'a> Writer<'a> {
+    /// Each request comes with the index of its run.
+    fn read_all(
+        &mut self,
+        source: &mut Source,
+        rest: Vec<(usize, Request<'a>)>,
+        access: Access,
+    ) -> Result<(), MergeError> {
+        self.read(source, rest, access)?;
+
+        // A message can lie outside the time of its neighbours, for example after a step of the source's clock.
+        if access == Access::ByTime && source.has_index() {
+            let streamed = self.runs.iter().enumerate().filter(|(_, run)| !run.checked.rest.is_empty());
+            let again = streamed.flat_map(|(index, run)| run.unsent().map(move |(request, _)| (index, request)));
+            self.read(source, again.collect(), Access::ByNumber)?;
+        }
+
+        for index in 0..self.runs.len() {
+            self.finish(index)?;
+            for (Request { run, numbers: (first, last), .. }, messages) in self.runs[index].unsent() {
+                self.added.findings.push(Finding::fault(format!(
+                    "the source has not sent {} of {}, {first}..{last}: \"sluice store verify\" shows whether the source has damage",
+                    counted(messages, "message"),
+                    run.key
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    fn read(
+        &mut self,
+        source: &mut Source,
+        requests: Vec<(usize, Request<'a>)>,
+        access: Access,
+    ) -> Result<(), MergeError> {
+        let (runs, requests): (Vec<usize>, Vec<Request<'a>>) = requests.into_iter().unzip();
+        let mut messages = 0_u64;
+        source.read(&requests, access, &mut |item| {
+            match item {
+                Item::Message(request, message) => {
+                    let index = runs[request];
+                    self.write_runs_before(index)?;
+                    self.make_room()?;
+                    self.runs[index].add(message, self.batch.as_mut().expect("it has room"));
+
+                    messages += 1;
+                    if messages.is_multiple_of(MESSAGES_PER_UPDATE) {
+                        self.bar.inc(MESSAGES_PER_UPDATE);
+                    }
+                }
+                Item::Unplaced { feed, packet } => self.make_room()?.add_unplaced(feed, packet),
+                Item::Damaged { packets, times } => self.make_room()?.notes().kept_damaged(packets, times),
+                Item::Unreadable(line) => self.added.findings.push(Finding::fault(line)),
+                Item::End(..) => {}
+            }
+            Ok(())
+        })
+    }
+
+    /// Writes the earlier runs that are all in memory. So the store numbers new runs in the order of their times.
+    #[inline]
+    fn write_runs_before(&mut self, index: usize) -> Result<(), MergeError> {
+        while self.reached < index {
+            if self.runs[self.reached].checked.rest.is_empty() {
+                self.finish(self.reached)?;
+            }
+            self.reached += 1;
+        }
+        Ok(())
+    }
+
+    fn finish(&mut self, index: usize) -> Result<(), MergeError> {
+        if !self.runs[index].is_finished {
+            self.make_room()?;
+            self.runs[index].finish(self.batch.as_mut().expect("it has room"));
+        }
+        Ok(())
+    }
+
+    /// Returns a batch that can take the next record.
+    #[inline]
+    fn make_room(&mut self) -> Result<&mut Batch, MergeError> {
+        if self.batch.as_ref().is_none_or(Batch::must_end) {
+            self.begin_batch()?;
+        }
+        Ok(self.batch.as_mut().expect("it has begun"))
+    }
+
+    #[cold]
+    fn begin_batch(&mut self) -> Result<(), MergeError> {
+        self.store_batch(false, None)?;
+        let mut batch = Batch::open(self.store, self.planned_messages.saturating_mul(MESSAGE_BYTES), &mut self.counts)?;
+        batch.output.has_unknown_ends = self.runs.iter().any(|run| run.checked.fetch.marks.is_none());
+        self.batch = Some(batch);
+        Ok(())
+    }
+
+    fn store_batch(&mut self, is_last: bool, inputs: Option<&ImportInputs>) -> Result<(), MergeError> {
+        let Some(mut batch) = self.batch.take() else { return Ok(()) };
+        self.runs.iter_mut().for_each(|run| run.pause(&mut batch));
+        batch.store(self.store, inputs, (!is_last).then_some(&mut self.counts), self.added)
+    }
+}
