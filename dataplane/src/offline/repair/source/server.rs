@@ -17,7 +17,7 @@ use crate::offline::http_client::{GetError, HttpClient};
 use crate::offline::inputs;
 use crate::offline::protocol::Transport;
 use crate::offline::repair::offer::Offer;
-use crate::offline::repair::runs::{Times, common, count};
+use crate::offline::repair::runs::{Run, Stretch, Times, common, count};
 use crate::offline::segments::Frames;
 use crate::store::NO_TIME;
 use crate::store::coverage::addresses;
@@ -30,14 +30,17 @@ use crate::wire::packet;
 
 /// The coverage has about 200 bytes for each span, so this is room for 600,000 gaps.
 const COVERAGE_BYTES_MAX: u64 = 256 << 20;
-/// An answer for a time has all channels of the source. It is used if one in so many of them has a loss then.
-const CHANNELS_PER_LOSS_MAX: usize = 8;
+/// An answer for a time has all channels of the source. It is used if those with a loss are at least this fraction of them,
+/// and have at least this fraction of the traffic.
+const SHARED_FROM_ONE_IN: usize = 8;
 /// An export gives the frames that it rebuilds from messages a source address that begins so (`frame_of` in the store).
 const REBUILT_MAC: [u8; 5] = [2, 0, 0, 0, 0];
 
 pub(crate) struct Server {
     client: HttpClient,
     channels: usize,
+    /// The extent of each of its runs.
+    runs: Vec<Stretch>,
 }
 
 /// A request with its index.
@@ -55,7 +58,7 @@ impl Server {
     pub(super) fn new(url: &str, token_file: Option<&Path>, authorities: Option<&Path>) -> Result<Server, Failure> {
         // `store serve` prints its URL with this route.
         let client = HttpClient::new(url.strip_suffix("/records").unwrap_or(url), token_file, authorities)?;
-        Ok(Server { client, channels: 0 })
+        Ok(Server { client, channels: 0, runs: Vec::new() })
     }
 
     /// The requests since the last call, and the received bytes.
@@ -73,6 +76,7 @@ impl Server {
         let wrong = |error| format!("its answer is not that of \"sluice store serve\" ({error}): check the URL");
         let offer = Offer::parse(&json).map_err(|error| self.failure(&wrong(error)))?;
         self.channels = offer.channels.len();
+        self.runs = offer.channels.iter().flat_map(|channel| channel.runs.all()).map(extent).collect();
         Ok(offer)
     }
 
@@ -90,24 +94,21 @@ impl Server {
             });
         }
 
-        let shared_from = (self.channels / CHANNELS_PER_LOSS_MAX).max(2);
+        let shared_from = (self.channels / SHARED_FROM_ONE_IN).max(2);
         for Phase { times, is_shared } in phases(requests.iter().map(|request| request.times), shared_from) {
+            let is_shared = is_shared && self.has_enough_traffic(requests, times);
             let slices = |(from_ns, to_ns): Times, messages| Slices::new((from_ns.into(), to_ns.into()), messages);
             let mut by_group = foldhash::HashMap::<_, Vec<_>>::default();
             let mut shared_messages = 0_u64;
             for (index, request) in requests.iter().enumerate() {
                 let Some(own) = common(request.times, times) else { continue };
+                let messages = messages_in(Stretch { numbers: request.numbers, times: request.times }, own);
                 if is_shared && is_recognisable(request) {
                     let groups = addresses(&request.channel.groups).filter_map(|group| group.parse().ok());
                     groups.for_each(|group| by_group.entry(group).or_default().push((index, request)));
-                    shared_messages = shared_messages.saturating_add(messages_in(request, own));
+                    shared_messages = shared_messages.saturating_add(messages);
                 } else {
-                    self.read_slices(
-                        slices(own, messages_in(request, own)),
-                        access,
-                        &Served::One((index, request)),
-                        take,
-                    )?;
+                    self.read_slices(slices(own, messages), access, &Served::One((index, request)), take)?;
                 }
             }
             if !by_group.is_empty() {
@@ -115,6 +116,14 @@ impl Server {
             }
         }
         Ok(())
+    }
+
+    /// False if only quiet channels have a loss in this time. A shared answer would then consist mostly of the busy ones.
+    fn has_enough_traffic(&self, requests: &[Request<'_>], times: Times) -> bool {
+        let lost =
+            requests.iter().filter_map(|request| Some(messages_in(extent(request.run), common(request.times, times)?)));
+        let all = self.runs.iter().filter_map(|&run| Some(messages_in(run, common(run.times, times)?)));
+        lost.fold(0, u64::saturating_add) >= all.fold(0, u64::saturating_add) / SHARED_FROM_ONE_IN as u64
     }
 
     fn read_slices(
@@ -218,10 +227,14 @@ fn is_recognisable(Request { channel, run, numbers, times }: &Request<'_>) -> bo
     !channel.groups.is_empty() && others.all(|other| common(other.numbers(), *numbers).is_none())
 }
 
-/// An estimate of a request's messages in a part of its time.
-fn messages_in(request: &Request<'_>, part: Times) -> u64 {
+fn extent(run: &Run) -> Stretch {
+    Stretch { numbers: run.numbers(), times: run.times }
+}
+
+/// An estimate of the messages in a part of a stretch's time.
+fn messages_in(stretch: Stretch, part: Times) -> u64 {
     let length = |(from_ns, to_ns): Times| to_ns.abs_diff(from_ns) as f64 + 1.0;
-    (count(request.numbers) as f64 * length(part) / length(request.times)) as u64
+    (count(stretch.numbers) as f64 * length(part) / length(stretch.times)) as u64
 }
 
 /// Gives the requested messages of a packet, and its end mark.
