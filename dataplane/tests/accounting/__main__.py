@@ -16,7 +16,6 @@ from pathlib import Path
 import seeded
 import table
 from day_questions import Score
-from known import KNOWN_FAULTS, known_fault
 from nightly import play_nightly
 from planted import PLANTS
 from trial import NAMES, THEMES, Event, Faults, choose, describe, play, shrink
@@ -24,15 +23,16 @@ from two_hosts import Pair, pairs, play_pair
 from venue_plays import DEFAULT_PLAYS, PLAYS, Play, Result, play_venue
 
 # Seeds with events that have shown a fault. They run after one seed for each event.
-REGRESSIONS = {
-    1: "pause:1",
-    5: "sender_clock:1 new_numbering:3",
-    47: "stop_on_full_disk:903 stop:0",
-    154: "good_days:29 outage_at_open:565",
-    163: "outage_at_open:537 outage_overnight:943 late_file:353",
-    165: "zeroed_segment:273",
-    220: "deleted_last_segment:758",
-}
+REGRESSIONS = (
+    (1, "pause:1"),
+    (5, "sender_clock:1 new_numbering:3"),
+    (47, "stop_on_full_disk:903 stop:0"),
+    (138, "outage_all_day:6"),
+    (154, "good_days:29 outage_at_open:565"),
+    (163, "outage_at_open:537 outage_overnight:943 late_file:353"),
+    (165, "zeroed_segment:273"),
+    (220, "deleted_last_segment:758"),
+)
 
 
 def _event(text: str) -> Event:
@@ -133,9 +133,8 @@ def _seeds(pool: Executor, arguments: argparse.Namespace) -> bool:
     days = [choose(seed, only_week=arguments.weeks) if arguments.events is None else arguments.events for seed in seeds]
     is_default = not (arguments.seed or arguments.seeds or arguments.events or arguments.weeks)
     if is_default:
-        fixed = [*REGRESSIONS.items(), *((known.seed, known.outages) for known in KNOWN_FAULTS)]
-        seeds += [seed for seed, _ in fixed]
-        days += ([_event(text) for text in events.split()] for _, events in fixed)
+        seeds += [seed for seed, _ in REGRESSIONS]
+        days += ([_event(text) for text in events.split()] for _, events in REGRESSIONS)
     results = pool.map(partial(_play, arguments.keep), seeds, days)
     # The other parts of the default run use the CPUs while the last seeds wait.
     plays = DEFAULT_PLAYS if is_default else ()
@@ -145,20 +144,13 @@ def _seeds(pool: Executor, arguments: argparse.Namespace) -> bool:
     lines = pool.map(partial(table.line, arguments.keep), protocols)
     nights = pool.map(partial(play_nightly, arguments.keep), protocols)
     failed = []
-    expected = 0
-    for seed, events, found in zip(seeds, days, results, strict=True):
-        known = known_fault(seed, events)
-        faults = known.unexpected(found) if known else found
-        if known and not faults:
-            _print(f"KNOWN FAULT: {known.name}", seed, events, found)
-            expected += 1
+    for seed, events, faults in zip(seeds, days, results, strict=True):
         if faults:
             _print("FAILED", seed, events, faults)
             failed.append((seed, events, faults))
     for seed, shrunk in [(failure[0], pool.submit(shrink, *failure)) for failure in failed[: arguments.shrink]]:
         _print("SHRUNK", seed, *shrunk.result())
-    others = f", and {expected} show a known fault" if expected else ""
-    print(f"accounting: {len(seeds) - len(failed) - expected} of {len(seeds)} seeds pass{others}")
+    print(f"accounting: {len(seeds) - len(failed)} of {len(seeds)} seeds pass")
     if not is_default:
         return not failed
     parts = _venues(plays, of_venues, prints_all=False), _hosts(pairs(), of_hosts), _table(lines, prints_all=False)

@@ -15,7 +15,7 @@ use self::first_messages::FirstMessages;
 use super::intervals::{RANGES_MAX, Range};
 use super::lane::Lane;
 use super::session_runs::{
-    JumpLimits, PacketRange, RunDecision, RunList, RunMatch, Session, SessionIndex, UnconfirmedPacket,
+    JumpLimits, PacketRange, RunDecision, RunList, RunMatch, Session, SessionIndex, UnconfirmedPacket, note_heartbeat,
 };
 use crate::units::Side;
 use crate::wire::framing::marks::Point;
@@ -434,7 +434,7 @@ impl GapScanner {
                 scanned.trace.marks.note_jump(expected, heartbeat);
             }
             match heartbeat {
-                Some(point) => scanned.trace.marks.note_heartbeat(point),
+                Some(point) => note_heartbeat(&mut scanned.trace.marks, point),
                 None => scanned.trace.messages.note(claim.first, claim.end, claim.capture_ns),
             }
         }

@@ -21,7 +21,23 @@ pub use self::{
     JumpLimits as Doubt, PacketRange as Claim, RunDecision as Verdict, RunMatch as Place, UnconfirmedPacket as Suspect,
 };
 use crate::units::{SIDES_MAX, Side};
+use crate::wire::framing::marks::{Marks, Point};
 use crate::wire::framing::segment::{Framing, Segment, SegmentKind, SessionKey};
+
+/// After a longer pause, the judge of the stores takes an equal heartbeat for that of another day. Both limits must agree.
+const HEARTBEAT_PAUSE_NS_MAX: i64 = 20 * 3_600 * crate::units::NANOS_PER_SECOND;
+
+/// Notes a heartbeat, and keeps it for good if it is the first one after a day's pause.
+///
+/// Without a session id, the opening heartbeats of two days are equal, and join one run. Each day needs its own to prove its open.
+#[inline(never)]
+pub(super) fn note_heartbeat(marks: &mut Marks, point: Point) {
+    let equal = marks.last_heartbeat.filter(|last| last.next == point.next);
+    if equal.is_some_and(|last| point.at_ns.saturating_sub(last.at_ns) > HEARTBEAT_PAUSE_NS_MAX) {
+        marks.note_gap_edge(point);
+    }
+    marks.note_heartbeat(point);
+}
 
 /// Unconfirmed packets kept per (side, session). A true restart or jump is confirmed by the very next segment; 16 lets one be
 /// confirmed through heavy loss, and limits how much forged packets can make us copy.

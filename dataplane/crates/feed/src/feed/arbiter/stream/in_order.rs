@@ -62,7 +62,7 @@ impl Stream {
         side.note(claim);
         let messages = claim.end - claim.first;
         if messages == 0 {
-            self.note_heartbeat(claim.first, claim.capture_ns);
+            self.note_single_heartbeat(claim.first, claim.capture_ns);
             return Some(InOrder::NothingNew);
         }
         self.counts.offered += messages;

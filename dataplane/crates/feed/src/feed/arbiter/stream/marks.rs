@@ -2,6 +2,7 @@
 
 use super::Stream;
 use crate::feed::arbiter::{Arrival, Sink};
+use crate::feed::session_runs::note_heartbeat;
 use crate::units::Side;
 use crate::wire::framing::marks::{Marks, Point};
 use crate::wire::framing::segment::SegmentKind;
@@ -20,6 +21,12 @@ impl Stream {
         self.marks.seen.note_heartbeat(Point { next, at_ns });
     }
 
+    /// Notes a heartbeat outside a lane, where it can come before the run's first message.
+    #[inline(always)]
+    pub(super) fn note_single_heartbeat(&mut self, next: u64, at_ns: i64) {
+        note_heartbeat(&mut self.marks.seen, Point { next, at_ns });
+    }
+
     /// Notes a packet whose first number is higher than all so far.
     #[cold]
     pub(super) fn note_jump(&mut self, arrival: &Arrival<'_>) {
@@ -35,7 +42,7 @@ impl Stream {
         let point = Point { next, at_ns: arrival.capture_ns };
         let seen = &mut self.marks.seen;
         if segment.kind != SegmentKind::Data {
-            seen.note_heartbeat(point);
+            note_heartbeat(seen, point);
         }
         // An end message keeps the time of its record, which is that of the first copy.
         let is_new_message =
