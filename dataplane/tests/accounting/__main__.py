@@ -26,6 +26,7 @@ from venue_plays import DEFAULT_PLAYS, PLAYS, Play, Result, play_venue
 REGRESSIONS = (
     (1, "pause:1"),
     (5, "sender_clock:1 new_numbering:3"),
+    (5, "skipped_file:873 outage_at_open:140"),
     (47, "stop_on_full_disk:903 stop:0"),
     (138, "outage_all_day:6"),
     (154, "good_days:29 outage_at_open:565"),

@@ -145,10 +145,13 @@ fn place_in_time(claims: &mut [Claim]) {
         // A run of a repair has only one gap and its fills. The rest of that gap can lie anywhere among them.
         let latest = row.iter().map(|claim| claim.times.1).max().filter(|_| before.is_none());
         for claim in row.iter_mut().filter(|claim| !claim.is_timed()) {
-            let (from, to) = times_between(
-                before.unwrap_or(claim.times.0),
-                after.map_or(latest.unwrap_or(claim.times.1), |times| times.0),
-            );
+            // The record of a run's first gap has the time of the packet that confirmed the run, which is not its first one.
+            let own_ns = match after {
+                Some((after_ns, _)) if claim.kind != Kind::Filled => claim.times.0.min(after_ns),
+                _ => claim.times.0,
+            };
+            let (from, to) =
+                times_between(before.unwrap_or(own_ns), after.map_or(latest.unwrap_or(claim.times.1), |times| times.0));
             claim.times = match claim.kind {
                 Kind::Filled => (claim.times.0.clamp(from, to), claim.times.1.clamp(from, to)),
                 _ => (from, to),
