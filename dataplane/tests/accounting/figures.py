@@ -77,7 +77,9 @@ def of_csv(truth: Truth, text: str) -> Iterator[Breach]:
         if row["side"] != sides.replace(SIDES, "all"):
             yield WRONG_SIDE, str(row)
         numbers = range(int(row["first"]), int(row["last"]) + 1)
-        times = range(parse_time(row["time_before"]), parse_time(row["time_after"]) + 1)
+        # A side that has lost the beginning or the end of a run has no packet beyond that gap.
+        edges_ns = [parse_time(text) for text in (row["time_before"], row["time_after"]) if text]
+        times = range(edges_ns[0], edges_ns[-1] + 1) if edges_ns else range(0)
         listed[sides].append(_Listed(channel, numbers, int(row["count"]), times))
     for sides, gaps in listed.items():
         yield from _compare(truth, gaps, sides, None)
