@@ -28,6 +28,7 @@ REGRESSIONS = (
     (5, "sender_clock:1 new_numbering:3"),
     (5, "skipped_file:873 outage_at_open:140"),
     (12, "skipped_file:575 outage_of_side:787 outage_of_side:894"),
+    (19, "outage_at_close:548 outage_at_close:580 late_file:425"),
     (47, "stop_on_full_disk:903 stop:0"),
     (138, "outage_all_day:6"),
     (154, "good_days:29 outage_at_open:565"),

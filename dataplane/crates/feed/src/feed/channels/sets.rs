@@ -40,6 +40,7 @@ impl Survey {
         sets.join_by_contents(&mut channels);
         sets.join_by_groups();
         sets.join_by_numbers(by_group, &mut channels);
+        sets.join_by_heartbeats();
         sets.join_sides(by_group, &mut channels);
         sets.place(by_group, &mut channels);
         sets.continue_in_store(by_group, &mut channels)?;
@@ -185,6 +186,30 @@ impl<'a> Sets<'a> {
             a < b && self.heard(a).shares_session(self.heard(b)) && self.survey.relation(a, b) == Relation::Unknown
         };
         channels.has_parts |= self.members.iter().filter_map(|set| set.first()).any(|&at| self.any(at, at, is_part));
+    }
+
+    /// Joins two new groups without messages that rest at the same number in the middle of a numbering.
+    /// As two channels of a store, neither would match the one channel that their later messages show.
+    fn join_by_heartbeats(&mut self) {
+        /// Different channels can rest at the same low number, after the same opening messages.
+        const NUMBER_MIN: u64 = 1_000;
+
+        let mut resting = BTreeMap::<_, Vec<usize>>::new();
+        for at in self.members.concat() {
+            if let Some(group) = self.heard(at).origin.group()
+                && let Some((session, next)) = self.heard(at).resting_at()
+                && next >= NUMBER_MIN
+                && self.named.known.owner(session.protocol, &group).is_none()
+            {
+                resting.entry((session, next)).or_default().push(at);
+            }
+        }
+
+        for origins in resting.into_values() {
+            if let [a, b] = origins[..] {
+                self.try_join(a, b);
+            }
+        }
     }
 
     /// Pairs the channels that only side A has with those that only side B has, in the order of their addresses. If they are no

@@ -345,6 +345,12 @@ impl Heard {
         self.messages > 0
     }
 
+    /// Its session and its next number, if it has sent only heartbeats with these.
+    pub(super) fn resting_at(&self) -> Option<(SessionKey, u64)> {
+        let [span] = &self.spans[..] else { return None };
+        (self.messages == 0 && span.low == span.high).then_some((span.session, span.low))
+    }
+
     pub fn is_silent(&self) -> bool {
         self.spans.is_empty()
     }

@@ -71,7 +71,11 @@ impl Session {
         let mut times = Vec::from_iter(opening.chain(run.spans.first().map(|span| span.from_ns)));
         times.sort_unstable();
         let pause = times.windows(2).rfind(|two| two[1].saturating_sub(two[0]) > PAUSE_NS_MAX);
-        let earlier = pause.filter(|_| run.rules.is_some_and(|rules| !rules.has_session_id)).map(|pause| {
+        // In the middle of a numbering that lasts for days, a heartbeat is not that of a morning.
+        let lasts_for_days = parse_key(&run.key).is_some_and(|(session, _)| !session.protocol.is_daily());
+        let can_repeat =
+            |rules: Rules| !rules.has_session_id && (!lasts_for_days || run.base <= Some(rules.first_number));
+        let earlier = pause.filter(|_| run.rules.is_some_and(can_repeat)).map(|pause| {
             run.heartbeats.retain(|point| point.at_ns > pause[0]);
             let heartbeats = Vec::from_iter(run.base.map(|next| Point { next, at_ns: times[0] }));
             Run { key: run.key.clone(), rules: run.rules, base: run.base, heartbeats, ..Run::default() }
