@@ -85,27 +85,6 @@ def _reopened(span: Span, end_ns: int) -> Span:
     return span._replace(times_ns=range(span.times_ns.start, ALL.stop)) if is_open else span
 
 
-def _expect_false_gaps(engine: duckdb.DuckDBPyConnection, gaps: list[Span]) -> list[Span]:
-    """Check the gaps for a known fault, and give them without its numbers. Only a day near UTC midnight meets it."""
-    name = "the view `gaps` has the numbers between two steps of the sender's clock over UTC midnight"
-    on_other_date = engine.execute(
-        """
-        with own as (select _stream || '/r' || _run as run, * from feed.ranges where box = 'box' and _first <= _last)
-        select distinct b.run, b._first, b._last from own a, own b, own c
-        where a.run = b.run and b.run = c.run and a._last < b._first and b._last < c._first
-        and a.date = c.date and a.date != b.date"""
-    ).fetchall()
-    for run, first, last in on_other_date:
-        gap = next((gap for gap in gaps if gap.stream == run and first in gap.numbers), None)
-        if gap is None:
-            raise ProgramError(f"the known fault has changed: {name}")
-        rests = range(gap.numbers.start, first), range(last + 1, gap.numbers.stop)
-        gaps = [other for other in gaps if other != gap] + [Span(GAP, run, rest) for rest in rests if rest]
-    if on_other_date:
-        print(f"KNOWN FAULT: {name}", flush=True)
-    return gaps
-
-
 class Readers:
     """The readers of one store."""
 
@@ -250,8 +229,7 @@ class Readers:
                 and g._before_ns - r._first_ns in (0, ?)""",
                 [LATER_NS],
             )
-            spans = [Span(GAP, stream, range(first, last + 1)) for stream, first, last in gaps.fetchall()]
-            answer.spans += _expect_false_gaps(engine, spans)
+            answer.spans += (Span(GAP, stream, range(first, last + 1)) for stream, first, last in gaps.fetchall())
         return replace(answer, mute=Cause.PRUNED)
 
     def _second_box(self, lake: str) -> None:

@@ -19,7 +19,7 @@ from itch import messages as reference
 from itch.parser import MessageParser
 
 FEEDS = ["sides", "miax", "pair", "channels", "memx", "days", "versions", "nasdaq", "plus", "breaks", "futures"]
-FEEDS += ["arl"]
+FEEDS += ["arl", "steps"]
 SECOND = 10**9
 HOUR = 3600 * SECOND
 NEW_YORK, CHICAGO = ZoneInfo("America/New_York"), ZoneInfo("America/Chicago")
@@ -60,6 +60,19 @@ def copies(site):
         site.tables(f"channel{number}.pcap", "channels", f"b{number}", "--protocol=cme-mdp3", "--schema=v2.xml")
     yield "select missing, cause from channels.gaps", [(10, "lost_on_all_sides")]
     yield "select count(*) from channels.trade", [(190,)]
+    yield from clock_steps(site)
+
+
+def clock_steps(site):
+    """List a gap once, and no stored message, if the sender's clock steps over midnight and back."""
+    begin_ns = ns_of("2024-03-12T23:59:30", datetime.UTC)
+    packets = []
+    for number in sorted(set(range(1, 91)) - {45, 75}):
+        ns = begin_ns + number * SECOND // 10
+        send_ns = ns + (37 * SECOND if 30 < number <= 60 else 0)
+        packets.append((ns, struct.pack("<IQ5H", number, send_ns, 10, 0, 999, 1, 9)))
+    site.tables(pcap("steps.pcap", packets), "steps", "a", "--protocol=cme-mdp3")
+    yield "select _first, _last from steps.gaps order by 1", [(45, 45), (75, 75)]
 
 
 def columns(site):

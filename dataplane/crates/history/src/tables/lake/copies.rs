@@ -78,6 +78,9 @@ pub(super) fn once(engine: Engine, columns: &str, numbered: &str, key: &str) -> 
 
 /// The holes between the ranges. If a clock steps back, two runs of one box overlap in time. Their repeated numbers show two layers.
 /// An empty range only limits a hole, so it has no part in the numberings.
+///
+/// A sender's clock can step over midnight and back. A run's range then also counts on each date whose numbers enclose it, unless
+/// the run repeats numbers: two stores can give one name to the runs of two days.
 pub(super) fn gaps(ranges: &str, numberings: &str, date: &str) -> String {
     let numbered = numbered(ranges, numberings, date, "_first_ns");
     format!(
@@ -91,14 +94,34 @@ pub(super) fn gaps(ranges: &str, numberings: &str, date: &str) -> String {
     group by _stream, {date}, _numbering, box, _capture, _run
   ) x
   window w as (partition by run_stream, run_day, _numbering, run_box, run_capture order by run_id)
+), layers as (
+  select *, sum(is_again) over (partition by run_stream, run_day, _numbering, run_box, run_capture order by run_id) as layer
+  from marked
+), stepped as (
+  select _stream as step_stream, box as step_box, _capture as step_capture, _run as step_run
+  from (
+    select _stream, box, _capture, _run, case when {date} < lag({date}) over w then 1 else 0 end as is_back,
+      case when _first <= lag(_last) over w then 1 else 0 end as is_repeat
+    from {ranges} r
+    where _last >= _first
+    window w as (partition by _stream, box, _capture, _run order by _first)
+  ) x
+  group by _stream, box, _capture, _run
+  having max(is_back) = 1 and max(is_repeat) = 0
 ), held as (
   select _stream, run_day, _numbering, layer, _first as range_first, _last as range_last, _first_ns, _last_ns,
     coalesce(_cause, 'unknown') as why
   from {ranges} r
+  join layers l on run_stream = _stream and run_day = {date} and run_box = box and run_capture = _capture and run_id = _run
+  union all
+  select _stream, run_day, _numbering, layer, _first, _last, _first_ns, _last_ns, coalesce(_cause, 'unknown')
+  from {ranges} r
   join (
-    select *, sum(is_again) over (partition by run_stream, run_day, _numbering, run_box, run_capture order by run_id) as layer
-    from marked
-  ) l on run_stream = _stream and run_day = {date} and run_box = box and run_capture = _capture and run_id = _run
+    select run_stream, run_day, _numbering, run_box, run_capture, run_id, layer, lowest, highest
+    from layers l
+    join stepped s on step_stream = run_stream and step_box = run_box and step_capture = run_capture and step_run = run_id
+  ) l on run_stream = _stream and run_box = box and run_capture = _capture and run_id = _run
+  where run_day <> {date} and _first > lowest and _last < highest
 ), holes as (
   select _stream, range_first as next_number, _first_ns as next_ns, why, max(range_last) over w as seen, max(_last_ns) over w as seen_ns
   from held
@@ -114,7 +137,8 @@ pub(super) fn gaps(ranges: &str, numberings: &str, date: &str) -> String {
   window v as (partition by _stream order by run_day, _numbering, layer)
 )
 select _stream, seen + 1 as _first, next_number - 1 as _last, next_number - seen - 1 as missing,
-  seen_ns as _after_ns, next_ns as _before_ns, why as cause
-from holes where next_number > seen + 1"
+  max(seen_ns) as _after_ns, next_ns as _before_ns, why as cause
+from holes where next_number > seen + 1
+group by _stream, seen, next_number, next_ns, why"
     )
 }
