@@ -252,6 +252,9 @@ fn a_recorder_that_was_lapped_ends_with_3() {
         let verdict = sluice(&["store", "coverage", &store, "--check"]);
         assert_eq!(verdict.status.code(), Some(1));
         assert!(text(&verdict.stdout).contains("lost on this host"), "{verdict:?}");
+        assert!(!text(&verdict.stdout).contains("every side"), "{verdict:?}");
+        let tail = sluice(&["ring", "tail", ring.text(), "--store", &store, "--from", "oldest"]);
+        assert_eq!(text(&tail.stdout).contains("neither in the ring"), missed_stream == 0, "{tail:?}");
     }
 }
 

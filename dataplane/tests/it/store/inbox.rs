@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::thread::JoinHandle;
 
+use sluice::store::repair::import::target::Target;
 use sluice::store::repair::inbox::{Inbox, Repair};
 use sluice::store::{
     FLAG_LATE_FILL, Reader, RecordKind, RecordMeta, Select, StoreError, SyncSettings, SyncStore, coverage,
@@ -157,4 +158,28 @@ fn a_second_command_a_long_record_and_a_writer_without_an_inbox_are_refused() {
     assert!(repair(folder.path(), &[0; 8192]).join().unwrap().unwrap_err().to_string().contains("raise block"));
     drop(writer.inbox);
     assert!(refusal().contains("takes no repairs"));
+}
+
+#[test]
+fn a_repair_without_messages_ends_a_lap_of_a_running_writer() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut writer = Writer::with_gap(folder.path());
+    writer.store.notes().lapped((1, 2));
+    writer.store.notes().lapped((9, 990));
+
+    let path = folder.path().to_owned();
+    let command = std::thread::spawn(move || {
+        let mut opened = Target::open(&path, SyncSettings::default()).unwrap();
+        opened.writer.notes().lap_repaired((0, 500));
+        let notes = coverage::FileNotes::of(opened.writer.notes()).unwrap();
+        opened.writer.close().unwrap();
+        opened.target.deliver(&mut opened.importer.unwrap(), &notes, &|_| false).unwrap().messages
+    });
+    writer.serve_until(|_| command.is_finished());
+    assert_eq!(command.join().unwrap(), 0);
+    writer.close();
+
+    let report = coverage::read(folder.path(), None).unwrap();
+    let laps = report.all_spans().filter(|span| span.is_lap()).map(|lap| (lap.from_ns, lap.to_ns));
+    assert_eq!(Vec::from_iter(laps), [(9, 990)]);
 }

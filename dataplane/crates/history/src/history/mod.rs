@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use crate::ring::RingError;
 use crate::store::segments::summary::StreamTotals;
-use crate::store::{RING_PREFIX, StoreError, is_unplaced, reported_name, some_keys, split_run};
+use crate::store::{FLAG_LAPPED, RING_PREFIX, StoreError, is_unplaced, reported_name, some_keys, split_run};
 use crate::units::NANOS_PER_SECOND;
 use crate::wire::feed_record::{FeedMeta, FeedRecord, StampOrigin};
 use crate::wire::tri::{
@@ -135,12 +135,13 @@ fn stored_last(totals: &StreamTotals) -> Option<u64> {
 
 /// A stored record as in a published ring; `None` for records that are never published. For a gap, both have the last sequence in the body.
 fn published(header: &RecordHeader, stamp_source: StampSource, clock_epoch: u8) -> Option<(FeedMeta, FeedRecord)> {
-    let record = match header.kind {
-        RecordKind::Message if header.flags & FLAG_LATE_FILL == 0 => FeedRecord::Message,
-        RecordKind::Gap | RecordKind::Lost => FeedRecord::Gap,
-        RecordKind::StreamBegin => FeedRecord::StreamBegin,
-        RecordKind::StreamEnd => FeedRecord::StreamEnd,
-        RecordKind::SideState => FeedRecord::SideState,
+    let (record, flags) = match header.kind {
+        RecordKind::Message if header.flags & FLAG_LATE_FILL == 0 => (FeedRecord::Message, 0),
+        RecordKind::Gap if header.flags & FLAG_LAPPED == 0 => (FeedRecord::Gap, 0),
+        RecordKind::Gap | RecordKind::Lost => (FeedRecord::Gap, FeedMeta::FLAG_NOT_HELD),
+        RecordKind::StreamBegin => (FeedRecord::StreamBegin, 0),
+        RecordKind::StreamEnd => (FeedRecord::StreamEnd, 0),
+        RecordKind::SideState => (FeedRecord::SideState, 0),
         _ => return None,
     };
     let origin = match stamp_source {
@@ -153,7 +154,7 @@ fn published(header: &RecordHeader, stamp_source: StampSource, clock_epoch: u8) 
     let meta = FeedMeta {
         kind: record as u8,
         side: header.side.0,
-        flags: if header.kind == RecordKind::Lost { FeedMeta::FLAG_NOT_HELD } else { 0 },
+        flags,
         sequence: header.sequence,
         capture_ns: header.capture_ns,
         send_ns: header.send_ns,

@@ -20,7 +20,9 @@ use crate::ring::{BytesProducer, RecordLayout, RingError, RingSettings};
 #[cfg(feature = "cli")]
 use crate::store::Answer;
 use crate::store::scan::Damage;
-use crate::store::{FoundRecord, NO_TIME, Query, QueryResult, Reader, RecordKind, Select, StoreError, StreamInfo};
+use crate::store::{
+    FLAG_LAPPED, FoundRecord, NO_TIME, Query, QueryResult, Reader, RecordKind, Select, StoreError, StreamInfo,
+};
 use crate::sys::clock;
 use crate::sys::net::packet_socket::{Pace, wait};
 use crate::units::{NANOS_PER_MILLI, Side};
@@ -331,7 +333,7 @@ impl Player<'_> {
                     if let Some(range) = holes.pass(found.stream, &header, found.body) {
                         self.not_held(found.stream, (key, info), range, header.capture_ns)?;
                     }
-                    if header.kind == RecordKind::Gap && info.late_fills > 0 {
+                    if header.kind == RecordKind::Gap && (info.late_fills > 0 || header.flags & FLAG_LAPPED != 0) {
                         let from = &mut gaps_from[found.stream];
                         let range = (header.sequence.max(*from), header.sequence_last(found.body).min(highest));
                         *from = range.1.saturating_add(1).max(*from);
@@ -427,7 +429,7 @@ impl Player<'_> {
     }
 
     fn part_of_gap(&mut self, gap: &FoundRecord<'_>, key: &str, first: u64, last: u64) -> Result<(), RingError> {
-        if gap.header.kind == RecordKind::Lost {
+        if gap.header.kind == RecordKind::Lost || gap.header.flags & FLAG_LAPPED != 0 {
             self.left_out.messages = self.left_out.messages.saturating_add(last - first).saturating_add(1);
         }
         let header = RecordHeader { sequence: first, ..gap.header };

@@ -11,7 +11,8 @@ use crate::ring::feed::part_files::ring_files;
 use crate::ring::{ConsumerSettings, RawReader, Received, StartAt, Wait};
 use crate::store::repair::inbox::Inbox;
 use crate::store::{
-    Closed, Reader, RecordKind, RecordMeta, StampSource, StoreError, SyncSettings, SyncStore, without_parts,
+    Closed, FLAG_LAPPED, Reader, RecordKind, RecordMeta, StampSource, StoreError, SyncSettings, SyncStore,
+    without_parts,
 };
 use crate::units::{Side, StreamId};
 use crate::wire::feed_record::{FeedMeta, FeedRecord, StampOrigin};
@@ -349,7 +350,13 @@ impl FeedRecords {
         };
         if let Some((first, last)) = missed {
             taken.missed += last - first + 1;
-            let gap = RecordMeta { kind: RecordKind::Gap, sequence: first, send_ns: FeedMeta::NO_SEND_TIME, ..meta };
+            let gap = RecordMeta {
+                kind: RecordKind::Gap,
+                flags: time_flag | FLAG_LAPPED,
+                sequence: first,
+                send_ns: FeedMeta::NO_SEND_TIME,
+                ..meta
+            };
             store.append(&gap, &last.to_le_bytes())?;
         }
         let (gap, live) = (last.to_le_bytes(), [u8::from(flags & FeedMeta::FLAG_LIVE != 0)]);

@@ -103,3 +103,7 @@ pub use write::{disk_io, segment_files};
 pub use crate::wire::tri::{Codec, FLAG_CUT, FLAG_LATE_FILL, NO_TIME, RecordKind, StampSource, clock_flag, clock_name};
 #[doc(inline)]
 pub use crate::wire::tri::{RecordMeta, fill::ClockState};
+
+/// Flag of a gap: `ring record` has missed these messages, so the lines may have had them.
+#[doc(hidden)]
+pub const FLAG_LAPPED: u16 = 32;

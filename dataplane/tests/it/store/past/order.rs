@@ -49,3 +49,21 @@ fn an_earlier_stream_of_the_ring_does_not_come_after_a_later_beginning() {
     drop(publisher);
     assert_eq!(Ranges::read(&mut reader, 0), "5..30");
 }
+
+#[test]
+fn a_lap_is_a_loss_until_a_repair_covers_its_time() {
+    let (site, ring) = (Site::new(), Shm::new("past-lap"));
+    let lap = (FIRST_DAY.time(10), FIRST_DAY.time(11));
+    let mut recorder = site.segment(FIRST_DAY).messages(1..=400);
+    recorder.store.notes().lapped(lap);
+    recorder.close();
+    let _publisher = FIRST_DAY.publish(&ring, 1..=400);
+
+    for (repaired, code) in [((lap.0, lap.1 - 1), 3), (lap, 0)] {
+        let mut repair = site.segment(FIRST_DAY);
+        repair.store.notes().lap_repaired(repaired);
+        repair.close();
+        let (found, _, errors) = site.tail(ring.text(), &["--from", "oldest"]);
+        assert_eq!(found, code, "{errors}");
+    }
+}

@@ -93,6 +93,11 @@ impl<H: Host> Reader<H> {
         let warnings =
             coverage::warnings(&self.store.path, &FileNotes::default(), times, only, |loss| !comes_as_gap(loss));
         self.store_warnings = warnings.lines(&coverage::verdict_command(&self.store.path));
+
+        if let Some(order) = &mut self.order {
+            let lap = warnings.losses.iter().find(|loss| loss.is_lap());
+            order.lap = lap.map(|lap| format!("records are missing: {}: {}", lap.cause.text(), lap.detail));
+        }
     }
 
     /// The capture time at which a reader begins with this sequence, if the store has it.

@@ -29,6 +29,8 @@ pub(super) struct Order {
     pub resumed_at: Option<u64>,
     /// See [`Reader::read_to`], for a reader in the ring.
     pub read_to: Option<u64>,
+    /// The text of a recorder's lap after the reader's beginning. As damage, it would come only at the end of the store.
+    pub lap: Option<String>,
 }
 
 impl Order {
@@ -46,6 +48,17 @@ impl<H: Host> Reader<H> {
     pub(super) fn has_reached_ring(&self, record: &Extent) -> bool {
         let is_reached = |oldest: Extent| record.stream == oldest.stream && record.first >= oldest.first;
         !self.has_parts() && record.has_sequence() && self.live.oldest().is_some_and(is_reached)
+    }
+
+    /// Goes to the ring before the end of the store. A lap can have hidden whole streams, so it is a loss also without a gap.
+    #[cold]
+    pub(super) fn leave_store_early(&mut self) -> Result<Step, HistoryError> {
+        if let Some(lap) = self.order.as_mut().and_then(|order| order.lap.take())
+            && self.not_held == 0
+        {
+            self.note_loss(self.store.path.clone(), lap);
+        }
+        self.leave_store()
     }
 
     /// At the end of the store: goes to the ring, unless the store may still write records before the oldest copy.

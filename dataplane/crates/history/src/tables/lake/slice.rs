@@ -11,7 +11,7 @@ use foldhash::HashMap;
 
 use crate::store::coverage::Cause;
 use crate::store::scan::{Damage, ScanMode};
-use crate::store::{FoundRecord, QueryResult, Reader, RecordKind, Select, StoreError, StreamInfo};
+use crate::store::{FLAG_LAPPED, FoundRecord, QueryResult, Reader, RecordKind, Select, StoreError, StreamInfo};
 use crate::tables::cells::Rows;
 use crate::tables::columns::Table;
 use crate::tables::formats::parquet::{Group, OpenGroup};
@@ -236,6 +236,7 @@ impl OpenPortion {
         if !header.kind.is_data() {
             let cause = match header.kind {
                 RecordKind::Gap if header.flags & FLAG_NOT_RUNNING != 0 => Cause::NotRunning,
+                RecordKind::Gap if header.flags & FLAG_LAPPED != 0 => Cause::LostOnThisHost,
                 RecordKind::Gap => Cause::LostOnAllSides,
                 RecordKind::Lost => Cause::LostOnThisHost,
                 _ => return Ok(()),

@@ -5,14 +5,14 @@ use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use super::fact::{DIFFERS, Fact, Kind, MISFIT};
+use super::fact::{DIFFERS, Fact, Kind, LAPPED, MISFIT};
 use super::file::SegmentEnd;
 use super::spans::Subject;
-use crate::store::StoreError;
 use crate::store::coverage::ranges::{around, count};
 use crate::store::segments::scan::{ScanMode, read_block, read_footer, read_info, scan, unpack};
 use crate::store::segments::segment::missing_footer;
 use crate::store::segments::summary::SegmentSummary;
+use crate::store::{FLAG_LAPPED, StoreError};
 use crate::sys::file::read_at;
 use crate::wire::tri::{
     BlockEntry, BlockError, Codec, FLAG_LATE_FILL, FLAG_NOT_RUNNING, HEADER_BYTES, RangeClass, RecordHeader,
@@ -249,6 +249,9 @@ impl Reading<'_> {
             _ if !is_numbered(key) => return,
             RecordKind::StreamBegin | RecordKind::StreamEnd | RecordKind::SideState => return,
             RecordKind::Gap if record.flags & FLAG_NOT_RUNNING != 0 => Kind::RestartGap,
+            RecordKind::Gap if record.flags & FLAG_LAPPED != 0 => {
+                return self.facts.push(Fact { reason: LAPPED, ..Fact::new(Kind::Gap, key, numbers, (time, time)) });
+            }
             RecordKind::Gap => Kind::Gap,
             RecordKind::Message | RecordKind::Raw if record.flags & FLAG_LATE_FILL != 0 => Kind::Filled,
             RecordKind::Message | RecordKind::Raw => Kind::Stored,

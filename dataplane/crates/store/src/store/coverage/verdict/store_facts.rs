@@ -9,7 +9,7 @@ use crate::metrics::refused::Refused;
 use crate::store::coverage::judge::{CapturePeriod, ChannelConfig, Facts, Judge, Question, Run, Scope, addresses};
 use crate::store::coverage::manifest::dates::lost_span;
 use crate::store::coverage::manifest::evidence::Evidence;
-use crate::store::coverage::manifest::fact::{Fact, Kind, MISFIT};
+use crate::store::coverage::manifest::fact::{Fact, Kind, LAPPED, MISFIT};
 use crate::store::coverage::manifest::file::ManifestState;
 use crate::store::coverage::manifest::file_notes::FileNotes;
 use crate::store::coverage::manifest::part::{Part, Source};
@@ -266,6 +266,7 @@ impl StoreFacts {
                 present.push(RecordRange { at: (number, 0), arrivals: fact.numbers, times: fact.times, is_sealed });
             }
             (Kind::Stored | Kind::Filled, Source::Segment { .. }) => self.claim(Cause::Complete, fact, ""),
+            (Kind::Gap, _) if fact.reason == LAPPED => self.claim(Cause::LostOnThisHost, fact, reason_text(LAPPED)),
             (Kind::Gap, _) => self.claim(Cause::LostOnAllSides, fact, ""),
             (Kind::RestartGap, _) => self.claim(Cause::NotRunning, fact, ""),
             (Kind::Lost, _) if is_numbered(&fact.key) => {
