@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::fills::{self, Fill};
-use super::ring_key;
+use super::{DISORDER_NS, ring_key};
 use crate::store::coverage::Cause;
 use crate::store::scan::{Damage, ScanMode};
 use crate::store::{FoundRecord, QueryResult, Reader, Select, StoreError, StreamInfo};
@@ -273,6 +273,28 @@ impl StoredRecords {
             (end, window) = (first, window.saturating_mul(2));
         }
         Ok(newest)
+    }
+
+    /// The highest arrival index at which a repair has stored the last message of one of these streams, behind the current record.
+    /// Messages from before `from_ns` do not count.
+    pub fn last_repaired(&mut self, keys: &[String], from_ns: i64) -> Result<Option<u64>, StoreError> {
+        let Some(&Stored { arrival, header, stamp_source, .. }) = self.next_record() else { return Ok(None) };
+        let unread = self.reader.segments().iter().filter(|segment| segment.summary.arrivals.1 > arrival);
+        let unread: HashSet<String> =
+            unread.flat_map(|segment| &segment.summary.streams).filter_map(|totals| ring_key(&totals.key)).collect();
+
+        let mut highest = None;
+        for key in keys.iter().filter(|key| unread.contains(*key)) {
+            let Some((stream, &StreamInfo { sequences: Some((_, last)), .. })) = self.stream(key) else { continue };
+            let repaired = self.find(Select::Sequence { stream, first: last, last }, |found| {
+                let is_older = found.header.capture_ns < header.capture_ns.saturating_sub(DISORDER_NS);
+                let is_imported = found.stamp_source == StampSource::File && stamp_source != StampSource::File;
+                let is_wanted = found.header.kind == RecordKind::Message && found.header.capture_ns >= from_ns;
+                (is_wanted && found.arrival > arrival && (is_older || is_imported)).then_some(found.arrival)
+            })?;
+            highest = highest.max(repaired);
+        }
+        Ok(highest)
     }
 
     /// The next sequence of a ring's stream, if the store has its last message before this arrival index.

@@ -95,6 +95,8 @@ impl<H: Host> Reader<H> {
         self.store_warnings = warnings.lines(&coverage::verdict_command(&self.store.path));
 
         if let Some(order) = &mut self.order {
+            // A position is a place in the store's order, so all repairs behind it are unread.
+            order.repairs_from_ns = Some(if matches!(begin, Begin::After(_)) { i64::MIN } else { from_ns });
             let lap = warnings.losses.iter().find(|loss| loss.is_lap());
             order.lap = lap.map(|lap| format!("records are missing: {}: {}", lap.cause.text(), lap.detail));
         }

@@ -31,6 +31,10 @@ pub(super) struct Order {
     pub read_to: Option<u64>,
     /// The text of a recorder's lap after the reader's beginning. As damage, it would come only at the end of the store.
     pub lap: Option<String>,
+    /// The time of the reader's beginning, until it first reaches the ring. It must get the repaired messages from then on.
+    pub repairs_from_ns: Option<i64>,
+    /// The arrival index of the last such message, until the reader has passed it.
+    pub last_repaired: Option<u64>,
 }
 
 impl Order {
@@ -48,6 +52,23 @@ impl<H: Host> Reader<H> {
     pub(super) fn has_reached_ring(&self, record: &Extent) -> bool {
         let is_reached = |oldest: Extent| record.stream == oldest.stream && record.first >= oldest.first;
         !self.has_parts() && record.has_sequence() && self.live.oldest().is_some_and(is_reached)
+    }
+
+    /// Whether the rest of the store has messages that the ring never had. A repair can extend a run after the next one has begun.
+    #[cold]
+    pub(super) fn has_repair_ahead(&mut self) -> Result<bool, StoreError> {
+        let from_ns = self.order.as_mut().and_then(|order| order.repairs_from_ns.take());
+        let own_keys = |_| Vec::from_iter(self.store.keys().filter(|key| self.is_ours(key)).map(String::from));
+        let keys = from_ns.map(own_keys);
+        let (Some(order), Some(records)) = (&mut self.order, &mut self.store.parts[OWN].records) else {
+            return Ok(false);
+        };
+
+        if let Some((keys, from_ns)) = keys.zip(from_ns) {
+            order.last_repaired = records.last_repaired(&keys, from_ns)?;
+        }
+        order.last_repaired.take_if(|last| *last < records.next_arrival());
+        Ok(order.last_repaired.is_some())
     }
 
     /// Goes to the ring before the end of the store. A lap can have hidden whole streams, so it is a loss also without a gap.

@@ -70,7 +70,7 @@ impl<H: Host> Reader<H> {
         }
         let Some(head) = self.next_of(index, now_ns)? else { return Ok(Step::Again) };
         let Some(record) = head.extent() else { return Ok(Step::Again) };
-        if self.has_reached_ring(&record) {
+        if self.has_reached_ring(&record) && !self.has_repair_ahead()? {
             return self.leave_store_early();
         }
         let has_begun = self.order.as_ref().is_some_and(|order| order.has_begun);
