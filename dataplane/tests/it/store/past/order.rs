@@ -88,3 +88,13 @@ fn a_reader_stays_in_the_store_until_it_has_passed_a_repair() {
     site.expect(ring.text(), &["--from", "oldest", "--cursor", &site.cursor, "--count", "16"], 0, "1..10 21..25");
     site.expect(ring.text(), &["--cursor", &site.cursor], 0, "26..30 11..20 31..40");
 }
+
+#[test]
+fn a_replay_says_that_a_repaired_run_came_late() {
+    let (site, _) = repaired_after_a_restart();
+    for (more, code) in [(&[][..], 3), (&["--partial"], 0), (&["--time", "2024-03-15"], 0)] {
+        let ring = Shm::new("past-overtaken");
+        let played = sluice(&[&["ring", "play", site.path(), ring.text(), "--rate", "10000"], more].concat());
+        assert_eq!(played.status.code(), Some(code), "{played:?}");
+    }
+}

@@ -79,6 +79,18 @@ impl Answer {
         Ok(())
     }
 
+    /// The number of selected runs that the usual order continues after a selected later run of their session has begun.
+    /// Call it before the first step.
+    #[doc(hidden)]
+    pub fn overtaken_runs(&mut self) -> Result<u64, StoreError> {
+        let mut runs = Runs::find(&mut self.parts, &self.streams, self.stream)?.overtaken;
+        runs.retain(|run| {
+            let (from_ns, to_ns) = self.selected_times_of(&self.streams[run.stream].key);
+            self.selection.is_some() && from_ns <= run.last_ns && run.later_ns <= to_ns
+        });
+        Ok(runs.len() as u64)
+    }
+
     /// The capture time that fits the place of the last message. `None` if each message has that time itself.
     #[doc(hidden)]
     pub fn time_reached(&self) -> Option<i64> {

@@ -60,6 +60,16 @@ pub(super) struct Runs {
     pub of_stream: Vec<Option<Run>>,
     /// For each session, its first message that is stored in order.
     pub starts: Vec<Place>,
+    /// The runs whose last message was stored after a later run began.
+    pub overtaken: Vec<Overtaken>,
+}
+
+pub(super) struct Overtaken {
+    /// Its index in the answer.
+    pub stream: usize,
+    /// The capture times of its last message, and of the later run's first one.
+    pub last_ns: i64,
+    pub later_ns: i64,
 }
 
 /// The lowest or the highest message of a stream, as the totals of a segment show it.
@@ -143,7 +153,7 @@ impl Runs {
                 last: None,
             });
         }
-        let mut runs = Runs { of_stream: vec![None; streams.len()], starts: Vec::new() };
+        let mut runs = Runs { of_stream: vec![None; streams.len()], starts: Vec::new(), overtaken: Vec::new() };
         for mut extents in sessions.into_values() {
             extents.sort_by_key(|extent| split_run(&streams[extent.stream].key).map_or(0, |(_, run)| run));
             rank(&mut extents, parts)?;
@@ -162,6 +172,13 @@ impl Runs {
         for (rank, extent) in extents.iter().enumerate().rev() {
             let overtaker = |last: Stored| later.get(&last.part).copied().filter(|later| later.arrival < last.arrival);
             let overtaken = extent.last.and_then(overtaker);
+            if let Some((last, later)) = extent.last.zip(overtaken) {
+                self.overtaken.push(Overtaken {
+                    stream: extent.stream,
+                    last_ns: last.capture_ns,
+                    later_ns: later.capture_ns,
+                });
+            }
             let mut run = Run { session, rank, overtaken, last_in_order: 0, next_start };
             let is_overtaken = extent.first.is_some_and(|first| run.is_overtaken(first.part, first.arrival));
             if !extent.has_only_fills && !is_overtaken {
