@@ -1,12 +1,15 @@
 """The losses of a week, and the times that its packets prove. It uses only what was sent and what arrived."""
 
 from collections.abc import Iterator
-from itertools import groupby
+from itertools import groupby, pairwise
 from typing import NamedTuple
 
 from exchange import FIRST_CHANNELS, SIDES
 from venues import END, START
-from week import SIDE_NS, Sent, Week
+from week import HOUR, SIDE_NS, Sent, Week
+
+# Without a session id, equal numbers do not prove a longer pause: docs/formats/proof.md.
+PAUSE_NS_MAX = 20 * HOUR
 
 
 class Gap(NamedTuple):
@@ -70,6 +73,8 @@ class Truth:
         """Tell whether each channel has all packets from before this time until after it, or all of its sessions."""
         if times is None:
             return END in self.week.venue.controls and self.arrived == self.packets
+        if self._meets_long_pause(times):
+            return False
         proved = set()
         for session in self.sessions:
             for has_arrived, spell in groupby(session, lambda packet: bool(packet.sides)):
@@ -82,3 +87,9 @@ class Truth:
                 if has_arrived and has_data and packets[0].ns + SIDE_NS <= times.start and times.stop <= packets[-1].ns:
                     proved.add(packets[0].channel)
         return proved == set(FIRST_CHANNELS)
+
+    def _meets_long_pause(self, times: range) -> bool:
+        """Tell whether this time reaches into a pause without a proof, as before a live day in the evening."""
+        pauses = (range(one.ns, other.ns) for session in self.sessions for one, other in pairwise(session))
+        met = (pause for pause in pauses if pause.start < times.stop and times.start < pause.stop)
+        return not self.week.venue.names_sessions and any(len(pause) > PAUSE_NS_MAX for pause in met)
