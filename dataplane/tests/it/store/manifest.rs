@@ -359,3 +359,25 @@ fn an_emptied_part_is_missing_until_a_repair() {
     coverage::repair(&folder.store(), false).unwrap();
     assert!(folder.is_whole());
 }
+
+#[test]
+fn a_daily_run_over_two_trading_days_proves_neither() {
+    const HOUR_NS: i64 = 3_600_000_000_000;
+    // CME numbers a whole week.
+    for (key, code) in [("lseg-gtp/1/r0", 3), ("cme-mdp3/r0", 0)] {
+        let folder = tempfile::tempdir().unwrap();
+        let folder = folder.path();
+        std::fs::write(folder.join("site.toml"), "[feed.hours]\nzone = 'UTC'\nopen = ['Mon-Fri 02:00-22:00']").unwrap();
+        let mut store = SyncStore::create(&folder.join("own"), SyncSettings::default()).unwrap();
+        store.stream_begin_key(StreamId(0), key);
+        for (sequence, hour) in (1..).zip((1..20).chain(34..48)) {
+            store.append(&RecordMeta::message(StreamId(0), Side::A, sequence, hour * HOUR_NS), b"body").unwrap();
+        }
+        store.close().unwrap();
+
+        for day in ["1970-01-01", "1970-01-02"] {
+            let verdict = sluice_line(folder, &format!("./own --day {day} --hours site.toml --check"));
+            assert_eq!(verdict.status.code(), Some(code), "{verdict:?}");
+        }
+    }
+}

@@ -131,7 +131,7 @@ fn open_ends(case: &Case, numberings: &[Numbering<'_>], context: &Context<'_>) -
     let ends =
         DayEnds { channel, numberings, calendar, expected, expects_end_marks: timeline.expects_end_marks, now_ns };
     match &case.day {
-        Some(day) => Vec::from_iter(ends.of_day(day)),
+        Some(day) => ends.of_day(day).into_iter().chain(ends.without_restart(day)).collect(),
         None if asked == TimeRange::ALWAYS => Vec::new(),
         None if asked.has_end() && !question.is_between_packets => ends.of_time(asked),
         None => {

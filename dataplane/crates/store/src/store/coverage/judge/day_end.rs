@@ -10,12 +10,15 @@ use super::time_set::TimeSet;
 use super::trading_day::{Basis, ChannelDay, NEEDS_HOURS, Numbering, range_of};
 use crate::store::coverage::report::{Cause, Span};
 use crate::store::coverage::time_range::TimeRange;
+use crate::store::parse_key;
 use crate::values::day::{DAY_NS, Day};
 
 /// The detail of a span that can still get its proof.
 pub const NOT_OVER: &str = "the day is not over";
 pub(super) const NO_MARKS: &str =
     "the store has not recorded the heartbeats and end marks of this stream, so sluice cannot check the end";
+
+const NO_RESTART: &str = "this daily feed shows no restart between two trading days, so an outage can hide one";
 
 pub(super) struct DayEnds<'a> {
     pub channel: &'a Channel,
@@ -40,6 +43,32 @@ impl DayEnds<'_> {
             Basis::Unknown if is_expected => Some(Span::during(Cause::NotProved, day.times.into(), NEEDS_HOURS.into())),
             _ => None,
         }
+    }
+
+    /// The span of a trading day that shares a run of a daily feed with the day before or after it.
+    ///
+    /// After an outage, the new day can be at exactly the next number. The facts have no silences within a run, so only its
+    /// length shows this. A run over three days is no such chance: that venue does not restart each day.
+    pub(super) fn without_restart(&self, day: &ChannelDay) -> Option<Span> {
+        let Basis::Hours(hours) = &day.basis else { return None };
+        let two_days = |step| {
+            let next = move |day: &DayHours| self.calendar.neighbour(day, step);
+            std::iter::successors(next(hours), next).take(2)
+        };
+        let neighbours = Vec::from_iter(two_days(-1).chain(two_days(1)));
+
+        let joins_days = |session: &&Session| {
+            let stored = session.spans.iter().filter(|span| span.cause == Cause::Complete).map(Span::times);
+            let Some(stored) = stored.reduce(TimeRange::hull) else { return false };
+            // Only a day's last session counts, because a night session can continue the numbers of the day before.
+            let reaches = |day: &DayHours| day.sessions.ranges().last().is_some_and(|last| last.touches(stored));
+            stored.length_ns() > DAY_NS
+                && reaches(hours)
+                && neighbours.iter().filter(|day| reaches(day)).count() == 1
+                && parse_key(&session.key).is_some_and(|(key, _)| key.protocol.is_daily())
+        };
+        let session = self.channel.sessions.iter().find(joins_days)?;
+        Some(not_proved(Some(session), hours.open.hull()?, NO_RESTART))
     }
 
     /// The lost ends of the days that meet a time. They count only if the channel has ever had an end mark:
