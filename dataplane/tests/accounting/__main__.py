@@ -12,14 +12,16 @@ from concurrent.futures import Executor, ProcessPoolExecutor
 from fnmatch import fnmatch
 from functools import partial
 from pathlib import Path
+from typing import TypeVar
 
 import seeded
 import table
 from day_questions import Score
+from feeds import VARIANTS
 from nightly import play_nightly
 from planted import PLANTS
 from trial import NAMES, THEMES, Event, Faults, choose, describe, play, shrink
-from two_hosts import Pair, pairs, play_pair
+from two_hosts import default_pairs, pairs, play_pair
 from venue_plays import DEFAULT_PLAYS, PLAYS, Play, Result, play_venue
 
 # Seeds with events that have shown a fault. They run after one seed for each event.
@@ -38,6 +40,9 @@ REGRESSIONS = (
 )
 
 
+Case = TypeVar("Case")
+
+
 def _event(text: str) -> Event:
     name, _, seed = text.partition(":")
     if name not in NAMES:
@@ -45,11 +50,11 @@ def _event(text: str) -> Event:
     return Event(name, int(seed or 0))
 
 
-def _plays(pattern: str) -> list[Play]:
-    plays = [known for known in PLAYS if fnmatch(str(known), pattern)]
-    if not plays:
-        raise argparse.ArgumentTypeError(f"{pattern} matches none of {', '.join(map(str, PLAYS))}")
-    return plays
+def _matching(cases: Sequence[Case], pattern: str) -> list[Case]:
+    matches = [case for case in cases if fnmatch(str(case), pattern)]
+    if not matches:
+        raise argparse.ArgumentTypeError(f"{pattern} matches none of {', '.join(map(str, cases))}")
+    return matches
 
 
 def _play(keep: Path | None, seed: int, events: list[Event]) -> Faults:
@@ -94,25 +99,14 @@ def _venues(plays: Sequence[Play], results: Iterable[Result], *, prints_all: boo
     return not failed
 
 
-def _hosts(played: Sequence[Pair], results: Iterable[Faults]) -> bool:
+def _jobs(flag: str, cases: Sequence[object], results: Iterable[Faults]) -> bool:
     failed = 0
-    for pair, faults in zip(played, results, strict=True):
+    for case, faults in zip(cases, results, strict=True):
         if faults:
-            print(f"FAILED ({pair}): --two-hosts")
+            print(f"FAILED: {flag} {case}")
             _print_faults(faults)
             failed += 1
-    print(f"accounting: {len(played) - failed} of {len(played)} pairs of hosts pass")
-    return not failed
-
-
-def _nightly(protocols: Sequence[str], results: Iterable[Faults]) -> bool:
-    failed = 0
-    for protocol, faults in zip(protocols, results, strict=True):
-        if faults:
-            print(f"FAILED: --nightly {protocol}")
-            _print_faults(faults)
-            failed += 1
-    print(f"accounting: the nightly job passes for {len(protocols) - failed} of {len(protocols)} protocols")
+    print(f"accounting: {len(cases) - failed} of {len(cases)} cases of {flag} pass")
     return not failed
 
 
@@ -142,10 +136,12 @@ def _seeds(pool: Executor, arguments: argparse.Namespace) -> bool:
     # The other parts of the default run use the CPUs while the last seeds wait.
     plays = DEFAULT_PLAYS if is_default else ()
     of_venues = pool.map(partial(play_venue, arguments.keep), plays)
-    of_hosts = pool.map(partial(play_pair, arguments.keep), pairs() if is_default else ())
+    live = default_pairs() if is_default else []
+    of_hosts = pool.map(partial(play_pair, arguments.keep), live)
     protocols = table.protocols() if is_default else []
     lines = pool.map(partial(table.line, arguments.keep), protocols)
-    nights = pool.map(partial(play_nightly, arguments.keep), protocols)
+    feeds = [*protocols, *VARIANTS] if is_default else []
+    nights = pool.map(partial(play_nightly, arguments.keep), feeds)
     failed = []
     for seed, events, faults in zip(seeds, days, results, strict=True):
         if faults:
@@ -156,8 +152,13 @@ def _seeds(pool: Executor, arguments: argparse.Namespace) -> bool:
     print(f"accounting: {len(seeds) - len(failed)} of {len(seeds)} seeds pass")
     if not is_default:
         return not failed
-    parts = _venues(plays, of_venues, prints_all=False), _hosts(pairs(), of_hosts), _table(lines, prints_all=False)
-    return _nightly(protocols, nights) and all(parts) and not failed
+    parts = (
+        _venues(plays, of_venues, prints_all=False),
+        _jobs("--two-hosts", live, of_hosts),
+        _table(lines, prints_all=False),
+        _jobs("--nightly", feeds, nights),
+    )
+    return all(parts) and not failed
 
 
 def _passes() -> bool:
@@ -169,23 +170,30 @@ def _passes() -> bool:
     only.add_argument("--planted", action="store_true", help="only show that the test catches altered answers")
     only.add_argument(
         "--venues",
-        type=_plays,
+        type=partial(_matching, PLAYS),
         nargs="?",
         const="*",
         metavar="PATTERN",
         help="only play the venues' own weeks, and count the wrong days: all, or those like 'cme:live:*'",
     )
-    only.add_argument("--two-hosts", action="store_true", help="only let two live captures repair each other")
-    only.add_argument("--nightly", nargs="*", metavar="PROTOCOL", help="only play the nightly job from files")
+    only.add_argument(
+        "--two-hosts",
+        type=partial(_matching, pairs()),
+        nargs="*",
+        metavar="PATTERN",
+        help="only let two live captures repair each other: as in the default run, or in the cases like '*:crash'",
+    )
+    only.add_argument("--nightly", nargs="*", metavar="FEED", help="only play the nightly job from files")
     arguments = seeded.parse(parser, _event)
     with ProcessPoolExecutor(arguments.jobs) as pool:
         if plays := arguments.venues:
             return _venues(plays, pool.map(partial(play_venue, arguments.keep), plays), prints_all=True)
-        if arguments.two_hosts:
-            return _hosts(pairs(), pool.map(partial(play_pair, arguments.keep), pairs()))
+        if arguments.two_hosts is not None:
+            live = [pair for matches in arguments.two_hosts for pair in matches] or default_pairs()
+            return _jobs("--two-hosts", live, pool.map(partial(play_pair, arguments.keep), live))
         if arguments.nightly is not None:
-            protocols = arguments.nightly or table.protocols()
-            return _nightly(protocols, pool.map(partial(play_nightly, arguments.keep), protocols))
+            feeds = arguments.nightly or [*table.protocols(), *VARIANTS]
+            return _jobs("--nightly", feeds, pool.map(partial(play_nightly, arguments.keep), feeds))
         if arguments.table:
             return _table(pool.map(partial(table.line, arguments.keep), table.protocols()), prints_all=True)
         return _planted(pool) if arguments.planted else _seeds(pool, arguments)

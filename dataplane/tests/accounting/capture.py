@@ -43,6 +43,7 @@ class Settings:
     day_begins: str | None = None
     hours: Hours | None = None
     retains_all: bool = False
+    retain_seconds: int = RETAIN_SECONDS
     nap: str = "5ms"
     zstd: int = 0
 
@@ -68,7 +69,7 @@ class Settings:
             # An earlier release refuses zstd on the core of an arbiter.
             zstd=0 if self.release else self.zstd,
             **one_core,
-            **({} if self.retains_all else {"retain_age": f"{RETAIN_SECONDS}s"}),
+            **({} if self.retains_all else {"retain_age": f"{self.retain_seconds}s"}),
             **({"upload": UPLOAD, "upload_manifest": True} if self.uploads else {}),
         )
         text += section(

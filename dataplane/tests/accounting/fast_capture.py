@@ -44,7 +44,7 @@ class FastCapture:
 
     def __init__(self, host: Host, settings: Settings, packets: Iterable[Packet], begin_ns: int) -> None:
         self._host = host
-        self._settings = settings
+        self.settings = settings
         self._coming = deque(packets)
         self._clock = MovedClock(host, begin_ns)
         self._capture: Capture | None = None
@@ -53,14 +53,14 @@ class FastCapture:
 
     def start(self) -> None:
         """Start the process."""
-        self._capture = Capture(self._host, self._settings)
+        self._capture = Capture(self._host, self.settings)
         threads = Path(f"/proc/{self._capture.process.pid}/task").iterdir()
         self._core = next(thread for thread in threads if _name(thread) == "sluice-c0")
 
-    def stop(self) -> None:
+    def stop(self, how: signal.Signals = signal.SIGTERM) -> None:
         """Stop the process. It misses all packets until its next start."""
         assert self._capture
-        self._capture.end(signal.SIGTERM, (0,))
+        self._capture.end(how, (0 if how is signal.SIGTERM else -how,))
         self._capture = None
 
     def play_until(self, end_ns: int) -> None:
@@ -81,7 +81,7 @@ class FastCapture:
 
     def _let_manifest_save(self) -> None:
         """Wait for the next save. A thread of its own does that once in a second, and it lags behind the jumps."""
-        manifest = self._host.folder / self._settings.store / "segments.manifest"
+        manifest = self._host.folder / self.settings.store / "segments.manifest"
         before_ns = manifest.stat().st_mtime_ns
         self._clock.jump(2)
         wait("the manifest is saved", lambda: manifest.stat().st_mtime_ns != before_ns)

@@ -1,112 +1,150 @@
-"""The nightly job for each protocol, from files: after exit code 0, a store has all that its source has.
+"""The nightly job from files: each incident for one feed, repaired from a URL, a store and a capture.
 
-Each channel of the store has another incident. The source has every packet, and one more channel.
+To save time, incidents share a store, in which each has its own channel. Only the last night has a job.
 """
 
 import os
 import shutil
-from collections import Counter
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
+from dataclasses import replace
 from pathlib import Path
-from typing import NamedTuple
 
 from answer import Breach
-from day_questions import labels_of
+from capture import section
+from feeds import FEEDS, Scenario
 from host import Host
-from judgement import COMPLETE, STATES
+from incidents import INCIDENTS, JOB, RETAIN_HOURS, Cause, Incident
+from job import PORT, Store, serve
 from moved_clock import MovedClock
-from readers import CODES
 from repairs import SMALL_MEMORY
-from sandbox import get, wait
-from schedules import FRIDAY, HOLIDAY, MONDAY, NEW_YORK, TUESDAY, WEDNESDAY, Schedule
-from traffic import Packet, capture_file, traffic
+from schedules import FRIDAY, MONDAY, TUESDAY, WEDNESDAY, Schedule
+from traffic import Packet, capture_file
 from trial import FAILURES, Faults
-from two_hosts import NOTHING_FETCHED, PORT
-from venues import VENUES
-from week import MINUTE
+from week import HOUR
 
+DAYS = (FRIDAY, MONDAY, TUESDAY, WEDNESDAY)
+NOW = (WEDNESDAY + 1, JOB)
 URL = f"http://127.0.0.1:{PORT}"
-HOURS = f'[feed.hours]\nzone = "{NEW_YORK}"\nopen = ["Mon-Fri 08:00-16:00"]\n'
+# The exit code of an import with unplaced packets.
+UNPLACED = 3
+# The store in which each day must pass, and the one with failovers, joined days and losses on both hosts.
+WHOLE, DOUBTFUL = "whole", "doubtful"
 
 
-class Outage(NamedTuple):
-    """A channel has no packet between two moments, each a day and a clock time."""
-
-    name: str
-    start: tuple[int, str]
-    end: tuple[int, str]
-
-
-OUTAGES = (
-    Outage("reboot", (WEDNESDAY, "11:00"), (WEDNESDAY, "12:00")),
-    Outage("early", (WEDNESDAY, "00:00"), (WEDNESDAY, "07:30")),
-    Outage("evening", (WEDNESDAY, "16:30"), (WEDNESDAY, "23:00")),
-    Outage("missed night", (MONDAY, "11:00"), (MONDAY, "12:00")),
-    Outage("overnight", (TUESDAY, "15:00"), (WEDNESDAY, "10:00")),
-    Outage("27 hours", (MONDAY, "11:00"), (TUESDAY, "14:00")),
-    Outage("day", (TUESDAY, "00:00"), (TUESDAY, "23:00")),
-    Outage("weekend", (FRIDAY, "16:30"), (MONDAY, "10:30")),
-)
+def _incidents_by_store() -> dict[str, list[Incident]]:
+    stores = defaultdict(list)
+    for incident in INCIDENTS.values():
+        if incident.cause is Cause.DISK or incident.has_retention:
+            # These hit all channels of a store.
+            stores[incident.name].append(incident)
+        elif incident.cause is Cause.UPSTREAM or incident.restart:
+            stores[DOUBTFUL].append(incident)
+        else:
+            stores[WHOLE].append(incident)
+    return stores
 
 
-def _import(host: Host, protocol: str, name: str, packets: Sequence[Packet]) -> None:
-    (host.folder / f"{name}.pcap").write_bytes(capture_file(packets))
-    host.run("feed", "arbitrate", f"{name}.pcap", "--protocol", protocol, *SMALL_MEMORY, "--out", name)
+def _import(store: Store, packets: Sequence[Packet]) -> None:
+    file = f"{store.path}.pcap"
+    (store.host.folder / file).write_bytes(capture_file(packets))
+    protocol = store.scenario.feed.venue.name
+    store.host.run(
+        "feed", "arbitrate", file, "--protocol", protocol, *SMALL_MEMORY, "--out", store.path, codes=(0, UNPLACED)
+    )
 
 
-def _job(host: Host, store: str, source: str) -> tuple[int, str]:
-    flags = "--day", "last", "--hours", "hours.toml", "--check"
-    done = host.run("store", "repair", store, source, *flags, codes=tuple(STATES))
-    return done.returncode, (done.stdout + done.stderr).decode()
+def _import_and_prune(store: Store) -> None:
+    """Import the old packets into segments of their own, and let retention delete these."""
+    store.kept_from_ns = store.scenario.feed.at(*NOW) - RETAIN_HOURS * HOUR
+    _import(store, [packet for packet in store.received if packet.minute_ns < store.kept_from_ns])
+    old_segments = list((store.host.folder / store.path).glob("*.tri"))
+    _import(store, [packet for packet in store.received if packet.minute_ns >= store.kept_from_ns])
+
+    for segment in old_segments:
+        os.utime(segment, ns=(store.kept_from_ns - HOUR, store.kept_from_ns - HOUR))
+    store.host.run("store", "prune", store.path, "--max-age", f"{RETAIN_HOURS}h")
+    assert not any(segment.exists() for segment in old_segments), "retention has kept an old segment"
 
 
-def _repair(host: Host, store: str, source: str, sent: Sequence[Packet]) -> Iterator[Breach]:
-    code, text = _job(host, store, source)
-    if code != COMPLETE or "not complete" in text:
-        yield "a whole day does not give 0", text
-
-    got = labels_of(host.run("store", "query", store, "--format", "jsonl", codes=CODES).stdout)
-    for channel, outage in enumerate(OUTAGES):
-        copies = Counter(got.pop(label, 0) for packet in sent if packet.channel == channel for label in packet.labels)
-        if set(copies) != {1}:
-            yield f"a message is missing or doubled ({outage.name})", f"messages by their copies: {dict(copies)}"
-    if got or "other channels" not in text:
-        yield "the source's other channel is stored, or is not named", text
+def _copy(store: Store, suffix: str) -> Store:
+    copy = replace(store, path=f"{store.path}-{suffix}")
+    shutil.copytree(store.host.folder / store.path, store.host.folder / copy.path)
+    return copy
 
 
-def _play(protocol: str, host: Host) -> Iterator[tuple[str, Breach]]:
-    schedule = Schedule(protocol, VENUES[protocol], NEW_YORK, "05:00", "08:00", "16:00", "18:05")
-    # A negative quiet time: the feed sends data for 90 minutes after its close.
-    quiet_ns = [-90 * MINUTE] * (len(OUTAGES) + 1)
-    sent = traffic(schedule, (FRIDAY, MONDAY, TUESDAY, WEDNESDAY), quiet_ns)
-    lost = [range(schedule.at(*outage.start), schedule.at(*outage.end)) for outage in OUTAGES]
-    arrived = [packet for packet in sent if packet.channel < len(lost) and packet.minute_ns not in lost[packet.channel]]
-
-    MovedClock(host, schedule.at(HOLIDAY, "01:15"))
-    (host.folder / "hours.toml").write_text(HOURS)
-    _import(host, protocol, "other", sent)
-    _import(host, protocol, "own", arrived)
-    shutil.copytree(host.folder / "own", host.folder / "second")
-    server = host.start("store", "serve", "other", "--listen", f"127.0.0.1:{PORT}")
-    wait("the server listens", lambda: get(PORT, "/streams")[0] or server.poll() is not None)
-
-    yield from (("URL", breach) for breach in _repair(host, "own", URL, sent))
-    if "fetched" in (again := _job(host, "own", URL)[1]).replace(NOTHING_FETCHED, ""):
-        yield "URL", ("a repeated repair fetches something", again)
-    yield from (("capture", breach) for breach in _repair(host, "second", "other.pcap", sent))
+@contextmanager
+def _sources(store: Store) -> Iterator[dict[str, str]]:
+    """Offer a host's messages as each kind of source."""
+    server = serve(store.host, store.path)
+    yield {"url": URL, "store": store.path, "capture": f"{store.path}.pcap"}
+    server.kill()
+    server.wait()
 
 
-def play_nightly(keep: Path | None, protocol: str) -> Faults:
+def _repair_victim(store: Store, source: str, name: str) -> Iterator[Breach]:
+    outcome = store.repair(source)
+    yield from store.check_day(WEDNESDAY, outcome)
+    yield from store.check_earlier_days(WEDNESDAY, outcome)
+    if "other channels" not in outcome.text:
+        yield "the source's other channel is not named", str(outcome)
+
+    if name == DOUBTFUL:
+        yield from store.check_channels(TUESDAY)
+        yield from store.check_channels(WEDNESDAY)
+    elif source == URL:
+        yield from store.check_complete_week(URL)
+
+    # After a new disk, the operator asks for an older day by its date.
+    if store.first_day() > MONDAY:
+        yield from store.check_day(MONDAY, store.repair(source, MONDAY))
+
+
+def _play(host: Host, feed: Schedule, name: str, incidents: Sequence[Incident]) -> Iterator[tuple[str, Breach]]:
+    # Only the healthy host captures the last channel.
+    scenario = Scenario(feed, DAYS, [*incidents, INCIDENTS["none"]])
+    channels = scenario.channels[:-1]
+    arrived = list(filter(scenario.reaches_a_host, scenario.sent))
+    kept = [packet for packet in arrived if packet.channel in channels and scenario.stays_with_victim(packet)]
+
+    (host.folder / "hours.toml").write_text(section("[feed.hours]", **scenario.hours()._asdict()))
+    hours_flags = "--hours", "hours.toml"
+    healthy = Store(host, f"./{name}-healthy", scenario, scenario.channels, arrived, hours_flags)
+    victim = Store(host, f"./{name}-victim", scenario, channels, kept, hours_flags)
+    _import(healthy, arrived)
+    if incidents[0].has_retention:
+        _import_and_prune(victim)
+    else:
+        _import(victim, kept)
+
+    with _sources(healthy) as sources:
+        for kind, source in sources.items():
+            store = _copy(victim, kind)
+            yield from ((store.path, breach) for breach in _repair_victim(store, source, name))
+
+    # A run that joins two days must not harm the healthy host.
+    if name == DOUBTFUL:
+        with _sources(victim) as sources:
+            for kind, source in sources.items():
+                store = _copy(healthy, kind)
+                yield from ((store.path, breach) for breach in store.check_day(WEDNESDAY, store.repair(source)))
+
+
+def play_nightly(keep: Path | None, feed_name: str) -> Faults:
     """Play four days in new namespaces, and give what breaks a rule."""
-    if protocol not in VENUES:
-        return {"the test has no sender for this protocol": {"venues.py": protocol}}
+    if feed_name not in FEEDS:
+        return {"the test has no sender for this protocol": {"venues.py": feed_name}}
+
+    feed = FEEDS[feed_name]
     faults: Faults = {}
     with ExitStack() as cleanup:
         try:
-            host = Host(os.environ["SLUICE_PROGRAM"], cleanup, keep / f"nightly-{protocol}" if keep else None)
-            for source, (what, example) in _play(protocol, host):
-                faults.setdefault(what, {}).setdefault(source, example)
+            host = Host(os.environ["SLUICE_PROGRAM"], cleanup, keep / f"nightly-{feed_name}" if keep else None)
+            MovedClock(host, feed.at(*NOW))
+            for name, incidents in _incidents_by_store().items():
+                for path, (what, example) in _play(host, feed, name, incidents):
+                    faults.setdefault(what, {}).setdefault(Path(path).name, example)
         except FAILURES as error:
             faults["the program fails"] = {"host": str(error)}
     return faults

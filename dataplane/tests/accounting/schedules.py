@@ -45,6 +45,7 @@ class Schedule:
     # The close of the half day. The last packet follows it as on other days, unless the feed always ends at `last`.
     early_close: str | None = None
     always_ends_at_last: bool = False
+    ends_after_midnight: bool = False
     # A futures market begins a day on the evening before, and Monday's first message comes at this time on Sunday.
     sunday_first: str | None = None
     # The close of the holiday. Without it, the feed sends nothing on that day.
@@ -74,7 +75,8 @@ class Schedule:
         early_ns = 0 if self.always_ends_at_last else self.at(day, self.close) - close_ns
         eve = day - 1 if self.sunday_first else day
         first = self.sunday_first if self.sunday_first and day % 7 == MONDAY else self.first
-        return Times(self.at(eve, first), self.at(eve, self.open), close_ns, self.at(day, self.last) - early_ns)
+        last_ns = self.at(day + 1 if self.ends_after_midnight else day, self.last) - early_ns
+        return Times(self.at(eve, first), self.at(eve, self.open), close_ns, last_ns)
 
     def hours(self) -> Hours:
         """Give the hours from the open to the close."""

@@ -47,7 +47,7 @@ def capture_file(packets: Sequence[Packet]) -> bytes:
     )
 
 
-class _Sender:
+class Sender:
     """Numbers the packets of one channel."""
 
     def __init__(self, schedule: Schedule, channel: int, step_ns: int, labels: Iterator[int]) -> None:
@@ -59,26 +59,41 @@ class _Sender:
         self._labels = labels
         self._day = 0
         self._session = 0
+        self._restarts = 0
         self._number = 0
         self._offset = 0
         self._is_test = False
 
-    def send_day(self, day: int, quiet_ns: int) -> None:
-        """Send a trading day. The channel has only heartbeats for `quiet_ns` before the close."""
+    def send_day(self, day: int, quiet_ns: int, extra_ns: Sequence[int] = (), restart_ns: int | None = None) -> None:
+        """Send a trading day. The channel has only heartbeats for `quiet_ns` before the close.
+
+        Each time in `extra_ns` adds a packet, and the numbers restart at `restart_ns`. Times of other days do nothing.
+        """
         times = self._schedule.times(day)
+        opening = START if START in self._venue.controls else DATA
         self._day = day
+        self._restarts = 0
         self._is_test = False
+
         # CME begins its numbers once in a week.
-        if not self._venue.continues or day % 7 == MONDAY or not self.packets:
+        if not self._venue.continues or day % 7 == MONDAY or not self.packets or restart_ns == times.first_ns:
             self._begin(self._venue.first)
             self._announce(times.first_ns - MINUTE)
-        self._send(times.first_ns, START if START in self._venue.controls else DATA)
-        for ns in self._steps(times.first_ns, times.last_ns - MINUTE):
+        self._send(times.first_ns, opening)
+
+        added = (ns for ns in (*extra_ns, restart_ns) if ns and times.first_ns < ns < times.last_ns - MINUTE)
+        for ns in sorted((*self._steps(times.first_ns, times.last_ns - MINUTE), *added)):
+            if ns == restart_ns:
+                self._restarts += 1
+                self._begin(self._venue.first)
+                self._send(ns, opening)
             is_busy = ns < times.close_ns - quiet_ns or self._schedule.has_evening_data
             self._send(ns, DATA if is_busy else BEAT)
+
+        has_end_mark = END in self._venue.controls and (not self._venue.continues or day % 7 == FRIDAY)
         self._send(times.last_ns - MINUTE, BEAT)
-        self._send(times.last_ns, END if END in self._venue.controls else BEAT)
-        if END in self._venue.controls:
+        self._send(times.last_ns, END if has_end_mark else BEAT)
+        if has_end_mark:
             self._linger(times.last_ns + MINUTE)
         if self._schedule.has_evening_data and day in TESTS:
             self._send_test(TESTS[day])
@@ -122,7 +137,9 @@ class _Sender:
         labels = tuple(next(self._labels) for _ in range(messages))
         texts = [b"<message %06d>" % label for label in labels]
         first = self._number if number is None else number
-        fields = Fields(kind, self._channel + 1, self._session, first, texts, ns + DELAY_NS, self._offset)
+        # MIAX has the same session number each morning.
+        session = 1 + self._restarts if self._venue.name == "miax-mach" else self._session
+        fields = Fields(kind, self._channel + 1, session, first, texts, ns + DELAY_NS, self._offset, self._restarts)
         used = self._venue.controls.get(kind, 1 if self._venue.numbers_packets else messages)
         payload = self._venue.payload(fields)
         numbers = range(first, first + used)
@@ -136,7 +153,7 @@ def traffic(schedule: Schedule, days: Sequence[int], quiet_ns: Sequence[int], st
     labels = count()
     packets = []
     for channel, own_quiet_ns in enumerate(quiet_ns):
-        sender = _Sender(schedule, channel, step_ns, labels)
+        sender = Sender(schedule, channel, step_ns, labels)
         for day in days:
             sender.send_day(day, own_quiet_ns)
         packets += sender.packets

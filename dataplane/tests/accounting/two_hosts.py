@@ -1,205 +1,298 @@
-"""Two hosts capture the same feed, and each has other losses. Each then repairs its store from the other one.
+"""The nightly job of two live captures: an incident hits one, and each repairs its store from the other every night.
 
-After one command on each host, both stores are complete and have equal messages. Both captures keep running.
+The healthy host loses a packet each day too, so both hosts serve and fetch. It can run the last release.
 """
 
 import ctypes
-import json
 import os
-import re
+import shutil
+import signal
 import subprocess
-from collections import Counter
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from dataclasses import replace
+from enum import Enum, auto
 from pathlib import Path
 from typing import NamedTuple
 
 from answer import Breach
 from capture import STORE
-from day_questions import labels_of
 from fast_capture import FastCapture, fast_settings
+from feeds import FEEDS, Scenario
 from host import Host
-from judgement import COMPLETE, STATES
-from readers import CODES
-from sandbox import CLONE_NEWNET, get, wait
-from schedules import MONDAY, SCHEDULES, TUESDAY, Schedule
-from traffic import Packet, traffic
+from incidents import CLOSE, INCIDENTS, JOB, RETAIN_HOURS, Cause
+from job import PORT, SOURCE_FAILED, Store, serve
+from sandbox import CLONE_NEWNET
+from traffic import Packet
 from trial import FAILURES, Faults
-from venue_plays import NIGHT
-from week import HOUR
+from venues import SECOND
+from week import HOUR, MINUTE
 
-PORT = 8463
-ADDRESSES = ("10.9.9.1", "10.9.9.2")
-TOKEN = "a-token-for-the-accounting-test-0123456789"
-CHANNELS = (0, 1, 2, 3)
-# The last channel has no data in the two hours before its close. Only heartbeats prove that time.
-QUIET_NS = (0, 0, 0, 2 * HOUR)
-FETCHED = re.compile(r"fetched ([\d,]+) messages?")
-NOTHING_FETCHED = "nothing was fetched"
-
-
-class Pair(NamedTuple):
-    """The feed of both hosts. The second host can run the last release."""
-
-    venue: str
-    has_release: bool = False
-
-    def __str__(self) -> str:
-        return f"{self.venue}{'-and-release' if self.has_release else ''}"
-
-
-def pairs() -> list[Pair]:
-    """Give a feed with session ids and end marks, and one with neither."""
-    releases = (False, True) if "SLUICE_RELEASED_PROGRAM" in os.environ else (False,)
-    return [Pair(venue, has_release) for has_release in releases for venue in ("nasdaq", "nyse")]
-
-
-class Losses(NamedTuple):
-    """What one host misses on Tuesday."""
-
-    # Each has a channel, and two clock times.
-    outages: tuple[tuple[int, str, str], ...]
-    # The capture does not run between these clock times.
-    pause: tuple[str, str] | None = None
-
-
-# No two losses of different hosts overlap, so each message has reached one host.
-LOSSES = (
-    Losses(((0, "10:00", "10:30"), (0, "11:00", "12:00"), (1, "00:00", "09:00"), (3, "16:30", NIGHT))),
-    Losses(((0, "15:00", "15:30"), (2, "00:00", "07:00"), (1, "18:00", NIGHT)), pause=("13:00", "14:00")),
+RELEASE = "SLUICE_RELEASED_PROGRAM"
+# The healthy host loses the first channel's packet of this minute, if the victim has it.
+SMALL_LOSS = "09:20"
+# Both captures idle during the jobs, where a shorter nap only costs CPU time.
+NAP = "2ms"
+# After these causes, the host has neither a capture, nor a server, nor a job.
+SIGNALS = {Cause.STOP: signal.SIGTERM, Cause.KILL: signal.SIGKILL, Cause.DISK: signal.SIGKILL}
+# One feed for each kind of numbering.
+NUMBERINGS = (
+    "moldudp64-night",  # daily, with a session id; a run has parts of two trading days
+    "miax-mach",  # daily, with a counter of restarts
+    "cboe-pitch",  # daily, with only an end mark
+    "nyse-pillar",  # daily, with only a reset mark
+    "lseg-gtp",  # daily, without any sign
+    "b3-umdf-weekly",  # weekly, with a session id
+    "cme-mdp3",  # weekly, without any sign
 )
 
 
+class Pair(NamedTuple):
+    """The feed of both hosts, and the incident."""
+
+    feed: str
+    incident: str
+    has_release: bool = False
+
+    def __str__(self) -> str:
+        return f"{self.feed}:{self.incident}{':release' if self.has_release else ''}"
+
+
+DEFAULT_PAIRS = (
+    Pair("lseg-gtp", "lines-27-hours"),
+    Pair("cboe-pitch", "silence-16-hours"),
+    Pair("nyse-pillar", "evening"),
+    Pair("miax-mach", "early"),
+    Pair("cme-mdp3", "overnight"),
+    Pair("moldudp64-night", "weekend"),
+)
+# The release has other trading days at a venue with a night session, so no such feed is here.
+RELEASE_PAIRS = (
+    Pair("lseg-gtp", "lines-27-hours", has_release=True),
+    Pair("nyse-pillar", "evening", has_release=True),
+    Pair("cboe-pitch", "day", has_release=True),
+    Pair("moldudp64", "early", has_release=True),
+    Pair("cme-mdp3", "overnight", has_release=True),
+)
+
+
+def default_pairs() -> list[Pair]:
+    """Give the cases of the default run."""
+    return [*DEFAULT_PAIRS, *(RELEASE_PAIRS if RELEASE in os.environ else ())]
+
+
+def pairs() -> list[Pair]:
+    """Give each incident for each kind of numbering."""
+    cases = (Pair(feed, incident) for feed in NUMBERINGS for incident in INCIDENTS)
+    return [*cases, *(RELEASE_PAIRS if RELEASE in os.environ else ())]
+
+
 class Site:
-    """One host with its capture and its server. The thread can be in only one network, so each step enters it."""
+    """One host with its capture and its server. A thread can be in only one network, so each step enters it."""
 
-    def __init__(self, host: Host, schedule: Schedule, sent: list[Packet], losses: Losses) -> None:
-        self.host = host
+    def __init__(self, name: str, address: str, store: Store, arriving: list[Packet]) -> None:
+        self.name = name
+        self.address = address
+        self.url = f"http://{address}:{PORT}"
+        self.store = store
         self.network = os.open("/proc/thread-self/ns/net", os.O_RDONLY)
-        host.cleanup.callback(os.close, self.network)
-        self._date = schedule.date(TUESDAY)
+        store.host.cleanup.callback(os.close, self.network)
 
-        def is_lost(packet: Packet) -> bool:
-            own = (clocks for channel, *clocks in losses.outages if channel == packet.channel)
-            return any(schedule.at(TUESDAY, a) <= packet.minute_ns < schedule.at(TUESDAY, b) for a, b in own)
-
-        settings = fast_settings(schedule.venue.name, CHANNELS, schedule.hours())
-        arrived = (packet for packet in sent if not is_lost(packet))
-        self.capture = FastCapture(host, settings, arrived, sent[0].minute_ns - HOUR // 2)
-        if losses.pause:
-            self.capture.play_until(schedule.at(TUESDAY, losses.pause[0]))
-            self.capture.stop()
-            self.capture.play_until(schedule.at(TUESDAY, losses.pause[1]))
-            self.capture.start()
-        self.capture.play_until(schedule.at(TUESDAY, NIGHT))
+        scenario = store.scenario
+        settings = fast_settings(scenario.feed.venue.name, tuple(store.channels), scenario.hours())
+        settings = replace(settings, nap=NAP)
+        if scenario.incidents[0].has_retention:
+            settings = replace(settings, retains_all=False, retain_seconds=RETAIN_HOURS * HOUR // SECOND)
+        self._arriving = arriving
+        self._now_ns = scenario.sent[0].minute_ns - HOUR // 2
+        self._capture = FastCapture(store.host, settings, arriving, self._now_ns)
+        self._server = serve(store.host, STORE)
 
     def enter(self) -> None:
         """Move the thread into this host's network."""
         if ctypes.CDLL(None, use_errno=True).setns(self.network, CLONE_NEWNET):
             raise OSError(ctypes.get_errno(), "cannot enter the network of a host")
 
-    def serve(self, address: str) -> None:
-        """Serve the store on the cable to the other host."""
+    def is_up(self) -> bool:
+        """Tell whether the host runs."""
+        return self._server.returncode is None
+
+    def play_until(self, end_ns: int) -> None:
+        """Let the time pass, and note what the host receives."""
         self.enter()
-        _ip("addr", "add", f"{address}/24", "dev", "other")
-        _ip("link", "set", "other", "up")
-        (self.host.folder / "token").touch(0o600)
-        (self.host.folder / "token").write_text(f"{TOKEN}\n")
-        flags = "--listen", f"0.0.0.0:{PORT}", "--tokens", "token", "--insecure"
-        server = self.host.start("store", "serve", STORE, *flags)
-        wait("the server listens", lambda: get(PORT, "/streams")[0] or server.poll() is not None)
-        if server.poll() is not None:
-            raise self.host.ended(server)
+        self._capture.play_until(end_ns)
+        self.store.received += (packet for packet in self._arriving if self._now_ns <= packet.minute_ns < end_ns)
+        self._now_ns = end_ns
+        if not self._capture.settings.retains_all:
+            self.store.kept_from_ns = end_ns - RETAIN_HOURS * HOUR
 
-    def repair(self, address: str) -> tuple[int, str]:
-        """Run the nightly command, and give its exit code and all that it prints."""
+    def stop(self, how: signal.Signals = signal.SIGTERM) -> None:
+        """End the capture and the server."""
+        self._capture.stop(how)
+        self._server.kill()
+        self._server.wait()
+
+    def start(self) -> None:
+        """Undo `stop`."""
         self.enter()
-        flags = "--token-file", "token", "--day", self._date, "--check"
-        done = self.host.run("store", "repair", STORE, f"http://{address}:{PORT}", *flags, codes=tuple(STATES))
-        return done.returncode, (done.stdout + done.stderr).decode()
+        self._capture.start()
+        self._server = serve(self.store.host, STORE)
 
-    def check(self) -> tuple[int, str]:
-        """Give the exit code and the text of the verdict."""
-        done = self.host.run(STORE, "--check", "--day", self._date, codes=tuple(STATES))
-        return done.returncode, done.stdout.decode()
+    def replace_disk(self) -> None:
+        """Delete the store."""
+        shutil.rmtree(self.store.host.folder / STORE)
+        self.store.received.clear()
 
-    def records(self) -> bytes:
-        """Give all records. The last release has no `--day`."""
-        return self.host.run("store", "query", STORE, "--format", "jsonl", codes=CODES).stdout
+    def add_channel(self) -> None:
+        """Restart with the feed's last channel at the top of the configuration."""
+        self.stop()
+        self.store.channels = (self.store.scenario.channels[-1], *self.store.channels)
+        self._capture.settings = replace(self._capture.settings, channels=tuple(self.store.channels))
+        self.start()
+
+
+class Step(Enum):
+    """What interrupts the flow of packets."""
+
+    OUTAGE_BEGINS = auto()
+    OUTAGE_ENDS = auto()
+    JOBS = auto()
+
+
+class Hosts:
+    """Both hosts, with a cable between them."""
+
+    def __init__(self, pair: Pair, cleanup: ExitStack, keep: Path | None) -> None:
+        incident = INCIDENTS[pair.incident]
+        is_channel_new = incident.cause is Cause.NEW_CHANNEL
+        incidents = [INCIDENTS["none"], INCIDENTS["none"], incident] if is_channel_new else [incident, incident]
+        scenario = Scenario(FEEDS[pair.feed], incident.days, incidents)
+        self._incident = incident
+        self._scenario = scenario
+
+        def reaches_healthy(packet: Packet) -> bool:
+            is_small_loss = packet.channel == 0 and packet.minute_ns == scenario.feed.at(packet.day, SMALL_LOSS)
+            return scenario.reaches_a_host(packet) and not (is_small_loss and scenario.stays_with_victim(packet))
+
+        def site(name: str, address: str, program: str, channels: list[int], arriving: Iterator[Packet]) -> Site:
+            host = Host(os.environ[program], cleanup, keep / f"{pair}-{name}".replace(":", "-") if keep else None)
+            return Site(name, address, Store(host, STORE, scenario, channels, []), list(arriving))
+
+        # The hosts list their channels in opposite orders, so their stream keys differ.
+        to_victim = filter(scenario.reaches_victim, scenario.sent)
+        to_healthy = filter(reaches_healthy, scenario.sent)
+        program = RELEASE if pair.has_release else "SLUICE_PROGRAM"
+        self._victim = site("victim", "10.9.9.1", "SLUICE_PROGRAM", [0, 1], to_victim)
+        self._healthy = site("healthy", "10.9.9.2", program, [1, 0], to_healthy)
+        self._release = self._healthy if pair.has_release else None
+        self._source_of = {self._victim: self._healthy, self._healthy: self._victim}
+        self._connect()
+
+    def play(self) -> Iterator[tuple[str, Breach]]:
+        """Play the days with their jobs. Then repair each day by its date, as an operator would."""
+        sites = self._victim, self._healthy
+        for ns, step in self._steps():
+            with ThreadPoolExecutor() as threads:
+                list(threads.map(Site.play_until, sites, (ns, ns)))
+
+            if step is Step.OUTAGE_BEGINS:
+                self._begin_outage()
+            elif step is Step.OUTAGE_ENDS:
+                self._end_outage()
+            else:
+                for site in filter(Site.is_up, sites):
+                    yield from ((f"{site.name} at night", breach) for breach in self._job(site, ns))
+
+        for site in sites:
+            yield from ((f"{site.name} afterwards", breach) for breach in self._review(site))
+        # Only a capture that still runs ends with 0 at the signal.
+        for site in sites:
+            site.stop()
+
+    def _connect(self) -> None:
+        victim_network = f"/proc/{os.getpid()}/fd/{self._victim.network}"
+        _ip("link", "add", "other", "type", "veth", "peer", "name", "other", "netns", victim_network)
+        for site in self._victim, self._healthy:
+            site.enter()
+            _ip("addr", "add", f"{site.address}/24", "dev", "other")
+            _ip("link", "set", "other", "up")
+
+    def _steps(self) -> list[tuple[int, Step]]:
+        scenario = self._scenario
+        outage = scenario.outage(scenario.channels[-1])
+        jobs_ns = [scenario.feed.at(day + 1, JOB) for day in range(scenario.days[0], scenario.days[-1] + 1)]
+        if self._incident.has_only_last_job:
+            del jobs_ns[:-1]
+        # The timer makes up for a missed job soon after the boot.
+        if self._incident.cause in SIGNALS and any(ns in outage for ns in jobs_ns):
+            jobs_ns.append(outage.stop + 2 * MINUTE)
+
+        steps = dict.fromkeys(jobs_ns, Step.JOBS)
+        if outage:
+            steps |= {outage.start: Step.OUTAGE_BEGINS, outage.stop: Step.OUTAGE_ENDS}
+        return sorted(steps.items())
+
+    def _begin_outage(self) -> None:
+        cause = self._incident.cause
+        if cause in SIGNALS:
+            self._victim.stop(SIGNALS[cause])
+        if cause is Cause.DISK:
+            self._victim.replace_disk()
+        if cause is Cause.NEW_CHANNEL:
+            self._healthy.add_channel()
+
+    def _end_outage(self) -> None:
+        if self._incident.cause in SIGNALS:
+            self._victim.start()
+        if self._incident.cause is Cause.NEW_CHANNEL:
+            self._victim.add_channel()
+
+    def _job(self, site: Site, now_ns: int) -> Iterator[Breach]:
+        source = self._source_of[site]
+        day = max(day for day in self._scenario.days if self._scenario.feed.at(day, CLOSE) < now_ns)
+        site.enter()
+        outcome = site.store.repair(source.url)
+
+        # The release asks its source only for an incomplete day, and never repairs the days before.
+        if source.is_up():
+            yield from site.store.check_day(day, outcome)
+            if site is not self._release:
+                yield from site.store.check_earlier_days(day, outcome)
+        elif outcome.code != SOURCE_FAILED and site is not self._release:
+            yield "the job does not report that its source is down", str(outcome)
+
+    def _review(self, site: Site) -> Iterator[Breach]:
+        scenario = self._scenario
+        store = site.store
+        url = self._source_of[site].url
+        site.enter()
+
+        is_complete = all(scenario.must_pass(0, day) for day in scenario.days[1:])
+        if is_complete and site is not self._release:
+            yield from store.check_complete_week(url)
+
+        for day in scenario.days[:-1]:
+            yield from store.check_day(day, store.repair(url, day))
+            yield from store.check_channels(day)
+        yield from store.check_channels(scenario.days[-1])
+
+        oldest = next(label for packet in scenario.sent for label in packet.labels)
+        if self._incident.has_retention and store.messages[oldest]:
+            yield "a message outlasts its retention", f"message {oldest}"
 
 
 def _ip(*words: str) -> None:
     subprocess.run(["ip", *words], check=True)
 
 
-def _messages(records: bytes) -> Counter[tuple[int, str]]:
-    """Count the numbers and the bodies. Times and stream keys differ between hosts."""
-    messages = (record for record in map(json.loads, records.splitlines()) if record.get("kind") == "message")
-    return Counter((message["sequence"], message["body"]) for message in messages)
-
-
-def _repair(site: Site, address: str, sent: list[Packet], *, is_from_release: bool) -> Iterator[Breach]:
-    before = _messages(site.records())
-    if site.check()[0] == COMPLETE:
-        yield "exit code 0, but a message is missing", "before the repair"
-    code, text = site.repair(address)
-    records = site.records()
-    due = Counter(label for packet in sent for label in packet.labels)
-    if (got := labels_of(records)) != due:
-        yield "the store lacks a message, or has it twice", f"-{(due - got).total()} +{(got - due).total()}: {text}"
-    added = (_messages(records) - before).total()
-    if not (fetched := FETCHED.search(text)) or int(fetched[1].replace(",", "")) < added:
-        yield "the repair does not count its messages", f"it has added {added}: {text}"
-    if (later := site.check())[0] != code:
-        yield "the repair and the store have different verdicts", f"{code}: {text}; then {later}"
-    if is_from_release:
-        # Without the other host's marks, the lost evening can stay without a proof.
-        if not any("mark" in line and "could not" in line for line in text.splitlines()):
-            yield "the repair does not name the marks that it lacks", text
-    elif code != COMPLETE:
-        yield "a repaired day does not give 0", f"{code}: {text}"
-    elif (again := site.repair(address))[0] != COMPLETE or NOTHING_FETCHED not in again[1]:
-        yield "a repeated repair fetches something", str(again)
-
-
-def _play(pair: Pair, cleanup: ExitStack, keep: Path | None) -> Iterator[tuple[str, Breach]]:
-    schedule = SCHEDULES[pair.venue]
-    sent = traffic(schedule, (MONDAY, TUESDAY), QUIET_NS)
-    programs = "SLUICE_PROGRAM", "SLUICE_RELEASED_PROGRAM" if pair.has_release else "SLUICE_PROGRAM"
-    sites = []
-    for index, (program, losses) in enumerate(zip(programs, LOSSES, strict=True)):
-        host = Host(os.environ[program], cleanup, keep / f"{pair}-{index}" if keep else None)
-        sites.append(Site(host, schedule, sent, losses))
-    first, second = sites
-    first_network = f"/proc/{os.getpid()}/fd/{first.network}"
-    _ip("link", "add", "other", "type", "veth", "peer", "name", "other", "netns", first_network)
-    for site, address in zip(sites, ADDRESSES, strict=True):
-        site.serve(address)
-
-    yield from (
-        ("first host", breach) for breach in _repair(first, ADDRESSES[1], sent, is_from_release=pair.has_release)
-    )
-    if not pair.has_release:
-        yield from (("second host", breach) for breach in _repair(second, ADDRESSES[0], sent, is_from_release=False))
-        ours = _messages(first.records())
-        theirs = _messages(second.records())
-        if ours != theirs:
-            yield (
-                "both hosts",
-                ("the stores differ", f"only first: {ours - theirs}; only second: {theirs - ours}"[:600]),
-            )
-    # Only a capture that still runs ends with 0 at the signal.
-    for site in sites:
-        site.capture.stop()
-
-
 def play_pair(keep: Path | None, pair: Pair) -> Faults:
-    """Play two days on both hosts in new namespaces, and give what breaks a rule."""
+    """Play an incident in new namespaces, and give what breaks a rule."""
     faults: Faults = {}
     with ExitStack() as cleanup:
         try:
-            for host, (what, example) in _play(pair, cleanup, keep):
-                faults.setdefault(what, {}).setdefault(host, example)
+            for where, (what, example) in Hosts(pair, cleanup, keep).play():
+                faults.setdefault(what, {}).setdefault(where, example)
         except FAILURES as error:
             faults["the program fails"] = {"hosts": str(error)}
     return faults

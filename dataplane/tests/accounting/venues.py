@@ -42,6 +42,8 @@ class Fields:
     ns: int
     # The bytes of the session's earlier messages, each with a length of two bytes.
     offset: int
+    # How often the numbers have restarted since the day's first packet.
+    restarts: int = 0
 
     @property
     def day_ms(self) -> int:
@@ -147,7 +149,8 @@ def _memoir(p: Fields) -> bytes:
 
 def _optiq(p: Fields) -> bytes:
     messages = [_sbe(1001, text) for text in p.texts] or [_sbe(1103, pack("<8xQ", p.ns))]
-    return pack("<QIHH", p.ns, p.number, 0 if p.texts else 1 << 9, p.unit) + _sized("<H", 2, messages)
+    flags = p.restarts << 1 | (0 if p.texts else 1 << 9)
+    return pack("<QIHH", p.ns, p.number, flags, p.unit) + _sized("<H", 2, messages)
 
 
 def _eobi(p: Fields) -> bytes:
