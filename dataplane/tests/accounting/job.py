@@ -30,6 +30,7 @@ TOKEN = "a-token-for-the-accounting-test-0123456789"
 SOURCE_FAILED = 4
 # The most that a job may ask of its source in a complete week.
 REQUESTS_MAX = 3
+BODY = re.compile(r'"body":"(\w*)"')
 FETCHED = re.compile(r"fetched ([\d,]+) messages?")
 
 
@@ -140,8 +141,8 @@ class Store:
 
     def _labels(self, *flags: str) -> Counter[int]:
         lines = self.host.run("store", "query", self.path, *flags, "--format", "jsonl", codes=CODES).stdout
-        bodies = (bytes.fromhex(json.loads(line).get("body", "")) for line in lines.splitlines())
-        return Counter(int(label) for body in bodies for label in LABEL.findall(body))
+        bodies = bytes.fromhex("".join(BODY.findall(lines.decode())))
+        return Counter(map(int, LABEL.findall(bodies)))
 
     def _check_verdict(self, day: int, channels: Sequence[int], evidence: str, *, passes: bool) -> Iterator[Breach]:
         scenario = self.scenario

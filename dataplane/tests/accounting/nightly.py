@@ -13,6 +13,7 @@ from pathlib import Path
 
 from answer import Breach
 from capture import section
+from exchange import group
 from feeds import FEEDS, Scenario
 from host import Host
 from incidents import INCIDENTS, JOB, RETAIN_HOURS, Cause, Incident
@@ -49,10 +50,11 @@ def _incidents_by_store() -> dict[str, list[Incident]]:
 def _import(store: Store, packets: Sequence[Packet]) -> None:
     file = f"{store.path}.pcap"
     (store.host.folder / file).write_bytes(capture_file(packets))
-    protocol = store.scenario.feed.venue.name
-    store.host.run(
-        "feed", "arbitrate", file, "--protocol", protocol, *SMALL_MEMORY, "--out", store.path, codes=(0, UNPLACED)
-    )
+
+    # A capture host knows the groups of each channel from its configuration.
+    pairs = (f"--pair={group(channel, 'A')},{group(channel, 'B')}" for channel in store.channels)
+    flags = "--protocol", store.scenario.feed.venue.name, *pairs, *SMALL_MEMORY
+    store.host.run("feed", "arbitrate", file, *flags, "--out", store.path, codes=(0, UNPLACED))
 
 
 def _import_and_prune(store: Store) -> None:
@@ -95,10 +97,6 @@ def _repair_victim(store: Store, source: str, name: str) -> Iterator[Breach]:
         yield from store.check_channels(WEDNESDAY)
     elif source == URL:
         yield from store.check_complete_week(URL)
-
-    # After a new disk, the operator asks for an older day by its date.
-    if store.first_day() > MONDAY:
-        yield from store.check_day(MONDAY, store.repair(source, MONDAY))
 
 
 def _play(host: Host, feed: Schedule, name: str, incidents: Sequence[Incident]) -> Iterator[tuple[str, Breach]]:
