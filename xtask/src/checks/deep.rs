@@ -8,6 +8,7 @@
 //! | `fuzz` | each fuzz target |
 //! | `delivery` | deliveries over a slow link, through an outage, and to a command that hangs |
 //! | `rollback` | the accounting test, in which the program of an earlier release continues the store |
+//! | `pairs` | the nightly job of two live hosts: each incident for each kind of numbering, and some beside the last release |
 //! | `dist` | the release package on a minimal Debian |
 //! | `scripts` | all scripts of bench/nic in their short form |
 //! | `soak` | many rounds of load and faults, to find leaks of memory and file descriptors |
@@ -22,6 +23,7 @@ use std::time::Instant;
 
 use crate::checks::tally::Tally;
 use crate::checks::tiers::Tier;
+use crate::release::earlier::RELEASES;
 use crate::shell;
 
 #[derive(clap::Args)]
@@ -41,13 +43,14 @@ pub struct Args {
 
 type Part = (&'static str, fn(&Args) -> Result<String, String>);
 
-const PARTS: [Part; 9] = [
+const PARTS: [Part; 10] = [
     ("loom", |_| tests(&mut loom())),
     ("miri", miri),
     ("seeds", seeds::run),
     ("fuzz", fuzz::run),
     ("delivery", delivery),
     ("rollback", rollback::run),
+    ("pairs", pairs),
     ("dist", dist),
     ("scripts", scripts),
     ("soak", soak),
@@ -126,6 +129,18 @@ fn delivery(_: &Args) -> Result<String, String> {
     let mut cargo =
         shell::cargo(&["test", "--all-features", "--no-fail-fast", "-p", "sluice", "--test=it", "--test=net"]);
     tests(cargo.args(["--", "--ignored", "--show-output", "--skip=ring::", "delivery::", "a_command_that_hangs"]))
+}
+
+fn pairs(_: &Args) -> Result<String, String> {
+    if !shell::is_root() {
+        return Err("needs root".into());
+    }
+
+    let [.., release] = RELEASES;
+    let mut python = shell::command(crate::release::python::environment()?.join("python"));
+    python.env("SLUICE_RELEASED_PROGRAM", rollback::program(release)?);
+    crate::checks::accounting::play("accounting", python, &["--two-hosts".into(), "*".into()])?;
+    Ok(format!("all incidents, and some beside {release}"))
 }
 
 fn dist(_: &Args) -> Result<String, String> {

@@ -29,7 +29,7 @@ fn roll_back_to(commit: &str) -> Result<String, String> {
 }
 
 /// Builds the program of a release once, and returns its path.
-fn program(commit: &str) -> Result<PathBuf, String> {
+pub(super) fn program(commit: &str) -> Result<PathBuf, String> {
     let programs = shell::target_folder().join("released/programs");
     let folder = programs.join(commit);
     let program = folder.join("sluice");
