@@ -15,16 +15,17 @@ from week import HOUR, MINUTE
 NIGHT_SESSION, NIGHT_EDGE, NIGHT_LAST = "17:00-00:30", "16:30", "00:45"
 
 
-def _feed(name: str, protocol: str, *, is_weekly: bool = False) -> Schedule:
+def _feed(name: str, protocol: str, *, is_weekly: bool = False, has_night: bool = False) -> Schedule:
     venue = replace(VENUES[protocol], continues=True) if is_weekly else VENUES[protocol]
-    return Schedule(name, venue, NEW_YORK, FIRST, OPEN, CLOSE, LAST)
+    last = NIGHT_LAST if has_night else LAST
+    return Schedule(name, venue, NEW_YORK, FIRST, OPEN, CLOSE, last, ends_after_midnight=has_night)
 
 
 # Some venues use a protocol in another way than venues.py: ASX 24, B3 and Osaka, in this order.
 _VARIANTS = (
-    _feed("moldudp64-weekly", "moldudp64", is_weekly=True),
+    _feed("moldudp64-weekly", "moldudp64", is_weekly=True, has_night=True),
     _feed("b3-umdf-weekly", "b3-umdf", is_weekly=True),
-    replace(_feed("moldudp64-night", "moldudp64"), last=NIGHT_LAST, ends_after_midnight=True),
+    _feed("moldudp64-night", "moldudp64", has_night=True),
 )
 VARIANTS = {feed.name: feed for feed in _VARIANTS}
 FEEDS = {protocol: _feed(protocol, protocol) for protocol in VENUES} | VARIANTS
