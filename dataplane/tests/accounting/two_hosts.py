@@ -63,7 +63,7 @@ DEFAULT_PAIRS = (
     Pair("lseg-gtp", "lines-27-hours"),
     Pair("cboe-pitch", "silence-16-hours"),
     Pair("nyse-pillar", "evening"),
-    Pair("miax-mach", "early"),
+    Pair("miax-mach", "27-hours"),
     Pair("cme-mdp3", "overnight"),
     Pair("moldudp64-night", "weekend"),
 )
