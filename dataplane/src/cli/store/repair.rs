@@ -213,7 +213,7 @@ fn add_time(
     let repaired = comparison.repair(question, &mut added);
     *stored += added.stored;
 
-    let has_fault = report(prefix, &added.findings);
+    let has_fault = added.findings.iter().any(|finding| finding.fault);
     if added.runs > 0 && (repaired.is_ok() || added.stored > 0) {
         let traffic = comparison.source.take_traffic();
         let traffic =
@@ -226,6 +226,7 @@ fn add_time(
     } else if prefix.is_empty() && repaired.is_ok() && !has_fault {
         print(&["the source has no further message of this time, so nothing was fetched".into()])?;
     }
+    report(prefix, &added.findings);
     repaired.map(|()| has_fault)
 }
 

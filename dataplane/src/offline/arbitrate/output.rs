@@ -67,6 +67,30 @@ pub struct Output {
     unplaced_next: [u64; UNPLACED_STREAMS],
 }
 
+/// Recognises the further messages of a packet, so that their common envelope is encoded only once.
+#[derive(Default)]
+pub struct LastPacket(Option<PacketPosition>);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct PacketPosition {
+    stream: StreamId,
+    capture_ns: i64,
+    /// The packet's first sequence, and that of one of its messages.
+    first: u64,
+    sequence: u64,
+}
+
+impl LastPacket {
+    /// False if the record directly follows the one of the last call, in the same packet.
+    #[inline]
+    pub fn changes(&mut self, meta: &RecordMeta, envelope: Option<&Envelope<'_>>) -> bool {
+        let RecordMeta { stream, capture_ns, sequence, .. } = *meta;
+        let expected = self.0.map(|last| PacketPosition { sequence: last.sequence.wrapping_add(1), ..last });
+        self.0 = envelope.map(|envelope| PacketPosition { stream, capture_ns, first: envelope.first, sequence });
+        self.0.is_none() || self.0 != expected
+    }
+}
+
 /// Opens the store at `path`, with segments that fit the size of the inputs. `zstd` is a level, or 0.
 pub fn open_output(path: Option<&Path>, zstd: i32, input_bytes: Option<u64>) -> Result<Output, StoreError> {
     // The disk works during the merge. Otherwise the last sync would wait for all bytes.
@@ -162,6 +186,7 @@ impl Output {
         else {
             return;
         };
+        let mut last_packet = LastPacket::default();
         while error.is_none() {
             let step = importer.step(flush, &mut |step| match step {
                 Step::Key(stream, key) => {
@@ -169,7 +194,9 @@ impl Output {
                     note_marks(store, key, Marks::default(), *has_unknown_ends);
                 }
                 Step::Record(meta, body, envelope) if error.is_none() => {
-                    store.set_envelope(envelope);
+                    if last_packet.changes(meta, envelope) {
+                        store.set_envelope(envelope);
+                    }
                     *appended += u64::from(meta.kind == RecordKind::Message);
                     *error = store.append(meta, body).err();
                 }

@@ -82,7 +82,8 @@ impl Captures {
         let paths = [with_folders(&settings.paths[0])?, Vec::new()];
         let mut layout = layout::find(&settings, &paths, &mut [None, None])?;
 
-        // These lines announce new channels in a store.
+        // These lines are about the flags of an import, and about its new channels.
+        layout.channels.notes.clear();
         layout.channels.warnings.clear();
         Ok(Captures { settings, paths, layout })
     }

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use super::limit::Limit;
 use super::plan::is_missing;
-use super::runs::{Times, hull};
+use super::runs::{CLOCKS_APART_NS, Times, hull};
 use crate::store::coverage::{self, ALL_TIMES, AskedDay, Cause, Question, Report};
 use crate::store::{Answer, QueryResult, Selection, StoreError};
 use crate::values::day::{DAY_NS, Day};
@@ -62,6 +62,7 @@ impl Days {
         }
 
         times.0 = times.0.max(first_day.map_or(i64::MIN, |day| day.close_before_ns));
+        times.0 = times.0.max(kept_from_ns.unwrap_or(i64::MIN).saturating_sub(CLOCKS_APART_NS.1));
         let limit = Limit { times, is_of_days: question.times.is_none() };
         Ok(Days { earlier, first_day_ns, kept_from_ns, compared, limit })
     }

@@ -56,7 +56,7 @@ pub(super) fn cut(all: &mut [Checked<'_>], limit: Limit, source: &mut Source) ->
     let mut owners = Vec::new();
     for (index, checked) in all.iter().enumerate() {
         let (from_ns, to_ns) = checked.fetch.times;
-        if limit.is_of_days && to_ns.saturating_sub(from_ns) <= DAY_NS {
+        if checked.fetch.whole.is_some() || (limit.is_of_days && to_ns.saturating_sub(from_ns) <= DAY_NS) {
             continue;
         }
 

@@ -188,7 +188,9 @@ struct ChannelPlan<'a, 'b> {
     sessions: HashMap<SessionKey, SessionKey>,
     /// The times in which the verdict misses something.
     missing: TimeSet,
-    /// Those of them without a known number. A heartbeat or an end mark can prove them.
+    /// Those of them with a known loss.
+    lost: TimeSet,
+    /// Those of them between two runs. A heartbeat or an end mark can prove a part of them.
     unproved: TimeSet,
     /// The verdict's gaps, by stream key.
     gaps: HashMap<&'b str, NumberSet>,
@@ -208,8 +210,9 @@ impl<'a, 'b> ChannelPlan<'a, 'b> {
         }
 
         let missing = TimeSet::of(spans(), wanted.offset_ns);
-        let unproved = TimeSet::of(spans().filter(|span| span.first.is_none()), wanted.offset_ns);
-        ChannelPlan { pair, offer, wanted, stored, sessions, missing, unproved, gaps }
+        let lost = TimeSet::of(spans().filter(|span| span.cause.is_incomplete()), wanted.offset_ns);
+        let unproved = TimeSet::of(spans().filter(|span| span.first.is_none_or(|first| first <= 1)), wanted.offset_ns);
+        ChannelPlan { pair, offer, wanted, stored, sessions, missing, lost, unproved, gaps }
     }
 
     fn stored_session(&self, session: SessionKey) -> SessionKey {
@@ -221,7 +224,7 @@ impl<'a, 'b> ChannelPlan<'a, 'b> {
     fn is_asked(&self, times: Times) -> bool {
         let own = moved(times, self.wanted.offset_ns.saturating_neg());
         // Otherwise pruned messages would be fetched and refused each night.
-        let is_pruned = Some(own.0) < self.wanted.kept_from_ns && !self.missing.touches(times);
+        let is_pruned = Some(own.0) < self.wanted.kept_from_ns && !self.lost.touches(times);
         common(own, self.wanted.times).is_some() && !is_pruned
     }
 
@@ -263,7 +266,7 @@ impl<'a, 'b> ChannelPlan<'a, 'b> {
         let (from_ns, to_ns) = moved(times, self.wanted.offset_ns.saturating_neg());
         let is_older =
             to_ns.saturating_sub(from_ns) <= DAY_NS && Some(from_ns.midpoint(to_ns)) < self.wanted.first_day_ns;
-        if is_older && stored.is_none() {
+        if is_older && stored.is_none() && !self.missing.touches(heard) {
             return None;
         }
 

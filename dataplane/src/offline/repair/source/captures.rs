@@ -1,10 +1,11 @@
 //! Captures as the source of a repair. They need no temporary file: each reading merges their sides again.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::SocketAddr;
 use std::path::Path;
 
 use super::{Access, Item, Request, RunRequests, Take, check_stop};
+use crate::feed::channels::known::Known;
 use crate::offline::arbitrate::Merged;
 use crate::offline::arbitrate::error::MergeError;
 use crate::offline::arbitrate::settings::Settings;
@@ -47,6 +48,7 @@ impl Captures {
     pub(super) fn open(path: &str, target: &Path, protocol: Transport) -> Result<Captures, MergeError> {
         let mut settings = Settings::of(vec![path.into()], protocol);
         settings.named.known = known_channels::known(target).map_err(MergeError::Store)?;
+        settings.named.pairs = pairs_of(&settings.named.known);
         Ok(Captures { files: tap::Captures::open(settings)?, last_merge: None })
     }
 
@@ -144,6 +146,17 @@ impl Captures {
         self.last_merge = Some(merged?);
         check_stop()
     }
+}
+
+/// The store's channels as `--pair` would name them. By contents alone, two quiet channels can look like the lines of one.
+fn pairs_of(known: &Known) -> Vec<[SocketAddr; 2]> {
+    // A group belongs to the newest channel that has it.
+    let mut taken = HashSet::new();
+    let newest = known.channels.iter().rev().filter(|own| own.groups.iter().all(|group| taken.insert(*group)));
+    newest
+        .filter(|own| own.groups.len() <= 2)
+        .filter_map(|own| Some([*own.groups.first()?, *own.groups.last()?]))
+        .collect()
 }
 
 fn groups_text(sides: &[Vec<SocketAddr>; 2]) -> String {

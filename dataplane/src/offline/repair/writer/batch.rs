@@ -9,13 +9,15 @@ use crate::config::Feed;
 use crate::feed::arbiter::unplaced::Unplaced;
 use crate::feed::arbiter::{STREAMS_MAX_FILES, Sink};
 use crate::offline::arbitrate::error::MergeError;
-use crate::offline::arbitrate::output::{Output, open_output};
+use crate::offline::arbitrate::output::{LastPacket, Output, open_output};
 use crate::offline::finding::Finding;
 use crate::offline::repair::edges::Checked;
+use crate::store::RecordMeta;
 use crate::store::coverage::Notes;
 use crate::store::repair::import::Counts;
 use crate::store::streams::groups::SideGroups;
 use crate::units::StreamId;
+use crate::wire::framing::envelope::Envelope;
 use crate::wire::framing::segment::SessionKey;
 
 /// The records of a batch wait twice: in one file for all parts, and in the inboxes. A running store seals a segment for each batch.
@@ -27,6 +29,7 @@ const RUNS_MAX: usize = 1 << 15;
 
 pub(super) struct Batch {
     pub output: Output,
+    last_packet: LastPacket,
     bytes: usize,
     runs: usize,
     free_streams: Vec<StreamId>,
@@ -40,7 +43,14 @@ impl Batch {
         let mut output = open_output(Some(store), 0, Some(planned_bytes)).map_err(MergeError::Store)?;
         output.importer.iter_mut().for_each(|importer| importer.swap_counts(counts));
         let free_streams = (0..STREAMS_MAX_FILES as u32).rev().map(StreamId).collect();
-        Ok(Batch { output, bytes: 0, runs: 0, free_streams, new_runs: HashMap::new() })
+        Ok(Batch {
+            output,
+            last_packet: LastPacket::default(),
+            bytes: 0,
+            runs: 0,
+            free_streams,
+            new_runs: HashMap::new(),
+        })
     }
 
     /// Whether it is full, or the store has failed.
@@ -54,12 +64,17 @@ impl Batch {
         self.output.store.as_mut().expect("a batch has a store").notes()
     }
 
-    pub fn count_record(&mut self, bytes: usize) {
-        self.bytes += RECORD_BYTES + bytes;
+    #[inline]
+    pub fn add_message(&mut self, meta: RecordMeta, body: &[u8], envelope: Option<&Envelope<'_>>, begins_packet: bool) {
+        self.bytes += RECORD_BYTES + body.len() + envelope.map_or(0, Envelope::encoded_bytes);
+        if self.last_packet.changes(&meta, envelope) {
+            self.output.set_envelope(envelope);
+        }
+        self.output.add_message(meta, body, begins_packet);
     }
 
     pub fn add_unplaced(&mut self, feed: &str, packet: Unplaced<'_>) {
-        self.count_record(packet.frame.len());
+        self.bytes += RECORD_BYTES + packet.frame.len();
         self.output.unplaced(feed, packet);
     }
 

@@ -10,12 +10,13 @@ use crate::offline::repair::source::Request;
 use crate::store::streams::number_set::NumberSet;
 use crate::store::{FLAG_LATE_FILL, RecordMeta, clock_flag};
 use crate::units::{Side, StreamId};
-use crate::wire::framing::envelope::Envelope;
 use crate::wire::framing::marks::Point;
 
 pub(super) struct RunWriter<'a> {
     pub checked: Checked<'a>,
     written: NumberSet,
+    /// The highest of them. Most messages lie above it, and need no search.
+    highest: Option<u64>,
     pub messages: u64,
     /// While the current batch has the run.
     open: Option<Open>,
@@ -34,7 +35,15 @@ struct Open {
 
 impl<'a> RunWriter<'a> {
     pub fn new(checked: Checked<'a>) -> RunWriter<'a> {
-        RunWriter { checked, written: NumberSet::default(), messages: 0, open: None, recent: None, is_finished: false }
+        RunWriter {
+            checked,
+            written: NumberSet::default(),
+            highest: None,
+            messages: 0,
+            open: None,
+            recent: None,
+            is_finished: false,
+        }
     }
 
     /// Takes a message that has just come from the source.
@@ -114,10 +123,11 @@ impl<'a> RunWriter<'a> {
     }
 
     fn write_once(&mut self, message: &Message<'_>, batch: &mut Batch) {
-        if self.written.has(message.sequence) {
+        if Some(message.sequence) <= self.highest && self.written.has(message.sequence) {
             return;
         }
         self.written.add((message.sequence, message.sequence));
+        self.highest = self.highest.max(Some(message.sequence));
         self.messages += 1;
 
         if self.open.is_none() {
@@ -164,8 +174,6 @@ impl<'a> RunWriter<'a> {
 
         let flags = clock_flag(clock) | if is_late { FLAG_LATE_FILL } else { 0 };
         let meta = RecordMeta { flags, send_ns, ..RecordMeta::message(open.stream, side, sequence, capture_ns) };
-        batch.output.set_envelope(envelope);
-        batch.output.add_message(meta, body, begins_packet);
-        batch.count_record(body.len() + envelope.map_or(0, Envelope::encoded_bytes));
+        batch.add_message(meta, body, envelope, begins_packet);
     }
 }

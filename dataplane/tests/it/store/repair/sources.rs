@@ -247,3 +247,29 @@ fn a_recorded_ring_is_repaired_and_its_lap_ends() {
         assert_eq!(messages(folder, store), messages(folder, "other"));
     });
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_lost_morning_of_more_than_one_batch_becomes_one_run() {
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path();
+    let mut body = vec![0; 60_000];
+    for (name, first) in [("own", 15_001), ("other", 1_u64)] {
+        let mut store = SyncStore::create(&folder.join(name), SyncSettings::default()).unwrap();
+        store.stream_begin_key(StreamId(0), "cme-mdp3/r0");
+        for number in first..=15_100 {
+            body[..8].copy_from_slice(&number.to_le_bytes());
+            let at_ns = (i64::from(MONDAY_S) + number as i64) * 1_000_000_000;
+            store.append(&RecordMeta::message(StreamId(0), Side::A, number, at_ns), &body).unwrap();
+        }
+        store.close().unwrap();
+    }
+    into_part(folder, "own");
+
+    let printed = expect(folder, "store repair own other --check --time 2024-01-08T00:00:01..04:11:00", 0);
+    assert!(printed.contains("15000 messages stored"), "{printed}");
+    let repaired = sluice::store::Reader::open(&folder.join("own/part-0")).unwrap();
+    assert_eq!(repaired.streams().len(), 2);
+    // Only the second batch finds a gap.
+    assert!(printed.contains("gaps of the store were filled"), "{printed}");
+}

@@ -304,10 +304,12 @@ impl Importer {
     /// Finds the stored runs for the first `due` records.
     fn find_runs(&mut self, due: usize) -> Result<(), StoreError> {
         let mut of_runs: BTreeMap<usize, Vec<&Held>> = BTreeMap::new();
-        for (at, held) in self.held.iter().enumerate() {
-            if let Some(run) = held.run.filter(|run| at < due || of_runs.contains_key(run)) {
-                of_runs.entry(run).or_default().push(held);
+        let mut at = 0;
+        for records in self.held.chunk_by(|a, b| a.run == b.run) {
+            if let Some(run) = records[0].run.filter(|run| at < due || of_runs.contains_key(run)) {
+                of_runs.entry(run).or_default().extend(records);
             }
+            at += records.len();
         }
         for (run, records) in of_runs {
             let (run, session) = &mut self.runs[run];
