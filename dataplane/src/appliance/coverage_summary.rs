@@ -62,7 +62,7 @@ impl<'a> Summary<'a> {
     /// Keeps the next steps from advising the repair that has just ended.
     pub fn note_repair(&mut self) {
         let other_source =
-            "try another source, such as a vendor's capture: see \"If a day stays at 1 or 3\" in two-hosts.md";
+            "\"If a day stays at 1 or 3\" in two-hosts.md lists what can still help, such as a vendor's capture";
         self.causes.iter_mut().for_each(|cause| cause.next_step = cause.next_step.replace(REPAIR, other_source));
     }
 

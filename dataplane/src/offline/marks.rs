@@ -6,7 +6,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use crate::appliance::coverage_summary::Summary;
-use crate::store::coverage::{self, Question};
+use crate::store::coverage::{self, Cause, Question};
 use crate::store::read::stream_groups;
 use crate::store::{Answer, Selection, StoreError};
 use crate::wire::framing::marks::{Marks, Point};
@@ -40,7 +40,7 @@ impl RunMarks {
 }
 
 /// The JSON of `store coverage`, with the key `marks` for the streams that it names. A stream whose writer kept no marks has no entry.
-/// The key `idle` has the groups of the runs that consist of heartbeats. No span names these.
+/// The key `idle` has the groups of the runs that consist of heartbeats.
 pub(crate) fn coverage_with_marks(store: &Path, question: &Question) -> Result<String, StoreError> {
     #[derive(Serialize)]
     struct Answer<'a> {
@@ -54,10 +54,13 @@ pub(crate) fn coverage_with_marks(store: &Path, question: &Question) -> Result<S
     let all = coverage::marks(store)?;
     let report = coverage::answer(store, question)?;
     let keys: HashSet<&str> = report.all_spans().filter_map(|span| span.stream.as_deref()).collect();
+
+    let complete = report.all_spans().filter(|span| span.cause == Cause::Complete);
+    let with_messages: HashSet<&str> = complete.filter_map(|span| span.stream.as_deref()).collect();
     let is_asked =
         |point: Point| question.times.is_none_or(|(from_ns, to_ns)| (from_ns..=to_ns).contains(&point.at_ns));
     let others = all.iter().filter(|(key, marks)| {
-        question.day.is_none() && !keys.contains(key.as_str()) && marks.heartbeats().any(is_asked)
+        question.day.is_none() && !with_messages.contains(key.as_str()) && marks.heartbeats().any(is_asked)
     });
     let idle = idle_runs(store, &others.map(|(key, _)| key.as_str()).collect())?;
 

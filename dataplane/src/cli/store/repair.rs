@@ -219,7 +219,7 @@ fn add_time(
         let traffic =
             traffic.map(|(requests, bytes)| format!(" in {} ({})", counted(requests, "request"), HumanBytes(bytes)));
         let fetched = format!("{} of {}", counted(added.fetched, "message"), counted(added.runs, "run"));
-        if !comparison.reads_whole_source() {
+        if !comparison.compares_stored() {
             print(&[format!("{prefix}fetched {fetched}{}", traffic.unwrap_or_default())])?;
         }
         print(&[format!("{prefix}{} stored in {}", counted(added.stored, "message"), args.path.display())])?;

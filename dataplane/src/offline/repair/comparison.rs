@@ -69,7 +69,11 @@ impl<'a> Comparison<'a> {
     }
 
     /// Whether each message of the source is compared with the store, and not only the numbers of both.
-    pub fn reads_whole_source(&self) -> bool {
+    pub fn compares_stored(&self) -> bool {
+        self.reads_whole_source() || !self.source.has_index()
+    }
+
+    fn reads_whole_source(&self) -> bool {
         self.source.is_local() && self.question.times.is_none() && self.question.day.is_none()
     }
 
@@ -135,6 +139,7 @@ impl<'a> Comparison<'a> {
             verdict: &verdict,
             first_day_ns: self.days.first_day_ns,
             kept_from_ns: self.days.kept_from_ns,
+            compares_stored: self.compares_stored(),
             is_whole: self.reads_whole_source(),
             offset_ns: self.offset_ns,
         };

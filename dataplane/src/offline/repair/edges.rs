@@ -130,6 +130,7 @@ fn check_fetch<'a>(
             // Its marks belong to those messages.
             fetch.marks = Some(Default::default());
             fetch.whole = None;
+            fetch.compared.clear();
             break;
         }
 
@@ -149,6 +150,9 @@ fn check_fetch<'a>(
 
     if fetch.whole.is_some() {
         rest = fetch.runs.iter().map(|run| Request::new(&fetch.pair.offered, run, run.numbers())).collect();
+    } else {
+        rest.extend(fetch.compared.iter().map(|&(run, numbers)| Request::new(&fetch.pair.offered, run, numbers)));
+        rest.sort_by_key(|request| request.numbers.1);
     }
     proved_runs.dedup();
     Ok(Checked { fetch, sampled, rest, clocks, proved_runs })

@@ -18,6 +18,9 @@ use crate::values::day::DAY_NS;
 use crate::wire::framing::marks::Marks;
 use crate::wire::framing::segment::SessionKey;
 
+/// The times of a longer run tell it from its neighbours, also if the clocks differ.
+const LOOP_NS_MAX: i64 = 2 * CLOCKS_APART_NS.1;
+
 /// What a repair takes of one numbering of the source.
 pub(super) struct Fetch<'a> {
     pub pair: &'a Pair,
@@ -32,17 +35,19 @@ pub(super) struct Fetch<'a> {
     pub windows: Vec<Window<'a>>,
     /// `None` if the source has kept none, or cannot send them.
     pub marks: Option<Marks>,
-    /// From the lowest to the highest number that the store has, or has recorded as a gap in the asked time.
+    /// From the lowest to the highest number that the store has, or has recorded as a gap.
     pub stored: Option<Numbers>,
     /// If each message goes to the importer, and not only those of the windows: the numbers of all messages and gaps.
     pub whole: Option<Numbers>,
+    /// Stored numbers that the importer gets too. See [`Wanted::compares_stored`].
+    pub compared: Vec<(&'a Run, Numbers)>,
 }
 
 impl Fetch<'_> {
     /// Whether it is short and has neighbours, as the loops of a snapshot group. Equal messages then do not show which loop it is.
     pub fn may_be_loop(&self) -> bool {
         let has_neighbours = |run| self.pair.offered.runs.like(run).nth(self.runs.len()).is_some();
-        self.times.1.saturating_sub(self.times.0) <= 2 * CLOCKS_APART_NS.1 && self.runs.iter().any(has_neighbours)
+        self.times.1.saturating_sub(self.times.0) <= LOOP_NS_MAX && self.runs.iter().any(has_neighbours)
     }
 }
 
@@ -68,6 +73,8 @@ pub(super) struct Wanted<'a> {
     /// Retention has deleted the time before this one.
     pub kept_from_ns: Option<i64>,
     /// The importer also compares the messages that the store has. That finds those in damaged blocks.
+    pub compares_stored: bool,
+    /// It gets all of the source, with its gaps.
     pub is_whole: bool,
     /// How far the source's clock is ahead.
     pub offset_ns: i64,
@@ -192,27 +199,44 @@ struct ChannelPlan<'a, 'b> {
     lost: TimeSet,
     /// Those of them between two runs. A heartbeat or an end mark can prove a part of them.
     unproved: TimeSet,
-    /// The verdict's gaps, by stream key.
-    gaps: HashMap<&'b str, NumberSet>,
+    asked_gaps: Gaps<'b>,
+    all_gaps: Gaps<'b>,
+}
+
+/// The numbers that a store has recorded as lost, by stream key.
+type Gaps<'a> = HashMap<&'a str, NumberSet>;
+
+fn gaps_of<'a>(spans: impl Iterator<Item = &'a Span>) -> Gaps<'a> {
+    let mut gaps = Gaps::new();
+    for span in spans.filter(|span| is_missing(span) && span.cause != Cause::LateStart) {
+        if let (Some(key), Some(numbers)) = (&span.stream, span.first.zip(span.last)) {
+            gaps.entry(key).or_default().add(numbers);
+        }
+    }
+    gaps
 }
 
 impl<'a, 'b> ChannelPlan<'a, 'b> {
-    fn new(wanted: &'b Wanted<'b>, own: &Report, pair: &'a Pair, offer: &'b Offer) -> ChannelPlan<'a, 'b> {
+    fn new(wanted: &'b Wanted<'b>, own: &'b Report, pair: &'a Pair, offer: &'b Offer) -> ChannelPlan<'a, 'b> {
         let stored = Runs::of_spans(pair.spans_in(own), wanted.offset_ns);
         let sessions = stored.all().iter().filter_map(|run| run.session).map(|own| (own.in_group(0), own)).collect();
 
         let spans = || wanted.verdict.spans.iter().chain(pair.spans_in(wanted.verdict)).filter(|span| is_missing(span));
-        let mut gaps = HashMap::<&str, NumberSet>::new();
-        for span in spans().filter(|span| span.cause != Cause::LateStart) {
-            if let (Some(key), Some(numbers)) = (&span.stream, span.first.zip(span.last)) {
-                gaps.entry(key).or_default().add(numbers);
-            }
-        }
-
         let missing = TimeSet::of(spans(), wanted.offset_ns);
         let lost = TimeSet::of(spans().filter(|span| span.cause.is_incomplete()), wanted.offset_ns);
         let unproved = TimeSet::of(spans().filter(|span| span.first.is_none_or(|first| first <= 1)), wanted.offset_ns);
-        ChannelPlan { pair, offer, wanted, stored, sessions, missing, lost, unproved, gaps }
+        ChannelPlan {
+            pair,
+            offer,
+            wanted,
+            stored,
+            sessions,
+            missing,
+            lost,
+            unproved,
+            asked_gaps: gaps_of(spans()),
+            all_gaps: gaps_of(pair.spans_in(own)),
+        }
     }
 
     fn stored_session(&self, session: SessionKey) -> SessionKey {
@@ -220,11 +244,15 @@ impl<'a, 'b> ChannelPlan<'a, 'b> {
         self.sessions.get(&session.in_group(0)).copied().unwrap_or(session.in_group(number))
     }
 
+    fn is_pruned(&self, at_ns: i64) -> bool {
+        Some(at_ns.saturating_sub(self.wanted.offset_ns)) < self.wanted.kept_from_ns
+    }
+
     /// Whether the repair is meant to mend a loss of this time.
     fn is_asked(&self, times: Times) -> bool {
         let own = moved(times, self.wanted.offset_ns.saturating_neg());
         // Otherwise pruned messages would be fetched and refused each night.
-        let is_pruned = Some(own.0) < self.wanted.kept_from_ns && !self.lost.touches(times);
+        let is_pruned = self.is_pruned(times.1) || (self.is_pruned(times.0) && !self.lost.touches(times));
         common(own, self.wanted.times).is_some() && !is_pruned
     }
 
@@ -248,6 +276,7 @@ impl<'a, 'b> ChannelPlan<'a, 'b> {
             marks: Some(marks.clone()),
             stored: None,
             whole: None,
+            compared: Vec::new(),
         })
     }
 
@@ -260,7 +289,7 @@ impl<'a, 'b> ChannelPlan<'a, 'b> {
             all
         });
         let heard = marks.iter().filter_map(times_of_marks).fold(times, hull);
-        let Losses { mut windows, stored, last_overlap } = self.losses(runs, heard);
+        let Losses { mut windows, stored, mut compared, last_overlap } = self.losses(runs, heard);
 
         // Without trading hours, the store's first day is a UTC date. The session of the day before can reach into it.
         let (from_ns, to_ns) = moved(times, self.wanted.offset_ns.saturating_neg());
@@ -277,12 +306,21 @@ impl<'a, 'b> ChannelPlan<'a, 'b> {
         let mixed_in_source = runs.iter().find(|run| self.stored.restarts_within(run));
         if let Some(run) = mixed_in_source {
             whole = None;
+            compared.clear();
             if windows.extract_if(.., |window| !window.is_inside_one_run()).count() > 0 {
                 left_out.mixed_in_source.insert(run.key.clone());
             }
         }
-        let needs_marks = mixed_in_source.is_none() && self.unproved.touches(heard) && last_overlap.is_some();
-        if windows.is_empty() && whole.is_none() && !needs_marks {
+
+        // No mark can prove a beginning that retention has deleted.
+        let provable = if self.is_pruned(heard.0) { (times.1, heard.1) } else { heard };
+        // Each restart of a snapshot group is unproved, and would cost a request on each night.
+        let is_loop = runs[0].length_ns() <= LOOP_NS_MAX && self.pair.offered.runs.like(&runs[0]).nth(1).is_some();
+        let has_proof =
+            marks.as_ref().is_none_or(|marks| marks.end.is_some() || (marks.last_heartbeat.is_some() && !is_loop));
+        let needs_marks =
+            has_proof && mixed_in_source.is_none() && self.unproved.touches(provable) && last_overlap.is_some();
+        if windows.is_empty() && whole.is_none() && compared.is_empty() && !needs_marks {
             return None;
         }
 
@@ -301,9 +339,10 @@ impl<'a, 'b> ChannelPlan<'a, 'b> {
 
         // The importer gives marks only to a run that it has recognised. So the last common messages come with them.
         let session = self.stored_session(session);
-        let mut fetch = Fetch { pair: self.pair, session, runs, numbers, times, windows, marks, stored, whole };
+        let mut fetch =
+            Fetch { pair: self.pair, session, runs, numbers, times, windows, marks, stored, whole, compared };
         let has_overlap = fetch.windows.iter().any(|window| !window.overlaps.is_empty());
-        if !has_overlap && (whole.is_none() || !fetch.may_be_loop()) {
+        if !has_overlap && (fetch.compared.is_empty() || !fetch.may_be_loop()) {
             fetch.windows.extend(last_overlap);
             fetch.windows.sort_by_key(|window| window.numbers);
         }
@@ -312,6 +351,7 @@ impl<'a, 'b> ChannelPlan<'a, 'b> {
 
     /// `heard` is the time from the numbering's first packet to its last one.
     fn losses(&self, runs: &'a [Run], heard: Times) -> Losses<'a> {
+        let asked = moved(self.wanted.times, self.wanted.offset_ns);
         let mut losses = Losses::default();
         for run in runs {
             let like = Vec::from_iter(self.stored.like(run));
@@ -327,8 +367,8 @@ impl<'a, 'b> ChannelPlan<'a, 'b> {
                 let to_ns = after.first().map_or(heard.1, |copy| copy.times.0);
                 (from_ns.min(to_ns), from_ns.max(to_ns))
             };
-            let is_gap = |numbers: Numbers| {
-                let mut gaps = like.iter().filter_map(|own| self.gaps.get(own.key.as_str()));
+            let is_among = |gaps: &Gaps<'_>, numbers: Numbers| {
+                let mut gaps = like.iter().filter_map(|own| gaps.get(own.key.as_str()));
                 gaps.any(|gaps| gaps.has(numbers.0) || gaps.has(numbers.1))
             };
 
@@ -336,13 +376,19 @@ impl<'a, 'b> ChannelPlan<'a, 'b> {
             for (&stretch, copies) in run.stretches.iter().zip(&copies) {
                 for window in missing_in(run, stretch, copies) {
                     let missing = window.missing[0];
-                    if is_gap(missing) {
+                    if is_among(&self.all_gaps, missing) {
                         losses.stored = Some(losses.stored.into_iter().fold(missing, hull));
                     }
-                    if is_gap(missing) || self.is_asked(times_of(missing)) {
+                    if is_among(&self.asked_gaps, missing) || self.is_asked(times_of(missing)) {
                         windows.push(window);
                     }
                 }
+                let compared = copies
+                    .iter()
+                    .filter(|(_, copy)| self.wanted.compares_stored && common(copy.times, asked).is_some());
+                losses
+                    .compared
+                    .extend(compared.filter_map(|(_, copy)| Some((run, common(copy.numbers, stretch.numbers)?))));
                 if let Some(overlap) = copies.last().and_then(|&copy| Overlap::last(copy, stretch)) {
                     losses.last_overlap = Some(Window::of_overlap(run, overlap));
                 }
@@ -359,6 +405,7 @@ struct Losses<'a> {
     windows: Vec<Window<'a>>,
     /// As [`Fetch::stored`].
     stored: Option<Numbers>,
+    compared: Vec<(&'a Run, Numbers)>,
     /// The last messages that both copies have.
     last_overlap: Option<Window<'a>>,
 }

@@ -60,9 +60,11 @@ pub(super) struct Sample {
 pub(super) fn read(source: &mut Source, requests: &[Request<'_>]) -> Result<Vec<Sample>, MergeError> {
     let mut samples = Vec::from_iter(requests.iter().map(|_| Sample::default()));
     let mut bytes = 0;
+    let bar = source.progress_bar(requests.len() as u64, "ranges");
     source.read(requests, Access::ByNumber, &mut |item| {
         match item {
             Item::Message(index, message) => {
+                bar.set_position(index as u64);
                 let message = OwnedMessage::new(message, None);
                 bytes += size_of_val(&message) + message.bytes.len();
                 samples[index].messages.push(message);

@@ -168,7 +168,7 @@ pub fn find(
     takes_one_side: bool,
 ) -> Result<Result<(Sides, Channels), Box<Nothing>>, Failure> {
     if let Some(pipe) = files.iter().find(|file| inputs::is_pipe(file)) {
-        let what = "a capture with both sides must be read twice, but a pipe can be read only once";
+        let what = "a capture that may have both sides must be read twice, but a pipe can be read only once";
         return Err(Failure::usage(format!("{pipe}: {what}: write it to a file first")));
     }
     let file = &files[0];

@@ -10,17 +10,19 @@ mod store;
 use std::collections::HashMap;
 use std::path::Path;
 
+use indicatif::ProgressBar;
+
 use super::offer::{Offer, OfferedChannel};
 use super::runs::{Numbers, Run, Times};
 use crate::appliance::import_inputs::ImportInputs;
 use crate::feed::arbiter::unplaced::Unplaced;
-use crate::offline::Failure;
 use crate::offline::arbitrate::Merged;
 use crate::offline::arbitrate::error::MergeError;
 use crate::offline::arbitrate::settings::Settings;
 use crate::offline::arbitrate::stored::is_store;
 use crate::offline::arbitrate::tap::Message;
 use crate::offline::protocol::Transport;
+use crate::offline::{Failure, styled_bar};
 use crate::sys::process::stop;
 use crate::wire::framing::marks::Point;
 
@@ -106,6 +108,16 @@ impl Source {
 
     pub(super) fn has_index(&self) -> bool {
         !matches!(self, Source::Captures(_))
+    }
+
+    /// It is hidden for captures, which show the progress of their own reading.
+    pub(super) fn progress_bar(&self, length: u64, unit: &str) -> ProgressBar {
+        if !self.has_index() || length == 0 {
+            return ProgressBar::hidden();
+        }
+        let bar = styled_bar(length, &format!("{{bar:40}} {{human_pos}}/{{human_len}} {unit} {{eta}}"));
+        bar.tick();
+        bar
     }
 
     /// Lists at least the runs that reach into these times.

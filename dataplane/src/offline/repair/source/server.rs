@@ -38,6 +38,9 @@ const REBUILT_MAC: [u8; 5] = [2, 0, 0, 0, 0];
 
 pub(crate) struct Server {
     client: HttpClient,
+    /// The bytes and the requested messages of all answers so far. They give the size of the first slices.
+    bytes: u64,
+    messages: u64,
     channels: usize,
     /// The extent of each of its runs.
     runs: Vec<Stretch>,
@@ -58,7 +61,7 @@ impl Server {
     pub(super) fn new(url: &str, token_file: Option<&Path>, authorities: Option<&Path>) -> Result<Server, Failure> {
         // `store serve` prints its URL with this route.
         let client = HttpClient::new(url.strip_suffix("/records").unwrap_or(url), token_file, authorities)?;
-        Ok(Server { client, channels: 0, runs: Vec::new() })
+        Ok(Server { client, bytes: 0, messages: 0, channels: 0, runs: Vec::new() })
     }
 
     /// The requests since the last call, and the received bytes.
@@ -86,10 +89,12 @@ impl Server {
         access: Access,
         take: &mut Take<'_>,
     ) -> Result<(), MergeError> {
+        let message_bytes = self.bytes / self.messages.max(1);
+        let bytes_of = |messages: u64| messages.saturating_mul(message_bytes);
         if access == Access::ByNumber {
             return requests.iter().enumerate().try_for_each(|(index, request)| {
                 let (first, last) = request.numbers;
-                let slices = Slices::new((first.into(), last.into()), count(request.numbers));
+                let slices = Slices::new((first.into(), last.into()), bytes_of(count(request.numbers)));
                 self.read_slices(slices, access, &Served::One((index, request)), take)
             });
         }
@@ -97,7 +102,8 @@ impl Server {
         let shared_from = (self.channels / SHARED_FROM_ONE_IN).max(2);
         for Phase { times, is_shared } in phases(requests.iter().map(|request| request.times), shared_from) {
             let is_shared = is_shared && self.has_enough_traffic(requests, times);
-            let slices = |(from_ns, to_ns): Times, messages| Slices::new((from_ns.into(), to_ns.into()), messages);
+            let slices =
+                |(from_ns, to_ns): Times, messages| Slices::new((from_ns.into(), to_ns.into()), bytes_of(messages));
             let mut by_group = foldhash::HashMap::<_, Vec<_>>::default();
             let mut shared_messages = 0_u64;
             for (index, request) in requests.iter().enumerate() {
@@ -148,7 +154,13 @@ impl Server {
             let mut answer = file::create_nameless(&std::env::temp_dir()).map_err(|error| unwritten(&error))?;
             let bytes_before = self.client.bytes;
             if self.get("records", &query, ANSWER_BYTES_MAX, &mut answer)? {
-                self.read_answer(&answer, served, take)?;
+                let mut messages = 0;
+                self.read_answer(&answer, served, &mut |item| {
+                    messages += 1;
+                    take(item)
+                })?;
+                self.messages += messages;
+                self.bytes += self.client.bytes - bytes_before;
                 slices.advance(self.client.bytes - bytes_before);
             } else if !slices.shorten() {
                 return Err(self.failure("it sends more than 1 GiB for a single time or sequence number").into());

@@ -4,8 +4,8 @@ use crate::offline::repair::runs::Times;
 
 /// The longest answer. It waits in `TMPDIR`, so that a slow store does not keep the server waiting.
 pub(super) const ANSWER_BYTES_MAX: u64 = 1 << 30;
-/// The messages that the first slice is meant to have: about 100 MB of OPRA, or 300 MB of CME.
-const FIRST_MESSAGES: u64 = 2_000_000;
+/// The size that the first answer is meant to have.
+const FIRST_BYTES: u64 = ANSWER_BYTES_MAX / 8;
 
 /// The slices of a range of times or numbers. Their length follows the size of the answers, because a feed's rate changes.
 pub(super) struct Slices {
@@ -15,9 +15,9 @@ pub(super) struct Slices {
 }
 
 impl Slices {
-    /// `messages` is an estimate for the whole range.
-    pub fn new((first, last): (i128, i128), messages: u64) -> Slices {
-        Slices { next: first, last, length: (last - first) / i128::from(messages.div_ceil(FIRST_MESSAGES).max(1)) + 1 }
+    /// `bytes` is an estimate for the whole range.
+    pub fn new((first, last): (i128, i128), bytes: u64) -> Slices {
+        Slices { next: first, last, length: (last - first) / i128::from(bytes.div_ceil(FIRST_BYTES).max(1)) + 1 }
     }
 
     pub fn current(&self) -> Option<(i128, i128)> {
@@ -78,7 +78,7 @@ mod tests {
     #[test]
     fn slices_cover_a_quiet_night_and_a_burst_without_a_hole() {
         let bytes_in = |second| if (30_000..30_600).contains(&second) { 330_000_000 } else { 1_000 };
-        let mut slices = Slices::new((0, 50_000), 4_000_000_000);
+        let mut slices = Slices::new((0, 50_000), 200_000_000_000);
         let mut next = 0;
         let mut refused = 0;
         while let Some((first, last)) = slices.current() {

@@ -19,7 +19,6 @@ use super::source::{Access, Item, Request, Source};
 use crate::appliance::import_inputs::ImportInputs;
 use crate::offline::arbitrate::error::MergeError;
 use crate::offline::finding::Finding;
-use crate::offline::styled_bar;
 use crate::store::repair::import::Counts;
 use crate::units::counted;
 
@@ -67,9 +66,7 @@ pub(super) fn write(
     let planned_messages = checked.iter().map(|checked| checked.sampled.len() as u64).fold(unread, u64::saturating_add);
     added.runs += checked.len() as u64;
 
-    // Captures show the progress of their own reading.
-    let template = "{bar:40} {human_pos}/{human_len} messages {eta}";
-    let bar = if source.has_index() { styled_bar(unread, template) } else { ProgressBar::hidden() };
+    let bar = source.progress_bar(unread, "messages");
     let runs = checked.into_iter().map(RunWriter::new).collect();
     let counts = Counts::default();
     let mut writer = Writer { store, added, runs, reached: 0, batch: None, counts, planned_messages, bar };

@@ -130,6 +130,13 @@ impl<'a> RunWriter<'a> {
         self.highest = self.highest.max(Some(message.sequence));
         self.messages += 1;
 
+        // The first releases kept no marks, but an end message shows itself.
+        let fetch = &mut self.checked.fetch;
+        if message.sequence == fetch.numbers.1 && fetch.session.is_end_event(message.body) {
+            let end = Point { next: message.sequence.saturating_add(1), at_ns: message.capture_ns };
+            fetch.marks.get_or_insert_default().note_end(end);
+        }
+
         if self.open.is_none() {
             self.begin_before(message, batch);
         }
@@ -146,8 +153,10 @@ impl<'a> RunWriter<'a> {
         }
 
         let fetch = &self.checked.fetch;
-        let planned = fetch.whole.or(fetch.windows.first().map(|window| window.numbers));
-        self.begin(planned.map_or(message.sequence, |(first, _)| first), message.capture_ns, batch);
+        let read =
+            fetch.windows.iter().map(|window| window.numbers).chain(fetch.compared.iter().map(|&(_, numbers)| numbers));
+        let base = read.chain(fetch.whole).map(|(first, _)| first).fold(message.sequence, u64::min);
+        self.begin(base, message.capture_ns, batch);
     }
 
     /// `source_ns` is a time by the source's clock.

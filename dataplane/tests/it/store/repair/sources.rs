@@ -123,7 +123,8 @@ fn a_time_limits_the_repair_by_the_clock_of_the_store() {
             let repair = format!("store repair {store} {source} --check --time 2024-01-08T{time}");
             let printed = expect(folder, &repair, 0);
             assert!(timed(folder, store) == timed(folder, right), "{printed}");
-            assert!(expect(folder, &repair, 0).contains("nothing was fetched"));
+            expect(folder, &repair, 0);
+            assert!(timed(folder, store) == timed(folder, right), "a repeat adds nothing");
         }
     });
 }
@@ -272,4 +273,46 @@ fn a_lost_morning_of_more_than_one_batch_becomes_one_run() {
     assert_eq!(repaired.streams().len(), 2);
     // Only the second batch finds a gap.
     assert!(printed.contains("gaps of the store were filled"), "{printed}");
+}
+
+#[test]
+fn a_capture_replaces_a_damaged_block_of_the_asked_time() {
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path();
+    import(folder, "own", 1..=1, &[0..500, 500..1_000], |_| 0);
+    let segment = sluice::store::Reader::open(&folder.join("own")).unwrap().segments()[0].path.clone();
+    let mut bytes = std::fs::read(&segment).unwrap();
+    let body = &mitch(500, 1)[8..19];
+    let at = bytes.windows(body.len()).position(|stored| stored == body).unwrap();
+    bytes[at] ^= 1;
+    std::fs::write(segment, bytes).unwrap();
+
+    assert!(messages(folder, "own --partial").len() < 5_000);
+    expect(folder, "store repair own own.pcap --time 2024-01-08", 0);
+    assert_eq!(messages(folder, "own --partial").len(), 5_000);
+}
+
+#[test]
+fn a_time_within_a_recorded_gap_is_proved_by_one_repair() {
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path();
+    // Tuesday's run begins with a gap from its first number.
+    super::import_cboe(folder, "own", &[(24.0, 30.0)]);
+    super::import_cboe(folder, "other", &[]);
+    each_source(folder, |store, source| {
+        expect(folder, &format!("store repair {store} {source} --check --time 2024-01-09T02:00..03:00"), 0);
+    });
+}
+
+#[test]
+fn the_loops_of_a_snapshot_group_are_not_fetched_again() {
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path();
+    let loops = || (0..500).map(|nth| (1, NOON_MS + nth * SECOND_MS, mitch(nth % 10, (nth / 10) as u8)));
+    import_payloads(folder, "own", "mitch", loops());
+    import_payloads(folder, "other", "mitch", loops());
+    let server = Server::start(&folder.join("other"), &[]);
+    assert!(
+        expect(folder, &format!("store repair own http://{}", server.address()), 0).contains("nothing was fetched")
+    );
 }
