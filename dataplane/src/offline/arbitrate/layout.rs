@@ -1,15 +1,19 @@
 //! The first reading of a merge. It finds the protocol, the channels, the sides, and the offset between their clocks.
 
+use std::net::SocketAddr;
+
+use foldhash::HashSet;
+
 use super::error::MergeError;
 use super::settings::Settings;
 use super::stored::Store;
-use super::tap::KeptChannels;
 use crate::feed::channels::{Channels, ClockOffset, Survey};
 use crate::offline::protocol::{self, Transport};
 use crate::offline::sides::one_file::{self, Sides};
 use crate::offline::{Failure, inputs, sides};
 use crate::store::read::known_channels;
 use crate::units::Side;
+use crate::wire::framing::segment::SessionKey;
 
 /// The files of each side from which the protocol is detected.
 const SAMPLED_MAX: usize = 8;
@@ -24,6 +28,14 @@ pub struct Layout {
     pub offset: ClockOffset,
     /// If the merge leaves out all other channels.
     pub kept: Option<KeptChannels>,
+}
+
+/// The channels that a merge reads.
+#[derive(Clone, Default)]
+pub(crate) struct KeptChannels {
+    pub sessions: HashSet<SessionKey>,
+    /// For the datagrams that have no packet of the feed.
+    pub groups: HashSet<SocketAddr>,
 }
 
 impl Layout {

@@ -3,7 +3,8 @@
 mod equal_packets;
 pub mod error;
 pub mod for_gaps;
-mod layout;
+pub(super) mod for_repair;
+pub(super) mod layout;
 mod limits;
 pub mod merge;
 pub(super) mod output;

@@ -1,17 +1,7 @@
-//! A merge of captures that gives its result to the caller, and stores nothing. A repair reads its captures this way, several times.
+//! Gives the result of a merge to the caller, as events.
 
-use std::net::SocketAddr;
-
-use foldhash::HashSet;
-
-use super::error::MergeError;
-use super::layout::{self, Layout};
-use super::settings::Settings;
-use super::{Merged, merge_inputs};
-use crate::appliance::import_inputs::ImportInputs;
 use crate::feed::arbiter::Arrival;
 use crate::feed::arbiter::unplaced::Unplaced;
-use crate::offline::path_kind::with_folders;
 use crate::store::NO_TIME;
 use crate::units::{CaptureClock, Side, StreamId};
 use crate::wire::framing::envelope::Envelope;
@@ -60,46 +50,6 @@ pub(crate) enum Event<'a> {
 
 /// Returns false to end the reading.
 pub(crate) type Take<'a> = dyn FnMut(Event<'_>) -> bool + 'a;
-
-/// The channels that a merge reads.
-#[derive(Clone, Default)]
-pub(crate) struct KeptChannels {
-    pub sessions: HashSet<SessionKey>,
-    /// For the datagrams that have no packet of the feed.
-    pub groups: HashSet<SocketAddr>,
-}
-
-/// Captures after their first reading. Each further reading gives a run the same session and number.
-pub(crate) struct Captures {
-    pub settings: Settings,
-    paths: [Vec<String>; 2],
-    layout: Layout,
-}
-
-impl Captures {
-    pub fn open(settings: Settings) -> Result<Captures, MergeError> {
-        let settings = Settings { takes_one_side: true, ..settings };
-        let paths = [with_folders(&settings.paths[0])?, Vec::new()];
-        let mut layout = layout::find(&settings, &paths, &mut [None, None])?;
-
-        // These lines are about the flags of an import, and about its new channels.
-        layout.channels.notes.clear();
-        layout.channels.warnings.clear();
-        Ok(Captures { settings, paths, layout })
-    }
-
-    pub fn keep(&mut self, channels: KeptChannels) {
-        self.layout.kept = Some(channels);
-    }
-
-    pub fn read(&self, take: &mut Take<'_>) -> Result<Merged, MergeError> {
-        merge_inputs(&self.settings, self.paths.clone(), [None, None], self.layout.clone(), Some(take))
-    }
-
-    pub fn add_to(&self, import: &mut ImportInputs) {
-        self.paths[0].iter().for_each(|path| import.add_path(path.as_ref(), self.settings.trailer));
-    }
-}
 
 /// Turns the calls of the arbiter into events.
 pub(crate) struct Tap<'a> {

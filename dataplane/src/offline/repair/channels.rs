@@ -7,15 +7,15 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use super::offer::{OfferedChannel, shares_group};
-use super::runs::{Run, Runs, Stretch, common, count, widened};
 use super::sample::{self, Agreement, Clock};
 use super::source::{Request, Source};
-use super::window::{OVERLAP, Overlap};
 use crate::feed::channels::known::KnownChannel;
 use crate::offline::arbitrate::error::MergeError;
 use crate::store::coverage::{Channel, Report, Span, addresses};
 use crate::store::parse_key;
 use crate::store::read::known_channels;
+use crate::store::repair::difference::runs::{Run, Runs, Stretch, common, count, widened};
+use crate::store::repair::difference::window::{OVERLAP, Overlap};
 use crate::units::NANOS_PER_SECOND;
 use crate::wire::framing::segment::{Protocol, SessionKey};
 

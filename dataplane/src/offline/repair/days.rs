@@ -4,8 +4,8 @@ use std::path::Path;
 
 use super::limit::Limit;
 use super::plan::is_missing;
-use super::runs::{CLOCKS_APART_NS, Times, hull};
 use crate::store::coverage::{self, ALL_TIMES, AskedDay, Cause, Question, Report};
+use crate::store::repair::difference::runs::{CLOCKS_APART_NS, Times, hull};
 use crate::store::{Answer, QueryResult, Selection, StoreError};
 use crate::values::day::{DAY_NS, Day};
 

@@ -6,14 +6,14 @@ use std::collections::VecDeque;
 use std::path::Path;
 
 use super::plan::Fetch;
-use super::runs::{Numbers, Times, count, head, hull, tail};
 use super::sample::{self, Agreement, Clock, OwnedMessage, Sample};
 use super::source::{Request, Source};
-use super::window::Window;
 use crate::offline::Failure;
 use crate::offline::arbitrate::error::MergeError;
 use crate::offline::finding::Finding;
 use crate::store::parse_key;
+use crate::store::repair::difference::runs::{Numbers, Times, count, head, hull, tail};
+use crate::store::repair::difference::window::Window;
 
 /// The most numbers of a short window. A run has up to 96 windows, and these must fit into memory together.
 pub(super) const SHORT_MAX: u64 = 4096;

@@ -3,11 +3,11 @@
 //! A gap between stored messages is never cut: the verdict counts all of its time as incomplete until it is filled.
 
 use super::edges::{Checked, PACKET_NUMBERS, SHORT_MAX};
-use super::runs::{Numbers, Times, common, count};
 use super::sample;
 use super::source::{Access, Item, Request, Source};
 use crate::offline::arbitrate::error::MergeError;
 use crate::offline::arbitrate::tap::Message;
+use crate::store::repair::difference::runs::{Numbers, Times, common, count};
 use crate::values::day::DAY_NS;
 
 #[derive(Clone, Copy)]

@@ -14,8 +14,6 @@ mod edges;
 mod limit;
 mod offer;
 pub mod plan;
-mod runs;
 mod sample;
 pub mod source;
-mod window;
 pub mod writer;

@@ -4,9 +4,9 @@ use std::collections::HashMap;
 
 use serde::Deserialize;
 
-use super::runs::{Numbers, Runs, Stretch, Times, hull};
 use crate::offline::marks::RunMarks;
 use crate::store::coverage::addresses;
+use crate::store::repair::difference::runs::{Numbers, Runs, Stretch, Times, hull};
 use crate::store::{RING_PREFIX, parse_key};
 use crate::wire::framing::marks::Marks;
 use crate::wire::framing::segment::SessionKey;

@@ -6,11 +6,13 @@ use std::collections::{BTreeSet, HashMap};
 
 use super::channels::Pair;
 use super::offer::Offer;
-use super::runs::{CLOCKS_APART_NS, Numbers, Run, Runs, Times, common, hull, moved, times_of_marks};
-use super::window::{Overlap, Window, join_near, missing_in};
 use crate::config::capture::hours::joined;
 use crate::offline::finding::Finding;
 use crate::store::coverage::{Cause, Report, Span, State};
+use crate::store::repair::difference::runs::{
+    CLOCKS_APART_NS, Numbers, Run, Runs, Times, common, hull, moved, times_of_marks,
+};
+use crate::store::repair::difference::window::{Overlap, Window, join_near, missing_in};
 use crate::store::streams::number_set::NumberSet;
 use crate::store::{parse_key, some_keys};
 use crate::units::counted;

@@ -3,11 +3,11 @@
 use std::path::Path;
 
 use super::source::{Access, Item, Request, Source};
-use super::window::Overlap;
 use crate::offline::Failure;
 use crate::offline::arbitrate::error::MergeError;
 use crate::offline::arbitrate::tap::Message;
 use crate::offline::shown::failure;
+use crate::store::repair::difference::window::Overlap;
 use crate::store::{Answer, QueryResult, RecordKind, Selection};
 use crate::units::NANOS_PER_SECOND;
 use crate::wire::framing::envelope::Envelope;

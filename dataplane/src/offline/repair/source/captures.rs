@@ -8,20 +8,22 @@ use super::{Access, Item, Request, RunRequests, Take, check_stop};
 use crate::feed::channels::known::Known;
 use crate::offline::arbitrate::Merged;
 use crate::offline::arbitrate::error::MergeError;
+use crate::offline::arbitrate::for_repair;
+use crate::offline::arbitrate::layout::KeptChannels;
 use crate::offline::arbitrate::settings::Settings;
-use crate::offline::arbitrate::tap::{self, Event, KeptChannels};
+use crate::offline::arbitrate::tap::Event;
 use crate::offline::protocol::Transport;
 use crate::offline::repair::offer::{Offer, OfferedChannel, shares_group};
-use crate::offline::repair::runs::{Runs, Stretch, Times, common, hull};
 use crate::store::coverage::addresses;
 use crate::store::read::known_channels;
+use crate::store::repair::difference::runs::{Runs, Stretch, Times, common, hull};
 use crate::store::stream_key;
 use crate::units::Side;
 use crate::wire::framing::marks::Marks;
 use crate::wire::framing::segment::SessionKey;
 
 pub(crate) struct Captures {
-    pub(super) files: tap::Captures,
+    pub(super) files: for_repair::Captures,
     pub(super) last_merge: Option<Merged>,
 }
 
@@ -49,7 +51,7 @@ impl Captures {
         let mut settings = Settings::of(vec![path.into()], protocol);
         settings.named.known = known_channels::known(target).map_err(MergeError::Store)?;
         settings.named.pairs = pairs_of(&settings.named.known);
-        Ok(Captures { files: tap::Captures::open(settings)?, last_merge: None })
+        Ok(Captures { files: for_repair::Captures::open(settings)?, last_merge: None })
     }
 
     pub(super) fn offer(&mut self) -> Result<Offer, MergeError> {

@@ -13,7 +13,6 @@ use std::path::Path;
 use indicatif::ProgressBar;
 
 use super::offer::{Offer, OfferedChannel};
-use super::runs::{Numbers, Run, Times};
 use crate::appliance::import_inputs::ImportInputs;
 use crate::feed::arbiter::unplaced::Unplaced;
 use crate::offline::arbitrate::Merged;
@@ -23,6 +22,7 @@ use crate::offline::arbitrate::stored::is_store;
 use crate::offline::arbitrate::tap::Message;
 use crate::offline::protocol::Transport;
 use crate::offline::{Failure, styled_bar};
+use crate::store::repair::difference::runs::{Numbers, Run, Times};
 use crate::sys::process::stop;
 use crate::wire::framing::marks::Point;
 

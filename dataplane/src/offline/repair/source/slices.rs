@@ -1,6 +1,6 @@
 //! Divides a long loss into requests whose answers have a bounded size. No I/O.
 
-use crate::offline::repair::runs::Times;
+use crate::store::repair::difference::runs::Times;
 
 /// The longest answer. It waits in `TMPDIR`, so that a slow store does not keep the server waiting.
 pub(super) const ANSWER_BYTES_MAX: u64 = 1 << 30;

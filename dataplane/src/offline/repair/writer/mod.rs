@@ -14,11 +14,11 @@ use indicatif::ProgressBar;
 use self::batch::Batch;
 use self::run::RunWriter;
 use super::edges::Checked;
-use super::runs::{Times, count};
 use super::source::{Access, Item, Request, Source};
 use crate::appliance::import_inputs::ImportInputs;
 use crate::offline::arbitrate::error::MergeError;
 use crate::offline::finding::Finding;
+use crate::store::repair::difference::runs::{Times, count};
 use crate::store::repair::import::Counts;
 use crate::units::counted;
 

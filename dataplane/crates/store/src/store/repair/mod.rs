@@ -4,6 +4,8 @@
 //! If the store's writer runs in another process, these messages reach it through the [`inbox`].
 //! A damaged manifest is another matter: `coverage/manifest/maintenance.rs` rebuilds it.
 
+#[cfg(feature = "cli")]
+pub mod difference;
 #[cfg(feature = "capture")]
 pub mod import;
 pub mod inbox;

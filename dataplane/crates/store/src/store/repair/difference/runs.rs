@@ -12,54 +12,54 @@ use crate::wire::framing::segment::SessionKey;
 
 /// The least and the most that the clocks of two hosts may differ unmeasured. In between, it is a quarter of the shorter run.
 /// The most covers the 37 s between TAI and UTC, and is less than CFE's pause between two runs.
-pub(super) const CLOCKS_APART_NS: (i64, i64) = (NANOS_PER_SECOND, 60 * NANOS_PER_SECOND);
+pub const CLOCKS_APART_NS: (i64, i64) = (NANOS_PER_SECOND, 60 * NANOS_PER_SECOND);
 
 /// The first and the last number of some messages.
-pub(super) type Numbers = (u64, u64);
+pub type Numbers = (u64, u64);
 /// The first and the last capture time.
-pub(super) type Times = (i64, i64);
+pub type Times = (i64, i64);
 
-pub(super) fn hull<T: Ord>(a: (T, T), b: (T, T)) -> (T, T) {
+pub fn hull<T: Ord>(a: (T, T), b: (T, T)) -> (T, T) {
     (a.0.min(b.0), a.1.max(b.1))
 }
 
 /// The part that two ranges share.
-pub(super) fn common<T: Ord>(a: (T, T), b: (T, T)) -> Option<(T, T)> {
+pub fn common<T: Ord>(a: (T, T), b: (T, T)) -> Option<(T, T)> {
     Some((a.0.max(b.0), a.1.min(b.1))).filter(|(first, last)| first <= last)
 }
 
-pub(super) fn count((first, last): Numbers) -> u64 {
+pub fn count((first, last): Numbers) -> u64 {
     (last - first).saturating_add(1)
 }
 
 /// At most so many numbers from the beginning of a range.
-pub(super) fn head((first, last): Numbers, most: u64) -> Numbers {
+pub fn head((first, last): Numbers, most: u64) -> Numbers {
     (first, first.saturating_add(most - 1).min(last))
 }
 
 /// At most so many numbers from its end.
-pub(super) fn tail((first, last): Numbers, most: u64) -> Numbers {
+pub fn tail((first, last): Numbers, most: u64) -> Numbers {
     (last.saturating_sub(most - 1).max(first), last)
 }
 
-pub(super) fn moved((from_ns, to_ns): Times, by_ns: i64) -> Times {
+pub fn moved((from_ns, to_ns): Times, by_ns: i64) -> Times {
     (from_ns.saturating_add(by_ns), to_ns.saturating_add(by_ns))
 }
 
-pub(super) fn widened((from_ns, to_ns): Times, by_ns: i64) -> Times {
+pub fn widened((from_ns, to_ns): Times, by_ns: i64) -> Times {
     (from_ns.saturating_sub(by_ns), to_ns.saturating_add(by_ns))
 }
 
 /// Messages without a gap.
 #[derive(Clone, Copy)]
-pub(super) struct Stretch {
+pub struct Stretch {
     pub numbers: Numbers,
     pub times: Times,
 }
 
 /// The messages that one copy has of a run.
 #[derive(Clone)]
-pub(super) struct Run {
+pub struct Run {
     pub key: String,
     /// `None` for a protocol that this process does not know.
     pub session: Option<SessionKey>,
@@ -69,7 +69,7 @@ pub(super) struct Run {
 }
 
 /// The times of a run's heartbeats and its end mark.
-pub(super) fn times_of_marks(marks: &Marks) -> Option<Times> {
+pub fn times_of_marks(marks: &Marks) -> Option<Times> {
     marks.heartbeats().chain(marks.end).map(|point| (point.at_ns, point.at_ns)).reduce(hull)
 }
 
@@ -136,7 +136,7 @@ impl Run {
 
 /// One copy's runs of a channel. A snapshot group has 100,000 in a day, so they are searched by time.
 #[derive(Default)]
-pub(super) struct Runs {
+pub struct Runs {
     /// In the order of their beginnings.
     runs: Vec<Run>,
     /// For each run, the latest end among it and those before it.

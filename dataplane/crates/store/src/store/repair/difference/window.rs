@@ -6,13 +6,13 @@ use super::runs::{Numbers, Run, Stretch, common, head, hull, tail};
 
 /// The stored messages on each side of a loss that are fetched with it. They show that both runs are the same.
 /// With the largest packets of 1,500 bytes, three losses then take less than 0.6 MB.
-pub(super) const OVERLAP: u64 = 64;
+pub const OVERLAP: u64 = 64;
 /// Losses with fewer messages between them share a request, because a request costs about as much as these messages.
 const NEAR: u64 = 256;
 /// The most requests for one run. More losses share a request across the shortest stretches between them.
 const REQUESTS_MAX: usize = 96;
 
-pub(super) struct Window<'a> {
+pub struct Window<'a> {
     /// The source's run.
     pub run: &'a Run,
     pub numbers: Numbers,
@@ -23,7 +23,7 @@ pub(super) struct Window<'a> {
 }
 
 /// Numbers that both copies have.
-pub(super) struct Overlap {
+pub struct Overlap {
     /// Of the store's stream.
     pub key: String,
     pub numbers: Numbers,
@@ -42,11 +42,7 @@ impl Overlap {
 }
 
 /// A window for each part of a stretch that its stored copies lack.
-pub(super) fn missing_in<'a>(
-    run: &'a Run,
-    stretch: Stretch,
-    copies: &[(&str, Stretch)],
-) -> impl Iterator<Item = Window<'a>> {
+pub fn missing_in<'a>(run: &'a Run, stretch: Stretch, copies: &[(&str, Stretch)]) -> impl Iterator<Item = Window<'a>> {
     let mut highest: Option<(&str, Stretch)> = None;
     copies.iter().copied().map(Some).chain([None]).filter_map(move |after| {
         let before = highest;
@@ -90,7 +86,7 @@ impl<'a> Window<'a> {
 }
 
 /// Joins windows of one run until they are few, and no number lies in two of them.
-pub(super) fn join_near(mut windows: Vec<Window<'_>>) -> Vec<Window<'_>> {
+pub fn join_near(mut windows: Vec<Window<'_>>) -> Vec<Window<'_>> {
     windows.sort_by_key(|window| window.numbers);
     let distances = windows.windows(2).map(|two| two[1].numbers.0.saturating_sub(two[0].numbers.1));
     let mut cuts = Vec::from_iter(distances.zip(1..).filter(|&(distance, _)| distance > NEAR));

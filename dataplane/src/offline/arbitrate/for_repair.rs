@@ -1,0 +1,41 @@
+//! The merge for `store repair`. It stores nothing, and can read the same captures several times.
+
+use super::error::MergeError;
+use super::layout::{self, KeptChannels, Layout};
+use super::settings::Settings;
+use super::tap::Take;
+use super::{Merged, merge_inputs};
+use crate::appliance::import_inputs::ImportInputs;
+use crate::offline::path_kind::with_folders;
+
+/// Captures after their first reading. Each further reading gives a run the same session and number.
+pub(crate) struct Captures {
+    pub settings: Settings,
+    paths: [Vec<String>; 2],
+    layout: Layout,
+}
+
+impl Captures {
+    pub fn open(settings: Settings) -> Result<Captures, MergeError> {
+        let settings = Settings { takes_one_side: true, ..settings };
+        let paths = [with_folders(&settings.paths[0])?, Vec::new()];
+        let mut layout = layout::find(&settings, &paths, &mut [None, None])?;
+
+        // These lines are about the flags of an import, and about its new channels.
+        layout.channels.notes.clear();
+        layout.channels.warnings.clear();
+        Ok(Captures { settings, paths, layout })
+    }
+
+    pub fn keep(&mut self, channels: KeptChannels) {
+        self.layout.kept = Some(channels);
+    }
+
+    pub fn read(&self, take: &mut Take<'_>) -> Result<Merged, MergeError> {
+        merge_inputs(&self.settings, self.paths.clone(), [None, None], self.layout.clone(), Some(take))
+    }
+
+    pub fn add_to(&self, import: &mut ImportInputs) {
+        self.paths[0].iter().for_each(|path| import.add_path(path.as_ref(), self.settings.trailer));
+    }
+}
