@@ -175,13 +175,12 @@ fn add_difference(args: &Args, source: &str, question: &Question, stored: &mut u
     };
     let mut comparison = Comparison::new(&args.path, opened, question, args.protocol.fixed())?;
     let mut has_fault = report("", &comparison.channels_left_out());
-    if let Some((from_ns, to_ns)) = comparison.older_times() {
+    if let Some(from_ns) = comparison.older_from_ns() {
         let [store, source] = [&*args.path.to_string_lossy(), &without_secrets(source)].map(quoted);
         warn(&format!(
             "the source has messages from before this store's first trading day. Retention deletes in the order of writing, so they \
-             would outlast newer days. To add them anyway: sluice store repair {store} {source} --time {}..{}",
-            time_text(from_ns),
-            time_text(to_ns)
+             would outlast newer days. To add them anyway: sluice store repair {store} {source} --time {}..",
+            time_text(from_ns)
         ));
     }
 

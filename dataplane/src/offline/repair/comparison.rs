@@ -103,12 +103,12 @@ impl<'a> Comparison<'a> {
         self.paired.pairs.iter().flat_map(|pair| pair.offered.runs.all()).map(|run| run.times).reduce(hull)
     }
 
-    /// The time that the source has from before the store's first trading day, if the repair leaves it out.
-    pub fn older_times(&self) -> Option<Times> {
+    /// The time of the source's first message, if the repair leaves it out because it lies before the store's first trading day.
+    pub fn older_from_ns(&self) -> Option<i64> {
         let first_day_ns = self.days.first_day_ns.filter(|_| self.days.kept_from_ns.is_none())?;
         let (first_ns, _) = moved(self.offered_times()?, self.offset_ns.saturating_neg());
         let is_older = first_ns.saturating_add(CLOCKS_APART_NS.1) < self.oldest_ns;
-        (is_older && first_ns.max(self.days.compared.0) < first_day_ns).then_some((first_ns, first_day_ns))
+        (is_older && first_ns.max(self.days.compared.0) < first_day_ns).then_some(first_ns)
     }
 
     /// The question for all days before the judged one together.
