@@ -62,8 +62,20 @@ impl<T: Copy> KnownPaths<T> {
     #[inline(always)]
     pub fn take(
         &mut self,
+        frame: (&FilePacket<'_>, u32),
+        transport: Transport,
+        take: impl FnOnce(T, Segment<'_>, &[u8]) -> Option<()>,
+    ) -> Option<()> {
+        self.take_with(frame, transport, Protocol::only_segment, take)
+    }
+
+    /// As [`KnownPaths::take`], for the packet that `read` finds.
+    #[inline(always)]
+    pub fn take_with(
+        &mut self,
         (frame, lane): (&FilePacket<'_>, u32),
         transport: Transport,
+        read: impl FnOnce(Protocol, &[u8]) -> Option<Segment<'_>>,
         take: impl FnOnce(T, Segment<'_>, &[u8]) -> Option<()>,
     ) -> Option<()> {
         if frame.link != LinkType::Ethernet {
@@ -79,7 +91,7 @@ impl<T: Copy> KnownPaths<T> {
         transport.of(payload)?.specialise(
             #[inline(always)]
             |protocol| {
-                let segment = protocol.only_segment(payload)?;
+                let segment = read(protocol, payload)?;
                 let path = Path::new(words, frame.interface, lane, &segment.session);
                 let known = match &self.last {
                     Some((last, known)) if *last == path => *known,

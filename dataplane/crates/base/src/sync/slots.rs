@@ -161,15 +161,42 @@ pub fn copy_in<W: SharedU64>(words: &[W], bytes: &[u8]) {
         W::store_pair(pair, bytes);
     }
     let left = &words[2 * pairs.len()..];
-    let (whole, rest) = rest.as_chunks::<WORD_BYTES>();
+    let whole = rest.as_chunks::<WORD_BYTES>().0;
     for (word, bytes) in left.iter().zip(whole) {
         word.store(u64::from_ne_bytes(*bytes), Ordering::Relaxed);
     }
     if let Some(word) = left.get(whole.len()) {
-        let mut last = [0; WORD_BYTES];
-        last[..rest.len()].copy_from_slice(rest);
-        word.store(u64::from_ne_bytes(last), Ordering::Relaxed);
+        word.store(last_word(bytes), Ordering::Relaxed);
     }
+}
+
+/// As [`copy_in`], for blobs whose length changes from one to the next. Those of 16 to 55 bytes need no loop, whose end the CPU would
+/// mispredict: three pairs that may overlap cover their whole words.
+#[inline(always)]
+#[doc(hidden)]
+pub fn copy_blob_in<W: SharedU64>(words: &[W], bytes: &[u8]) {
+    let whole = bytes.as_chunks::<WORD_BYTES>().0;
+    let last_pair = whole.len().wrapping_sub(2);
+    if last_pair > 4 {
+        return copy_in(words, bytes);
+    }
+
+    let to = &words[..whole.len()];
+    for at in [0, last_pair / 2, last_pair] {
+        let pair = whole[at..at + 2].as_flattened().try_into().expect("two words");
+        W::store_pair(to[at..at + 2].try_into().expect("two words"), pair);
+    }
+    words[(bytes.len() - 1) / WORD_BYTES].store(last_word(bytes), Ordering::Relaxed);
+}
+
+/// The last word of `bytes`, filled up with zeros. It stays in a register: the CPU stalls if it reads a word that it wrote in pieces.
+#[inline(always)]
+fn last_word(bytes: &[u8]) -> u64 {
+    let word = match bytes.last_chunk() {
+        Some(last) => u64::from_le_bytes(*last) >> (bytes.len().wrapping_neg() % WORD_BYTES * 8),
+        None => bytes.iter().rev().fold(0, |word, byte| word << 8 | u64::from(*byte)),
+    };
+    word.to_le()
 }
 
 /// Copies the words' first bytes into `out`, as many as both have.
@@ -267,6 +294,21 @@ mod tests {
         write(&slot, 5, &[9]);
         assert_eq!(read::<_, u64>(&slot, 2), SlotRead::Newer(5));
         assert_eq!(read::<_, [u8; 0]>(&slot, 5), SlotRead::Record([]));
+    }
+
+    #[test]
+    fn a_blob_of_each_length_ends_with_zeros_and_leaves_the_next_word() {
+        for length in 0..=72 {
+            let mut expected: Vec<u8> = (1..=length).collect();
+            let words: [AtomicU64; 10] = std::array::from_fn(|_| AtomicU64::new(u64::MAX));
+            copy_blob_in(&words, &expected);
+
+            let mut found = [0; 80];
+            copy_bytes(&words, &mut found);
+            expected.resize(expected.len().next_multiple_of(WORD_BYTES), 0);
+            expected.resize(found.len(), u8::MAX);
+            assert_eq!(found[..], expected);
+        }
     }
 
     /// One writer laps two slots without pause; every word of a record is its sequence.

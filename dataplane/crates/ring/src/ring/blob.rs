@@ -159,6 +159,28 @@ impl<M: Record, S: InlineSender> BlobProducer<M, S> {
         self.write(meta.as_bytes(), flags, blob.len(), |words| slots::copy_in(words, blob))
     }
 
+    /// As [`BlobProducer::write_next`], for a stream of short blobs. It then asks for the cache lines of a later record.
+    #[cfg(feature = "capture")]
+    #[inline(always)]
+    pub(super) fn write_short(&mut self, meta: &M, blob: &[u8]) -> Result<(), RingError> {
+        use super::producer::CLAIM_AHEAD;
+        use crate::sync::prefetch::prefetch_after;
+        use crate::wire::ring::BLOB_ALIGN;
+
+        self.write(
+            meta.as_bytes(),
+            0,
+            blob.len(),
+            #[inline(always)]
+            |words| {
+                slots::copy_blob_in(words, blob);
+                prefetch_after(words, (CLAIM_AHEAD * BLOB_ALIGN) as usize);
+            },
+        )?;
+        slots::claim_ahead(self.core.writer.slot(self.core.writer.next.wrapping_add(CLAIM_AHEAD)));
+        Ok(())
+    }
+
     /// Writes the next record. These bytes are its fixed part.
     #[inline(always)]
     pub(super) fn write(

@@ -58,7 +58,7 @@ impl InlineSender for NoSender {
 
 /// How many records ahead a batch asks for the cache line of a slot. A reader has the line from the lap before, and a store waits
 /// until it is given up. A core waits for about 16 lines at once.
-const CLAIM_AHEAD: u64 = 16;
+pub(super) const CLAIM_AHEAD: u64 = 16;
 
 /// Default number of entries in the reader registry, as in ringfire.
 pub const READERS_DEFAULT: u32 = 32;

@@ -3,7 +3,7 @@
 use super::{Feeder, Input, Known, Merge};
 use crate::capture::source::file::FilePacket;
 use crate::capture::source::file::cursor::Cursor;
-use crate::feed::arbiter::lanes::{Pass, Path};
+use crate::feed::arbiter::lanes::{Pass, Path, first_segment};
 use crate::units::Side;
 use crate::wire::packet::lent::{LENT_MAX, LentFrame};
 
@@ -110,13 +110,18 @@ impl Merge<'_> {
     fn open_lane(&mut self, frame: &LentFrame<'_>, packet: &FilePacket<'_>) -> Option<()> {
         let at = usize::from(frame.input % FILES);
         let Feeder { arbiter, sink, .. } = &mut self.feeder;
-        self.paths[at].take((packet, 0), self.layout.protocol, |Known { group, side }, segment, _| {
-            let place = self.checksums.steady_place(at, packet)?;
-            let path = Path { side, group, place, shift_ns: sink.shifts.own(side, 0) };
-            arbiter.open_lane(frame, segment.session.protocol, path)?;
-            self.lane_protocol = Some(segment.session.protocol);
-            Some(())
-        })
+        self.paths[at].take_with(
+            (packet, 0),
+            self.layout.protocol,
+            first_segment,
+            |Known { group, side }, segment, _| {
+                let place = self.checksums.steady_place(at, packet)?;
+                let path = Path { side, group, place, shift_ns: sink.shifts.own(side, 0) };
+                arbiter.open_lane(frame, segment.session.protocol, path)?;
+                self.lane_protocol = Some(segment.session.protocol);
+                Some(())
+            },
+        )
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use super::plan::FILL_BYTES_MAX;
 use super::plan::known_fields::Known;
 use super::segment::{Framing, MESSAGE_END, MESSAGE_START, Protocol, Segment, SegmentKind};
 
@@ -11,6 +12,8 @@ pub const FIXED_BYTES: usize = 17;
 const FLAGS_AT: usize = 14;
 const SHARES_HEAD: u8 = 0x10;
 const BIG: u8 = 0x20;
+/// Words for the longest encoded envelope, and for zeros after it.
+pub const WORDS_MAX: usize = (FIXED_BYTES + u16::MAX as usize) / 8 + 3;
 
 /// The bytes that a packet has around each stored message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -35,7 +38,7 @@ impl Delimiter {
         [Self::None, Self::Whole, Self::U8, Self::U16Le, Self::U16Be, Self::Marked, Self::IexTp, Self::MoldUdp64];
 
     #[inline(always)]
-    fn of(framing: Framing) -> Delimiter {
+    pub(super) fn of(framing: Framing) -> Delimiter {
         match framing {
             Framing::U16Le => Delimiter::IexTp,
             Framing::U16Be => Delimiter::MoldUdp64,
@@ -83,7 +86,7 @@ pub struct EnvelopeOf<B> {
     pub after: u16,
     /// The header is that of the datagram, and is not directly before these messages.
     pub shares_head: bool,
-    known: Known,
+    pub(super) known: Known,
 }
 
 pub type Envelope<'a> = EnvelopeOf<&'a [u8]>;
@@ -103,6 +106,12 @@ impl<B> EnvelopeOf<B> {
 pub fn range_in(whole: &[u8], part: &[u8]) -> Range<usize> {
     let start = part.as_ptr().addr().wrapping_sub(whole.as_ptr().addr());
     start..start.wrapping_add(part.len())
+}
+
+/// Whether these bytes are the few zeros that may follow the last message of a packet.
+#[inline(always)]
+pub fn is_padding(rest: &[u8]) -> bool {
+    rest.is_empty() || (rest.len() <= FILL_BYTES_MAX && rest.iter().all(|byte| *byte == 0))
 }
 
 impl<'a> Envelope<'a> {
@@ -177,15 +186,40 @@ impl<'a> Envelope<'a> {
         fixed
     }
 
-    /// Whether [`toggle_known`] would make `encoded` of it, for its first message. It can be false without a difference.
+    /// Whether it is only a header and some zeros of padding.
     #[inline(always)]
-    pub fn is_toggled(&self, encoded: &[u8], send_ns: i64) -> bool {
-        let Some((fixed, parts)) = encoded.split_first_chunk() else { return false };
-        // In words: the CPU stalls if it reads a vector that it has just written in pieces.
-        let word = |bytes: &[u8; FIXED_BYTES], at: usize| u64::from_le_bytes(bytes.as_chunks().0[at]);
-        let own = self.fixed(self.first);
-        let differences = (word(fixed, 0) ^ word(&own, 0)) | (word(fixed, 1) ^ word(&own, 1));
-        differences == 0 && fixed.last() == own.last() && self.known.toggles(self.head, parts, self.first, send_ns)
+    pub fn is_plain(&self) -> bool {
+        self.lead.is_empty() && is_padding(self.tail)
+    }
+
+    /// Writes what [`Envelope::encode`] and [`toggle_known`] make of a [plain](Envelope::is_plain) envelope, as little-endian words.
+    ///
+    /// No single bytes are written: the CPU stalls if it reads a word that it has just written in pieces.
+    #[inline(always)]
+    pub fn write_toggled(&self, sequence: u64, send_ns: i64, words: &mut [u64; WORDS_MAX]) {
+        const _: () = assert!(FIXED_BYTES == 2 * 8 + 1);
+        let fixed = self.fixed(sequence);
+        words[0] = u64::from_le_bytes(fixed.as_chunks().0[0]);
+        words[1] = u64::from_le_bytes(fixed.as_chunks().0[1]);
+
+        // The last fixed byte moves the header by one byte.
+        let mut carried = u64::from(fixed[FIXED_BYTES - 1]);
+        let mut rest = self.head;
+        let mut at = 2;
+        while let Some((word, later)) = rest.split_first_chunk() {
+            let word = u64::from_le_bytes(*word);
+            words[at] = carried | word << 8;
+            carried = word >> 56;
+            rest = later;
+            at += 1;
+        }
+        let last = match self.head.last_chunk() {
+            Some(word) => u64::from_le_bytes(*word) >> 8 >> (56 - 8 * rest.len()),
+            None => rest.iter().rev().fold(0, |word, byte| word << 8 | u64::from(*byte)),
+        };
+        words[at..at + 2].copy_from_slice(&[carried | last << 8, 0]);
+
+        self.known.toggle_words(words, FIXED_BYTES..self.encoded_bytes(), self.first, send_ns);
     }
 
     /// Reads what [`Envelope::encode`] wrote for the message `sequence`. Also returns the bytes after it.
@@ -252,5 +286,37 @@ impl Envelopes {
             shares_head,
             ..alone
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn words_agree_with_toggled_bytes(
+            head in prop::collection::vec(any::<u8>(), 0..40),
+            padding in 0..=FILL_BYTES_MAX,
+            (sequence_at, time_at, is_big) in (0_u8..44, 0_u8..44, any::<bool>()),
+            (first, index, send_ns) in (0..1_u64 << 62, 0_u64..9, any::<i64>()),
+        ) {
+            let envelope = Envelope {
+                tail: &[0; FILL_BYTES_MAX][..padding],
+                known: Known { sequence_at, time_at, is_big },
+                ..Envelope::plain(Protocol::T7Fast, Framing::Whole(9), first, 9, &head)
+            };
+            let mut bytes = Vec::new();
+            envelope.encode(first + index, &mut bytes);
+            toggle_known(&mut bytes, first + index, send_ns);
+            bytes.resize(bytes.len().next_multiple_of(8), 0);
+
+            let mut words = [u64::MAX; WORDS_MAX];
+            envelope.write_toggled(first + index, send_ns, &mut words);
+            let written: Vec<u8> = words.iter().flat_map(|word| word.to_le_bytes()).take(bytes.len()).collect();
+            prop_assert_eq!(written, bytes);
+        }
     }
 }

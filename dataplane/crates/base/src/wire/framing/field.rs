@@ -6,7 +6,7 @@ use super::form::ByteOrder;
 pub(crate) const REACH_MAX: usize = 248;
 pub(crate) const RANGES_MAX: usize = 4;
 /// Bytes that are read at once.
-const WORD: usize = 8;
+pub(super) const WORD: usize = 8;
 
 /// Fields of the lowest byte first.
 pub(crate) const LITTLE: u8 = 0;
@@ -48,6 +48,22 @@ impl Field {
         Field { at: self.at + start, add: self.add.wrapping_add(start.into()), ..self }
     }
 
+    /// A field that [reads](Field::read) the same value, and [reaches](Field::reach) no further than `end`. It is only for reading.
+    #[cfg(feature = "capture")]
+    pub(super) fn loaded_before(self, end: usize) -> Field {
+        assert!(self.end().max(WORD) <= end, "the field and a word fit");
+        let earlier = self.reach().saturating_sub(end) as u8;
+        let shift = if self.big { self.shift - 8 * earlier } else { self.shift + 8 * earlier };
+        Field { at: self.at - u16::from(earlier), bytes: self.bytes + earlier, shift, ..self }
+    }
+
+    /// Its bits in each byte, from its first byte on.
+    #[cfg(feature = "capture")]
+    pub(super) fn byte_masks(&self) -> [u8; WORD] {
+        let bits = self.mask << self.shift;
+        if self.big { bits.to_be_bytes() } else { bits.to_le_bytes() }
+    }
+
     /// How many bytes a payload must have for [`Field::read`].
     pub fn reach(&self) -> usize {
         usize::from(self.at) + WORD
@@ -66,7 +82,10 @@ impl Field {
     #[inline(always)]
     pub fn read_in<const KIND: u8>(&self, payload: &[u8]) -> u64 {
         let at = usize::from(self.at);
-        let Some(word) = payload.get(at..at + WORD).and_then(|word| word.first_chunk::<WORD>()) else { return 0 };
+        let Some(word) = payload.get(at..at + WORD).and_then(|word| word.first_chunk::<WORD>()) else {
+            std::hint::cold_path();
+            return 0;
+        };
         let big = KIND == BIG || (KIND == ANY && self.big);
         let word = if big { u64::from_be_bytes(*word) } else { u64::from_le_bytes(*word) };
         let value = word >> (self.shift & 63) & self.mask;
@@ -119,14 +138,14 @@ impl Field {
 }
 
 /// Reads two decimal digits from each byte. It does not check that a digit is at most 9.
-#[cold]
-fn decimal(mut value: u64) -> u64 {
-    let (mut number, mut place) = (0_u64, 1_u64);
-    while value > 0 {
-        number = number.wrapping_add((value & 15).wrapping_mul(place));
-        (value, place) = (value >> 4, place.wrapping_mul(10));
-    }
-    number
+#[inline]
+fn decimal(digits: u64) -> u64 {
+    // Each step joins all neighbours at once. Even digits of 15 carry nothing into the next group.
+    let join = |all: u64, bits: u32, low: u64, factor: u64| (all & low) + (all >> bits & low) * factor;
+    let pairs = join(digits, 4, 0x0f0f_0f0f_0f0f_0f0f, 10);
+    let fours = join(pairs, 8, 0x00ff_00ff_00ff_00ff, 100);
+    let eights = join(fours, 16, 0x0000_ffff_0000_ffff, 10_000);
+    join(eights, 32, 0xffff_ffff, 100_000_000)
 }
 
 fn digits(mut value: u64) -> Option<u64> {
@@ -290,6 +309,23 @@ impl Condition {
     }
 }
 
+/// The values of a field from `first` to `last`.
+#[cfg(feature = "capture")]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Values {
+    pub field: Field,
+    pub first: u64,
+    pub last: u64,
+}
+
+#[cfg(feature = "capture")]
+impl Values {
+    #[inline(always)]
+    pub fn has(&self, value: u64) -> bool {
+        value.wrapping_sub(self.first) <= self.last - self.first
+    }
+}
+
 /// A question about the payload: one condition, or two that must both hold.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Test {
@@ -316,6 +352,19 @@ impl Test {
 
     pub(crate) fn fields(self) -> impl Iterator<Item = Field> {
         [Some(self.first), self.second].into_iter().flatten().map(|condition| condition.field)
+    }
+
+    /// The test holds only for a packet with one of these values.
+    #[cfg(feature = "capture")]
+    pub(super) fn needed_values(&self) -> Vec<Values> {
+        let Condition { field, bits, ranges, count } = self.first;
+        if bits == 0 {
+            return ranges[..count.into()].iter().map(|&(first, last)| Values { field, first, last }).collect();
+        }
+
+        let has_own_bits = field.add == 0 && !field.digits;
+        let mask = if has_own_bits { field.mask & bits } else { field.mask };
+        vec![Values { field: Field { mask, ..field }, first: 1, last: u64::MAX }]
     }
 
     /// The first byte after its fields.
@@ -382,8 +431,11 @@ impl Time {
     /// Nanoseconds since 1970; none if the packet has 0 there.
     #[inline(always)]
     pub fn read_in<const KIND: u8>(&self, payload: &[u8]) -> Option<i64> {
-        let value = |(field, unit): &(Field, u64)| field.read_in::<KIND>(payload).wrapping_mul(*unit);
-        let ns = value(&self.first).wrapping_add(self.second.as_ref().map_or(0, value));
+        let (field, unit) = &self.first;
+        let mut ns = field.read_in::<KIND>(payload).wrapping_mul(*unit);
+        if let Some((field, unit)) = &self.second {
+            ns = ns.wrapping_add(field.read_in::<KIND>(payload).wrapping_mul(*unit));
+        }
         (ns != 0).then_some(ns as i64)
     }
 

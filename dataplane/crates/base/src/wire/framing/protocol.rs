@@ -83,6 +83,20 @@ impl Protocol {
         self.alone(payload, self.parse_again(payload).ok()?)
     }
 
+    /// The first segment, if `payload` has several, and they are data of one session with consecutive numbers.
+    #[cfg(feature = "capture")]
+    #[doc(hidden)]
+    pub fn first_of_several(self, payload: &[u8]) -> Option<Segment<'_>> {
+        let rest = self.next(payload)?;
+        let first = self.parse(payload).ok().filter(|first| first.count > 0)?;
+
+        let mut end = first.end()?;
+        for later in self.segments(rest) {
+            end = later.ok().filter(|it| it.count > 0 && it.first == end && it.session == first.session)?.end()?;
+        }
+        Some(first)
+    }
+
     #[cfg(feature = "capture")]
     #[inline(always)]
     fn alone<'a>(self, payload: &[u8], segment: Segment<'a>) -> Option<Segment<'a>> {

@@ -1,6 +1,7 @@
 //! Collects the header record of the open chunk. No I/O, and no allocation for a packet.
 
 use super::RecordMeta;
+use super::differences::{Differences, WORD_BYTES_MAX};
 use crate::units::Side;
 use crate::wire::framing::envelope::{Delimiter, Envelope, FIXED_BYTES, toggle_known};
 use crate::wire::framing::iextp;
@@ -41,7 +42,7 @@ pub const CHUNK_BYTES_MAX: usize = 2 * CHUNK_BYTES;
 /// One bit for each record that can begin in a chunk.
 const STARTS_BYTES: usize = CHUNK_BYTES_MAX / RECORD_HEADER_BYTES / 8;
 /// The longest entry without an envelope: numbers of 2, 3, 3, 3 and 10 bytes.
-const ENTRY_BYTES_MAX: usize = 21;
+pub(super) const ENTRY_BYTES_MAX: usize = 21;
 /// The space of a header record with its index entries, and with one entry for messages without an envelope.
 const BASE_BYTES: usize =
     RECORD_HEADER_BYTES + 1 + STARTS_BYTES + RANGE_ENTRY_BYTES + STREAM_ENTRY_BYTES + KEY.len() + ENTRY_BYTES_MAX;
@@ -50,6 +51,12 @@ pub(super) const DERIVED_ROOM: usize = BASE_BYTES + ENTRY_BYTES_MAX;
 const ENVELOPE_BYTES_MAX: usize = FIXED_BYTES + u16::MAX as usize;
 /// The next stream offset of a stream without a derived header in the chunk. The arbiter takes no packet with this offset.
 pub const NO_OFFSET: u64 = u64::MAX;
+
+/// The most space that an encoded envelope needs in addition to [`DERIVED_ROOM`].
+#[inline(always)]
+fn differences_bytes(envelope_bytes: usize) -> usize {
+    envelope_bytes + envelope_bytes / 8
+}
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Kind {
@@ -98,12 +105,13 @@ pub struct Headers {
     starts: [u8; STARTS_BYTES],
     /// The capture time of the last group.
     capture_ns: i64,
-    entries: Vec<u8>,
+    /// The entries fill the first `entries_bytes`.
+    entries: Box<[u8]>,
+    entries_bytes: usize,
     /// The record of the last entry.
     entry_record: u32,
     group: Option<Group>,
-    /// The envelope of the last entry that has one.
-    last: Vec<u8>,
+    differences: Differences,
 }
 
 impl Headers {
@@ -116,11 +124,12 @@ impl Headers {
             room_max: block_bytes / 4,
             is_open: false,
             starts: [0; STARTS_BYTES],
-            entries: Vec::with_capacity(block_bytes),
+            entries: vec![0; block_bytes + WORD_BYTES_MAX].into(),
+            entries_bytes: 0,
             capture_ns: 0,
             entry_record: 0,
             group: None,
-            last: Vec::with_capacity(ENVELOPE_BYTES_MAX),
+            differences: Differences::new(),
         }
     }
 
@@ -133,19 +142,11 @@ impl Headers {
         self.room = DERIVED_ROOM;
     }
 
-    /// As [`Headers::set`]. Returns [the room](Headers::room); `None` if the envelope is too long.
+    /// The space that an envelope needs in addition to [`DERIVED_ROOM`]. `None` if it is too long.
     #[cfg(feature = "capture")]
     #[inline(always)]
-    pub(super) fn set_if_room(&mut self, envelope: &Envelope<'_>) -> Option<usize> {
-        self.set(Some(envelope));
-        Some(self.room).filter(|room| *room > 0)
-    }
-
-    /// Whether a whole packet needs no entry, because its envelope is that of the last entry.
-    #[cfg(feature = "capture")]
-    #[inline(always)]
-    pub(super) fn has_last(&self, envelope: &Envelope<'_>, send_ns: i64) -> bool {
-        envelope.is_toggled(&self.last, send_ns)
+    pub(super) fn room_for(&self, envelope_bytes: usize) -> Option<usize> {
+        Some(differences_bytes(envelope_bytes)).filter(|room| DERIVED_ROOM + room <= self.room_max)
     }
 
     #[inline(never)]
@@ -153,7 +154,7 @@ impl Headers {
         self.packet = Packet { kind: Kind::Stored, count: envelope.count, first: envelope.first, ..NO_PACKET };
         self.envelope.clear();
         envelope.encode(envelope.first, &mut self.envelope);
-        self.room = BASE_BYTES + ENTRY_BYTES_MAX + self.envelope.len() * 9 / 8;
+        self.room = DERIVED_ROOM + differences_bytes(self.envelope.len());
         self.limit(self.room_max);
     }
 
@@ -179,7 +180,7 @@ impl Headers {
     /// The space that the record will take at most; 0 if the chunk needs none.
     #[inline]
     pub fn reserved(&self) -> usize {
-        if self.is_open { BASE_BYTES + self.entries.len() } else { 0 }
+        if self.is_open { BASE_BYTES + self.entries_bytes } else { 0 }
     }
 
     /// Whether more messages of a packet are expected at this record.
@@ -223,6 +224,31 @@ impl Headers {
         self.start(record, capture_ns);
     }
 
+    /// As [`Headers::set`] and [`Headers::note`], for a [plain](Envelope::is_plain) envelope whose protocol has no derived headers.
+    /// `index_bytes` grows by the space that this reserves.
+    #[cfg(feature = "capture")]
+    #[inline(always)]
+    pub(super) fn note_plain(
+        &mut self,
+        record: u32,
+        meta: &RecordMeta,
+        envelope: &Envelope<'_>,
+        index_bytes: &mut usize,
+    ) {
+        if !self.is_open {
+            std::hint::cold_path();
+            self.is_open = true;
+            self.capture_ns = meta.capture_ns;
+            *index_bytes += self.reserved();
+        }
+        self.start(record, meta.capture_ns);
+
+        envelope.write_toggled(meta.sequence, meta.send_ns, &mut self.differences.new);
+        if !self.differences.is_repeated(envelope.encoded_bytes()) {
+            *index_bytes += self.stored_entry(record, envelope.encoded_bytes());
+        }
+    }
+
     /// The first packet of a stream in the chunk, or one after a gap. Returns the space that it reserves.
     #[inline(never)]
     fn note_other_offset(&mut self, record: u32, capture_ns: i64, offset: u64, expected: u64) -> usize {
@@ -251,7 +277,7 @@ impl Headers {
                 && (group.next_sequence == meta.sequence || !is_inside)
         });
         let (start, before) =
-            continued.map_or((record, (self.entries.len(), self.entry_record)), |it| (it.records.0, it.before));
+            continued.map_or((record, (self.entries_bytes, self.entry_record)), |it| (it.records.0, it.before));
         let next_sequence = meta.sequence.wrapping_add(count.into());
         self.group = Some(Group { packet, source, records: (start, record + count), next_sequence, before });
         if !std::mem::replace(&mut self.is_open, true) {
@@ -263,7 +289,7 @@ impl Headers {
         match packet.kind {
             Kind::Derived if record + count - start == u32::from(packet.count) => {
                 // The packet is complete now, so it needs no entry for a part.
-                self.entries.truncate(before.0);
+                self.entries_bytes = before.0;
                 self.entry_record = before.1;
                 let expected = std::mem::replace(next_offset, packet.offset.wrapping_add(packet.length.into()));
                 if packet.offset != if expected == NO_OFFSET { 0 } else { expected } {
@@ -278,9 +304,9 @@ impl Headers {
             Kind::Stored => {
                 self.envelope[..2].copy_from_slice(&(index as u16).to_le_bytes());
                 toggle_known(&mut self.envelope, meta.sequence, meta.send_ns);
-                if self.envelope != self.last || has_derived_headers(key) {
-                    self.entry(start, STORED, &[self.envelope.len() as u64]);
-                    self.push_differences();
+                self.differences.set_new(&self.envelope);
+                if !self.differences.is_repeated(self.envelope.len()) || has_derived_headers(key) {
+                    self.stored_entry(start, self.envelope.len());
                 }
                 toggle_known(&mut self.envelope, meta.sequence, meta.send_ns);
             }
@@ -305,44 +331,38 @@ impl Headers {
     #[inline(always)]
     fn push_number(&mut self, mut number: u64) {
         while number >= 0x80 {
-            self.entries.push(number as u8 | 0x80);
+            self.push(number as u8 | 0x80);
             number >>= 7;
         }
-        self.entries.push(number as u8);
+        self.push(number as u8);
     }
 
-    /// For each eight bytes of the envelope: a mask of those that have changed, and their values.
-    fn push_differences(&mut self) {
-        let bytes = self.envelope.len();
-        self.envelope.resize(bytes.next_multiple_of(8), 0);
-        self.last.truncate(bytes);
-        self.last.resize(self.envelope.len(), 0);
-        for (new, old) in self.envelope.as_chunks::<8>().0.iter().zip(self.last.as_chunks_mut::<8>().0) {
-            let mut changed = u64::from_le_bytes(*new) ^ u64::from_le_bytes(std::mem::replace(old, *new));
-            let mask = self.entries.len();
-            self.entries.push(0);
-            while changed != 0 {
-                let at = changed.trailing_zeros() as usize / 8;
-                self.entries[mask] |= 1 << at;
-                self.entries.push(new[at]);
-                changed &= !(0xff << (8 * at));
-            }
-        }
-        self.envelope.truncate(bytes);
-        self.last.truncate(bytes);
+    #[inline(always)]
+    fn push(&mut self, byte: u8) {
+        self.entries[self.entries_bytes] = byte;
+        self.entries_bytes += 1;
+    }
+
+    /// Adds the entry of the new envelope, which has so many bytes. Returns the bytes of the entry.
+    #[inline(never)]
+    fn stored_entry(&mut self, record: u32, envelope_bytes: usize) -> usize {
+        let before = self.entries_bytes;
+        self.entry(record, STORED, &[envelope_bytes as u64]);
+        self.entries_bytes += self.differences.write(envelope_bytes, &mut self.entries[self.entries_bytes..]);
+        self.entries_bytes - before
     }
 
     /// Writes the body, and returns its length. The next chunk begins.
     pub fn finish(&mut self, out: &mut [u8]) -> usize {
         let starts = &self.starts[..self.starts.iter().rposition(|bits| *bits != 0).map_or(0, |last| last + 1)];
         let mut at = 0;
-        for part in [&[starts.len() as u8], starts, &self.entries] {
+        for part in [&[starts.len() as u8], starts, &self.entries[..self.entries_bytes]] {
             out[at..at + part.len()].copy_from_slice(part);
             at += part.len();
         }
         (self.is_open, self.starts, self.entry_record, self.group) = (false, [0; STARTS_BYTES], 0, None);
-        self.entries.clear();
-        self.last.clear();
+        self.entries_bytes = 0;
+        self.differences.truncate_last(0);
         at
     }
 }

@@ -4,6 +4,7 @@
 //! header. The header's checksum covers the header and the *index area* of the block. The index area has a checksum for
 //! each *chunk* of records (about 16 KiB). So a reader can use an index without the records, or check one chunk alone.
 
+mod differences;
 #[doc(hidden)]
 pub mod fill;
 #[doc(hidden)]

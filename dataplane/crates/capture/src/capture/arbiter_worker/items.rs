@@ -168,9 +168,8 @@ impl Outlet {
         let InOrder::Next(stream) = found else { return Some(None) };
         if let Some(publisher) = &mut self.publisher {
             let (capture_ns, clock) = (token.capture_ns, token.clock());
-            for (sequence, body) in (first..).zip(segment.messages()) {
-                publisher.message(&PublishedMessage { stream, side, sequence, capture_ns, clock, send_ns, body });
-            }
+            let message = PublishedMessage { stream, side, sequence: first, capture_ns, clock, send_ns, body: &[] };
+            publisher.packet(&message, count, segment.messages());
         }
         let (offset, bytes) = (offset_in(frame, block), block.len() as u32);
         Some(Some(MessageSpan { stream, first, count, offset, bytes, framing, late_fill: false, send_ns }))

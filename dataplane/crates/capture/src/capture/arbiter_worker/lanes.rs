@@ -249,7 +249,7 @@ impl Reached<'_> {
         *tally = counts.tally;
         outlet.stamps.last_ns = counts.last_ns;
         outlet.counters.add(of_new, pass.new);
-        outlet.counters.add(ArbiterCounter::Segments, taken as u64);
+        outlet.counters.add(ArbiterCounter::Segments, taken as u64 + pass.later_packets);
         outlet.counters.add(ArbiterCounter::Messages, counts.messages);
         drop(pass);
         if let Some((store, feed)) = self.store.as_mut().filter(|_| outlet.raw) {

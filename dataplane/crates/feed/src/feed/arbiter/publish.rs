@@ -4,7 +4,7 @@
 //! refused.
 
 use crate::units::{CaptureClock, Side, StreamId};
-use crate::wire::framing::segment::SessionKey;
+use crate::wire::framing::segment::{Messages, SessionKey};
 
 /// A message as it is published.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -49,6 +49,14 @@ pub trait Publisher: Send {
 
     /// The next message of its stream.
     fn message(&mut self, message: &PublishedMessage<'_>);
+
+    /// The next `count` messages of its stream, which came in one packet. `first` describes the first one, except for its body.
+    #[doc(hidden)]
+    fn packet(&mut self, first: &PublishedMessage<'_>, count: u32, bodies: Messages<'_>) {
+        for (sequence, body) in (first.sequence..first.sequence + u64::from(count)).zip(bodies) {
+            self.message(&PublishedMessage { sequence, body, ..*first });
+        }
+    }
 
     /// `first..=last` is lost on every side; before the message that follows it.
     fn gap(&mut self, stream: StreamId, first: u64, last: u64, capture_ns: i64);

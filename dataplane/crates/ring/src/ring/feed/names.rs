@@ -51,7 +51,7 @@ pub struct StreamNames {
     records_left: u64,
     bytes_left: u64,
     served_round_at: i64,
-    /// The last record.
+    /// A record with the time of the last one.
     last: FeedMeta,
 }
 
@@ -98,6 +98,31 @@ impl StreamNames {
             }
         }
         put(meta, blob)
+    }
+
+    /// Lets `write` put so many messages of one stream into the ring, if no key falls due before any of them. Returns whether it did.
+    ///
+    /// Their bodies have at most `bytes_max` together. `write` returns the bytes that they take in the arena.
+    #[cfg(feature = "capture")]
+    #[inline(always)]
+    pub(super) fn without_keys(
+        &mut self,
+        first: &FeedMeta,
+        count: u64,
+        bytes_max: usize,
+        write: impl FnOnce() -> u64,
+    ) -> bool {
+        let Some(Some(stream)) = self.streams.get_mut(first.stream_index as usize) else { return false };
+        let is_named = stream.round == self.round && stream.begin.pad == first.pad;
+        if !is_named || self.records_left < count || self.bytes_left < bytes_max as u64 + count * BLOB_ALIGN {
+            return false;
+        }
+
+        self.bytes_left -= write();
+        self.records_left -= count;
+        self.last = *first;
+        stream.is_active = true;
+        true
     }
 
     /// Counts the next record, after the round that is due before it.

@@ -14,7 +14,8 @@ use crate::ring::producer::RingSettings;
 use crate::sys::clock::StepWatch;
 use crate::units::{CaptureClock, NANOS_PER_MILLI, NANOS_PER_SECOND, Side, StreamId};
 use crate::wire::feed_record::{FeedMeta, FeedRecord, StampOrigin};
-use crate::wire::framing::segment::SessionKey;
+use crate::wire::framing::segment::{Framing, Messages, SessionKey};
+use crate::wire::ring::BLOB_ALIGN;
 
 /// The key of a stream with records is published again after this many records, or earlier in a small ring.
 pub const TELL_EVERY_RECORDS: u64 = ROUND_RECORDS_MAX;
@@ -164,6 +165,49 @@ impl FeedPublisher {
         names.write(meta, blob, &mut put);
     }
 
+    /// Writes the messages of one packet. They share their fixed part, and the test whether a key is due.
+    #[inline(always)]
+    fn write_messages(&mut self, first: &PublishedMessage<'_>, count: u64, bodies: Messages<'_>) {
+        let meta = FeedMeta {
+            side: first.side.0,
+            send_ns: first.send_ns.unwrap_or(FeedMeta::NO_SEND_TIME),
+            stamp_source: self.origin(first.clock) as u8,
+            ..self.meta(FeedRecord::Message, self.index(first.stream), first.sequence, first.capture_ns)
+        };
+
+        let ring = self.ring.as_mut().expect("started");
+        let is_written = self.names.without_keys(
+            &meta,
+            count,
+            bodies.rest().len(),
+            #[inline(always)]
+            || {
+                let mut bodies = bodies;
+                let mut arena_bytes = 0;
+                for index in 0..count {
+                    let body = bodies.next().expect("the arbiter has counted the messages");
+                    let written = ring.write_short(&FeedMeta { sequence: meta.sequence + index, ..meta }, body);
+                    assert!(written.is_ok(), "the blobs between two rounds fit the arena");
+                    arena_bytes += (body.len() as u64).next_multiple_of(BLOB_ALIGN);
+                }
+                arena_bytes
+            },
+        );
+        if !is_written {
+            return self.write_with_keys(&{ meta }, count, bodies);
+        }
+        self.counts.messages += count;
+        self.unpublished = true;
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn write_with_keys(&mut self, first: &FeedMeta, count: u64, bodies: Messages<'_>) {
+        for (index, body) in (0..count).zip(bodies) {
+            self.write(&FeedMeta { sequence: first.sequence + index, ..*first }, body);
+        }
+    }
+
     /// Records written so far.
     fn written(&self) -> u64 {
         self.ring.as_ref().map_or(0, BlobProducer::sequence)
@@ -194,15 +238,12 @@ impl Publisher for FeedPublisher {
         self.write(&meta, format!("{key}/r{run}").as_bytes());
     }
 
-    #[inline]
     fn message(&mut self, message: &PublishedMessage<'_>) {
-        let meta = FeedMeta {
-            side: message.side.0,
-            send_ns: message.send_ns.unwrap_or(FeedMeta::NO_SEND_TIME),
-            stamp_source: self.origin(message.clock) as u8,
-            ..self.meta(FeedRecord::Message, self.index(message.stream), message.sequence, message.capture_ns)
-        };
-        self.write(&meta, message.body);
+        self.write_messages(message, 1, Messages::new(message.body, Framing::Whole(1)));
+    }
+
+    fn packet(&mut self, first: &PublishedMessage<'_>, count: u32, bodies: Messages<'_>) {
+        self.write_messages(first, count.into(), bodies);
     }
 
     fn gap(&mut self, stream: StreamId, first: u64, last: u64, capture_ns: i64) {

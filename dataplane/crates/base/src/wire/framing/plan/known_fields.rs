@@ -1,5 +1,7 @@
 //! The fields of a header that each record has too. The store takes them out of the headers that it keeps.
 
+use std::ops::Range;
+
 use super::Plan;
 use crate::wire::framing::form::ByteOrder;
 
@@ -29,27 +31,17 @@ impl Known {
         }
     }
 
-    /// Whether [`Known::toggle`] makes `toggled` of `head`. It compares words, and writes nothing. Always false below 8 bytes.
+    /// As [`Known::toggle`], for a header that is these `bytes` of little-endian words. One more word must follow it.
     #[inline(always)]
-    pub(crate) fn toggles(self, head: &[u8], toggled: &[u8], first: u64, send_ns: i64) -> bool {
-        let (Some(last), true) = (head.len().checked_sub(8), head.len() == toggled.len()) else { return false };
+    pub(crate) fn toggle_words(self, words: &mut [u64], bytes: Range<usize>, first: u64, send_ns: i64) {
         let (first, send_ns) = self.as_sent(first, send_ns);
-        let inside = |at: u8, bytes: usize, value: u64| {
-            (usize::from(at), if usize::from(at) + bytes <= head.len() { value } else { 0 })
-        };
-        let values = [inside(self.sequence_at, 4, first.into()), inside(self.time_at, 8, send_ns as u64)];
-        let mut at = 0;
-        loop {
-            let word = |bytes: &[u8]| bytes[at..].first_chunk().map_or(0, |word| u64::from_le_bytes(*word));
-            let share = |(from, value): (usize, u64)| match from.checked_sub(at) {
-                Some(after) => value.unbounded_shl(8 * after as u32),
-                None => value.unbounded_shr(8 * (at - from) as u32),
-            };
-            let is_equal = word(head) ^ word(toggled) == share(values[0]) ^ share(values[1]);
-            if !is_equal || at == last {
-                return is_equal;
-            }
-            at = last.min(at + 8);
+        let sequence_at = bytes.start + usize::from(self.sequence_at);
+        if sequence_at + size_of_val(&first) <= bytes.end {
+            toggle_at(words, sequence_at, first.into());
+        }
+        let time_at = bytes.start + usize::from(self.time_at);
+        if time_at + size_of_val(&send_ns) <= bytes.end {
+            toggle_at(words, time_at, send_ns as u64);
         }
     }
 
@@ -72,28 +64,9 @@ impl Known {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-
-    use super::*;
-
-    proptest! {
-        #[test]
-        fn words_agree_with_toggled_bytes(
-            head in prop::collection::vec(any::<u8>(), 8..40),
-            (sequence_at, time_at, is_big) in (0_u8..44, 0_u8..44, any::<bool>()),
-            (first, send_ns) in any::<(u64, i64)>(),
-        ) {
-            let (known, mut toggled) = (Known { sequence_at, time_at, is_big }, head.clone());
-            known.toggle(&mut toggled, first, send_ns);
-            prop_assert!(known.toggles(&head, &toggled, first, send_ns));
-            prop_assert!(!known.toggles(&head, &toggled[1..], first, send_ns));
-            for bit in 0..8 * head.len() {
-                let mut changed = toggled.clone();
-                changed[bit / 8] ^= 1 << (bit % 8);
-                prop_assert!(!known.toggles(&head, &changed, first, send_ns));
-            }
-        }
-    }
+#[inline(always)]
+fn toggle_at(words: &mut [u64], byte: usize, value: u64) {
+    let moved = u128::from(value) << (byte % 8 * 8);
+    words[byte / 8] ^= moved as u64;
+    words[byte / 8 + 1] ^= (moved >> 64) as u64;
 }

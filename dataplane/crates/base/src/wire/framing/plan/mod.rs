@@ -2,6 +2,9 @@
 //!
 //! A plan is made once, from the configuration. Reading a packet needs no allocation.
 
+#[cfg(feature = "capture")]
+#[doc(hidden)]
+pub mod data;
 mod end_message;
 pub(super) mod known_fields;
 mod names;
@@ -10,6 +13,8 @@ mod unpack;
 
 use std::io::Write;
 
+#[cfg(feature = "capture")]
+use self::data::DataPlan;
 use self::end_message::EndMessage;
 use self::known_fields::Known;
 use super::field::{ANY, BIG, Field, LITTLE, Part, REACH_MAX, Test, Time, parse_field};
@@ -77,6 +82,8 @@ pub struct Plan {
     /// The `fields` of the form.
     #[doc(hidden)]
     pub header_fields: Vec<(String, Field)>,
+    #[cfg(feature = "capture")]
+    data: Option<Box<DataPlan>>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -85,11 +92,6 @@ enum Session {
     Number(Field),
     /// Each with its place in the id.
     Parts(Vec<(Part, usize)>),
-}
-
-#[inline(always)]
-fn bare_key(protocol: Protocol) -> SessionKey {
-    SessionKey { protocol, protocol_id: 0, channel: 0, session: SessionId::default() }
 }
 
 impl Plan {
@@ -165,8 +167,17 @@ impl Plan {
             },
             header_fields: header_fields(form)?,
             form: form.clone(),
+            #[cfg(feature = "capture")]
+            data: None,
         };
-        plan.checked().map(|plan| Plan { known: Known::of(&plan), ..plan })
+
+        let mut plan = plan.checked()?;
+        plan.known = Known::of(&plan);
+        #[cfg(feature = "capture")]
+        {
+            plan.data = DataPlan::of(&plan).map(Box::new);
+        }
+        Ok(plan)
     }
 
     /// Checks that the fields fit into the header, and notes where the last one ends.
@@ -286,43 +297,15 @@ impl Plan {
     pub fn parse<'a>(&self, protocol: Protocol, payload: &'a [u8]) -> Result<Segment<'a>, SegmentError> {
         match self.kind {
             _ if payload.len() < self.reach => self.parse_short(protocol, payload),
-            LITTLE => self.parse_in::<LITTLE, false>(protocol, payload),
-            BIG => self.parse_in::<BIG, false>(protocol, payload),
-            _ => self.parse_in::<ANY, false>(protocol, payload),
+            LITTLE => self.parse_in::<LITTLE>(protocol, payload),
+            BIG => self.parse_in::<BIG>(protocol, payload),
+            _ => self.parse_in::<ANY>(protocol, payload),
         }
     }
 
-    /// Whether each datagram is one packet with one number, and its header has only that number and a time, little-endian (CME).
-    #[doc(hidden)]
-    pub fn is_bare(&self) -> bool {
-        let tests = [&self.heartbeat, &self.skip, &self.end, &self.reset, &self.compressed];
-        let has_more =
-            self.extent.is_some() || self.sequence_high.is_some() || self.count.is_some() || self.numbered.is_some();
-        let has_name = !self.channel.is_empty() || self.session != Session::None;
-        let has_test = tests.iter().any(|test| test.is_some()) || self.end_message.is_some();
-        self.kind == LITTLE && !has_more && !has_name && !self.form.repeat && !has_test
-    }
-
-    /// As [`Plan::parse`], for a plan that [is bare](Plan::is_bare). The compiler leaves out all that such a plan lacks.
     #[inline(always)]
-    #[doc(hidden)]
-    pub fn parse_bare<'a>(&self, protocol: Protocol, payload: &'a [u8]) -> Option<Segment<'a>> {
-        let parsed = match payload.len() < self.reach {
-            true => self.parse_short(protocol, payload).map(|it| (it.first, it.send_ns, it.block)),
-            false => self.parse_in::<LITTLE, true>(protocol, payload).map(|it| (it.first, it.send_ns, it.block)),
-        };
-        let ((first, send_ns, block), session) = (parsed.ok()?, bare_key(protocol));
-        let (kind, framing) = (SegmentKind::Data, Framing::Whole(1));
-        Some(Segment { session, kind, first, count: 1, offset: None, send_ns, reset: false, framing, block })
-    }
-
-    #[inline(always)]
-    fn parse_in<'a, const KIND: u8, const BARE: bool>(
-        &self,
-        protocol: Protocol,
-        payload: &'a [u8],
-    ) -> Result<Segment<'a>, SegmentError> {
-        let (mut segment, end) = self.read::<KIND, BARE>(protocol, payload, payload, payload.len())?;
+    fn parse_in<'a, const KIND: u8>(&self, protocol: Protocol, payload: &'a [u8]) -> Result<Segment<'a>, SegmentError> {
+        let (mut segment, end) = self.read::<KIND>(protocol, payload, payload, payload.len())?;
         if segment.kind == SegmentKind::Data {
             segment.block = self.block(payload, end, segment.count, segment.framing)?;
         }
@@ -404,32 +387,32 @@ impl Plan {
         let mut padded = [0; PADDED_BYTES];
         let bytes = payload.len().min(REACH_MAX);
         padded[..bytes].copy_from_slice(&payload[..bytes]);
-        let (segment, end) = self.read::<ANY, false>(protocol, &padded, payload, sent)?;
+        let (segment, end) = self.read::<ANY>(protocol, &padded, payload, sent)?;
         Ok((Segment { block: &[], ..segment }, end))
     }
 
     /// Reads the fields from `head`, which must be long enough. Returns the segment without its block, and the end of the packet.
     #[inline(always)]
-    fn read<const KIND: u8, const BARE: bool>(
+    fn read<const KIND: u8>(
         &self,
         protocol: Protocol,
         head: &[u8],
         payload: &[u8],
         sent: usize,
     ) -> Result<(Segment<'static>, usize), SegmentError> {
-        let end = match self.extent.as_ref().filter(|_| !BARE) {
+        let end = match self.extent.as_ref() {
             Some(length) => length.read_in::<KIND>(head) as usize,
             None => sent,
         };
         if end > sent || end < self.least {
             return Err(if self.skips_rest(payload) { SegmentError::Unnumbered } else { SegmentError::Length });
         }
-        let holds = |test: &Option<Test>| !BARE && test.as_ref().is_some_and(|test| test.holds_in::<KIND>(head));
+        let holds = |test: &Option<Test>| test.as_ref().is_some_and(|test| test.holds_in::<KIND>(head));
         let mut first = self.sequence.read_in::<KIND>(head);
-        if let (Some((high, up)), false) = (&self.sequence_high, BARE) {
+        if let Some((high, up)) = &self.sequence_high {
             first |= high.read_in::<KIND>(head) << up;
         }
-        let mut count = self.count.as_ref().filter(|_| !BARE).map_or(1, |count| count.read_in::<KIND>(head));
+        let mut count = self.count.as_ref().map_or(1, |count| count.read_in::<KIND>(head));
         let number = |field: &Field| {
             if field.end() > payload.len() { Err(SegmentError::Short) } else { Ok(field.read_in::<KIND>(head)) }
         };
@@ -462,11 +445,11 @@ impl Plan {
         // A datagram cannot contain so many messages.
         let count = u16::try_from(count).map_err(|_| SegmentError::Spans)?;
         let framing = match self.numbered {
-            Some(length) if !BARE && !compressed => Framing::Length(length),
+            Some(length) if !compressed => Framing::Length(length),
             _ => Framing::Whole(count),
         };
         let segment = Segment {
-            session: if BARE { bare_key(protocol) } else { self.key::<KIND>(protocol, head) },
+            session: self.key::<KIND>(protocol, head),
             kind,
             first,
             count: u32::from(count),

@@ -2,11 +2,10 @@
 //!
 //! A lane writes records behind the end of the block. They count only after the lane has checked the whole packet.
 
-use super::{Fill, LastTime, RESERVE_BYTES, Stream, StreamName, copy_body};
+use super::{Fill, LastTime, RESERVE_BYTES, Stream, copy_body};
 use crate::units::{SIDES_MAX, Side, StreamId};
 use crate::wire::framing::envelope::{Delimiter, Envelope};
-use crate::wire::framing::segment::Messages;
-use crate::wire::tri::headers::{CHUNK_BYTES_MAX, DERIVED_ROOM, Headers, derived};
+use crate::wire::tri::headers::{CHUNK_BYTES_MAX, DERIVED_ROOM, ENTRY_BYTES_MAX, Headers, derived};
 use crate::wire::tri::{CHUNK_BYTES, RECORD_HEADER_BYTES, RangeClass, RecordHeader, RecordKind, RecordMeta};
 
 /// The open block of a writer.
@@ -34,9 +33,9 @@ pub struct Loan<'a> {
     counted: u32,
 }
 
-/// A whole packet whose messages are the next ones of their stream.
+/// The messages of a packet that are the next ones of their stream.
 #[derive(Clone, Copy)]
-pub struct NewPacket<'a> {
+pub struct NewPacket {
     pub stream: StreamId,
     pub side: Side,
     pub first: u64,
@@ -44,29 +43,32 @@ pub struct NewPacket<'a> {
     pub count: u32,
     pub capture_ns: i64,
     pub send_ns: i64,
-    pub header: PacketHeader<'a>,
+    /// The most bytes of its encoded envelope; `None` if its header is derived.
+    pub envelope_bytes_max: Option<usize>,
 }
 
 /// What the block keeps of a packet's header.
 #[derive(Clone, Copy)]
 pub enum PacketHeader<'a> {
     /// It follows from the records, and from IEX-TP's stream offset and payload length. MoldUDP64 has zeros here.
-    Derived {
-        offset: u64,
-        length: u16,
-    },
-    Stored(&'a Envelope<'a>),
+    Derived { offset: u64, length: u16 },
+    /// The header of another protocol, and at most some zeros of padding.
+    Plain(Envelope<'a>),
+    /// Any envelope. It takes longer.
+    Any(Envelope<'a>),
 }
 
 impl<'a> PacketHeader<'a> {
-    /// The header of a packet with this envelope. `None` for an unusual packet of IEX-TP or MoldUDP64, which only the writer can store.
+    /// The header of a whole packet with this envelope.
     #[inline(always)]
-    pub fn of(envelope: &'a Envelope<'a>) -> Option<PacketHeader<'a>> {
+    pub fn of(envelope: Envelope<'a>) -> PacketHeader<'a> {
+        if let Some((length, offset)) = derived(&envelope) {
+            return PacketHeader::Derived { offset, length };
+        }
         match envelope.delimiter {
-            Delimiter::IexTp | Delimiter::MoldUdp64 => {
-                derived(envelope).map(|(length, offset)| PacketHeader::Derived { offset, length })
-            }
-            _ => Some(PacketHeader::Stored(envelope)),
+            Delimiter::IexTp | Delimiter::MoldUdp64 => PacketHeader::Any(envelope),
+            _ if envelope.is_plain() => PacketHeader::Plain(envelope),
+            _ => PacketHeader::Any(envelope),
         }
     }
 }
@@ -105,43 +107,53 @@ impl<'a> Loan<'a> {
         flags: u16,
         watched: Option<(u16, u32)>,
     ) -> Loan<'a> {
-        let (end, counted) = (block.fill.end_of_packet(DERIVED_ROOM), block.fill.chunk_records);
+        let (end, counted) = (block.fill.end_of_packet(), block.fill.chunk_records);
         Loan { block, streams, flags, watched, end, counted }
     }
 
-    /// Appends a packet: `write` writes a record for each of its `messages`. `None`, and no record, if that fails or if the writer must take
-    /// the packet itself: at the end of a block, at a step of the clock, and among the numbers of a repair.
+    /// Appends a packet: `write` writes a record for each message, and returns the header. `None`, and no record, if that fails or if
+    /// the writer must take the packet itself: at the end of a block, at a step of the clock, and among the numbers of a repair.
     #[inline(always)]
-    pub fn append(
+    pub fn append<'p>(
         &mut self,
-        packet: &NewPacket<'_>,
-        messages: Messages<'_>,
-        write: impl FnOnce(&mut FreeSpace<'_>) -> Option<()>,
+        packet: &NewPacket,
+        write: impl FnOnce(&mut FreeSpace<'_>) -> Option<PacketHeader<'p>>,
     ) -> Option<()> {
-        let (block, framing, count) = (messages.rest(), messages.framing(), packet.count as usize);
-        let bytes = move || {
-            let mut messages = Messages::new(block, framing);
-            let is_whole = messages.by_ref().take(count).count() == count && messages.rest().is_empty();
-            is_whole.then_some(block.len())
-        };
-        self.append_checked(packet, self.watched, bytes, write)
+        self.append_checked(packet, self.watched, write)
     }
 
     /// As [`Loan::append`], for a packet that has waited in the reorder window. Its capture time is by the clock with these `flags`, and
     /// shows no step of that clock: later packets may be in the store already.
     #[inline(always)]
-    pub fn append_held(
+    pub fn append_held<'p>(
         &mut self,
-        packet: &NewPacket<'_>,
+        packet: &NewPacket,
         flags: u16,
-        bytes_max: usize,
-        write: impl FnOnce(&mut FreeSpace<'_>) -> Option<()>,
+        write: impl FnOnce(&mut FreeSpace<'_>) -> Option<PacketHeader<'p>>,
     ) -> Option<()> {
         let own = self.flags;
         self.set_flags(flags);
-        let appended = self.append_checked(packet, None, || Some(bytes_max), write);
+        let appended = self.append_checked(packet, None, write);
         self.set_flags(own);
         appended
+    }
+
+    /// Whether [`Loan::append`] is sure to take so many consecutive packets of one datagram. `all` has the sum of their counts.
+    #[inline(always)]
+    pub fn is_sure_to_take(&self, all: &NewPacket, packets: usize, datagram_bytes: usize) -> bool {
+        /// Between two of the packets, one chunk can end and the next one begin.
+        const CHUNKS_ROOM: usize = 2 * (DERIVED_ROOM + RESERVE_BYTES);
+        let Some(Some(stream)) = self.streams.get(all.stream.0 as usize) else { return false };
+        let Some(envelope_room) = self.block.headers.room_for(all.envelope_bytes_max.unwrap_or(0)) else {
+            return false;
+        };
+
+        let last = stream.times[all.side.index() % SIDES_MAX];
+        let steps_back =
+            self.watched.is_some_and(|clock| LastTime { capture_ns: all.capture_ns, clock }.steps_back(last));
+        let records_bytes = all.count as usize * RECORD_HEADER_BYTES + datagram_bytes;
+        let end = self.block.fill.at + records_bytes + packets * (ENTRY_BYTES_MAX + envelope_room) + CHUNKS_ROOM;
+        end <= self.end && all.first >= stream.repaired_below && !steps_back && !self.block.fill.has_all_streams()
     }
 
     #[inline(always)]
@@ -153,14 +165,12 @@ impl<'a> Loan<'a> {
         }
     }
 
-    /// `bytes` gives the most bytes of the messages; `None` if `write` would find the packet damaged.
     #[inline(always)]
-    fn append_checked(
+    fn append_checked<'p>(
         &mut self,
-        packet: &NewPacket<'_>,
+        packet: &NewPacket,
         watched: Option<(u16, u32)>,
-        bytes: impl FnOnce() -> Option<usize>,
-        write: impl FnOnce(&mut FreeSpace<'_>) -> Option<()>,
+        write: impl FnOnce(&mut FreeSpace<'_>) -> Option<PacketHeader<'p>>,
     ) -> Option<()> {
         let NewPacket { side, first, count, capture_ns, send_ns, .. } = *packet;
         let (Block { fill, headers, buffer, serial, .. }, flags) = (&mut self.block, self.flags);
@@ -170,44 +180,51 @@ impl<'a> Loan<'a> {
             let (time, last) = (LastTime { capture_ns, clock }, &mut stream.times[side.index() % SIDES_MAX]);
             *last = Some(time).filter(|time| !time.steps_back(*last))?;
         }
-        let entry_room = match packet.header {
-            PacketHeader::Stored(envelope) if !headers.has_last(envelope, send_ns) => {
-                Some(headers.set_if_room(envelope)?)
-            }
-            _ => None,
-        };
-        let room = entry_room.unwrap_or(DERIVED_ROOM);
+
+        // A stream joins the block only with its first record, and then gets the next free place.
+        let mut end = self.end;
         if stream.block != *serial {
-            stream.local = fill.add_stream_for(&stream.name, bytes, count, room)?;
-            stream.block = *serial;
-            self.end = fill.end_of_packet(DERIVED_ROOM);
+            std::hint::cold_path();
+            (!fill.has_all_streams()).then_some(())?;
+            stream.local = fill.locals.len() as u16;
+            end = end.checked_sub(RESERVE_BYTES)?;
         }
-        let end = entry_room.map_or(self.end, |room| fill.end_of_packet(room));
+        if let Some(envelope_bytes) = packet.envelope_bytes_max {
+            end = end.checked_sub(headers.room_for(envelope_bytes)?)?;
+        }
+
         let meta = RecordMeta { flags, send_ns, ..RecordMeta::message(stream.name.id, side, first, capture_ns) };
         let header = super::record_header(stream.local, &meta, 0).encode();
         let mut space = FreeSpace { free: buffer.get_mut(fill.at..end)?, header };
-        write(&mut space)?;
+        let packet_header = write(&mut space)?;
 
         fill.at = end - space.free.len();
         stream.from_lanes += u64::from(count);
         let (local, last) = (stream.local, first + u64::from(count - 1));
-        match packet.header {
+        match packet_header {
             PacketHeader::Derived { offset, length } => {
                 if !fill.continue_range(headers, local, (count, last), (offset, length), capture_ns) {
                     std::hint::cold_path();
+                    fill.include(stream, *serial);
                     fill.begin_range(headers, local, (count, first), (offset, length), capture_ns);
-                    self.end = fill.end_of_packet(DERIVED_ROOM);
+                    self.end = fill.end_of_packet();
                 }
             }
-            PacketHeader::Stored(_) => {
-                match entry_room {
-                    Some(_) => fill.note_packet(headers, local, &{ meta }, count),
-                    None => headers.start(fill.chunk_records, capture_ns),
-                }
+            PacketHeader::Plain(envelope) => {
+                fill.include(stream, *serial);
+                headers.note_plain(fill.chunk_records, &meta, &envelope, &mut fill.index_bytes);
                 fill.note_range(local, RangeClass::Data, (first, last), count);
-                self.end = fill.end_of_packet(DERIVED_ROOM);
+                self.end = fill.end_of_packet();
+            }
+            PacketHeader::Any(envelope) => {
+                fill.include(stream, *serial);
+                headers.set(Some(&envelope));
+                fill.note_packet(headers, local, &{ meta }, count);
+                fill.note_range(local, RangeClass::Data, (first, last), count);
+                self.end = fill.end_of_packet();
             }
         }
+
         if capture_ns < fill.chunk_time.0 {
             std::hint::cold_path();
             fill.chunk_time.0 = capture_ns;
@@ -224,7 +241,7 @@ impl<'a> Loan<'a> {
     fn close_chunk(&mut self) {
         self.count();
         self.block.fill.close_chunk(self.block.buffer, self.block.headers);
-        (self.end, self.counted) = (self.block.fill.end_of_packet(DERIVED_ROOM), 0);
+        (self.end, self.counted) = (self.block.fill.end_of_packet(), 0);
     }
 
     #[inline]
@@ -244,23 +261,20 @@ impl Drop for Loan<'_> {
 }
 
 impl Fill {
-    /// The records of a packet must end before this byte. Then the packet stays in one chunk, and its header finds `room`.
+    /// The records of a packet must end before this byte. Then the packet stays in one chunk, and a derived header finds room.
     #[inline(always)]
-    fn end_of_packet(&self, room: usize) -> usize {
-        self.records_end().saturating_sub(room).min(self.chunk_begin + CHUNK_BYTES_MAX)
+    fn end_of_packet(&self) -> usize {
+        self.records_end().saturating_sub(DERIVED_ROOM).min(self.chunk_begin + CHUNK_BYTES_MAX)
     }
 
-    /// Adds a stream to the block, if its packet is sure to follow.
-    #[cold]
-    fn add_stream_for(
-        &mut self,
-        name: &StreamName,
-        bytes: impl FnOnce() -> Option<usize>,
-        count: u32,
-        room: usize,
-    ) -> Option<u16> {
-        let end = self.at + count as usize * RECORD_HEADER_BYTES + bytes()? + RESERVE_BYTES;
-        (end <= self.end_of_packet(room) && !self.has_all_streams()).then(|| self.add_stream(name))
+    /// Adds a stream to the block with this serial number, unless it is there.
+    #[inline(always)]
+    fn include(&mut self, stream: &mut Stream, serial: u64) {
+        if stream.block != serial {
+            std::hint::cold_path();
+            assert!(self.add_stream(&stream.name) == stream.local, "its records have that place");
+            stream.block = serial;
+        }
     }
 
     /// The usual packet continues the range and the offsets of its stream in the chunk. Returns false, and changes nothing, for others.

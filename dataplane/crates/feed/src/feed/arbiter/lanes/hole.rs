@@ -3,9 +3,8 @@
 //! The leading side *skips* the hole, and its packets are *held* in the reorder window. The later side *fills* the hole.
 //! A step that fails changes nothing, and the general path gets the frame. Only that path declares a gap.
 
-use super::packet::{Reader, segment};
-use super::steps::Arrived;
-use super::{Lane, NUMBERS_END, Pass, Taken};
+use super::packet::{Arrived, Reader, first_segment};
+use super::{Lane, NUMBERS_END, Pass, Route, Taken};
 use crate::feed::arbiter::fingerprints::Fingerprints;
 use crate::feed::arbiter::reorder_window::{SlotPool, Stored};
 use crate::feed::arbiter::short_path::contents::age_ns;
@@ -14,7 +13,6 @@ use crate::feed::arbiter::{Arbiter, ArbiterSettings, Arrival, Packet, Stream};
 use crate::feed::session_runs::{PacketRange, RunDecision, RunMatch};
 use crate::units::CaptureClock;
 use crate::wire::framing::envelope::Envelope;
-use crate::wire::framing::segment::Segment;
 use crate::wire::packet::lent::LentFrame;
 use crate::wire::template::Untagged;
 use crate::wire::tri::NO_TIME;
@@ -22,8 +20,8 @@ use crate::wire::tri::NO_TIME;
 /// What has happened to a frame that the loop for the usual frames has refused.
 #[derive(Clone, Copy)]
 pub(super) enum Edge {
-    /// It was taken, and has filled a hole or a part of it.
-    Filled(Taken),
+    /// It was a rare packet, or has filled a hole or a part of it.
+    Taken(Taken),
     /// Its lane has moved up to it, so the loop can take it now.
     Skipped,
     Refused,
@@ -39,50 +37,66 @@ pub(super) struct Window<'a> {
     pub clock: CaptureClock,
 }
 
-/// Whether a packet can wait in the window without forcing a gap. Only the general path notes an end mark.
+/// Whether messages up to `end` that need so many slots can wait in the window without forcing a gap.
 #[inline(always)]
-fn fits_window(
-    (segment, envelope): (&Segment<'_>, &Envelope<'_>),
-    stream: &Stream,
-    pool: &SlotPool,
-    settings: &ArbiterSettings,
-) -> bool {
-    segment.first + u64::from(segment.count) - stream.next <= u64::from(settings.window_messages)
-        && SlotPool::slots_max(segment, envelope.encoded_bytes()) <= pool.free()
+pub(super) fn fits_window(end: u64, slots: u32, stream: &Stream, pool: &SlotPool, settings: &ArbiterSettings) -> bool {
+    end - stream.next <= u64::from(settings.window_messages)
+        && slots <= pool.free()
         && settings.hold_ns.is_none_or(|hold_ns| hold_ns > 0)
-        && !segment.may_have_end_message()
 }
 
 impl Lane {
-    /// Copies a packet that continues the leading side into the window.
     #[inline(never)]
-    pub(super) fn hold(
+    pub(super) fn hold_in_call(
         &mut self,
-        Arrived { payload, reader }: Arrived<'_, impl Reader>,
-        capture_ns: i64,
+        arrived: &Arrived<'_, impl Reader>,
+        stream: &mut Stream,
+        window: Window<'_>,
+    ) -> Option<()> {
+        self.hold(arrived, stream, window)
+    }
+
+    /// Copies a packet that continues the leading side into the window.
+    #[inline(always)]
+    pub(super) fn hold<R: Reader>(
+        &mut self,
+        arrived: &Arrived<'_, R>,
         stream: &mut Stream,
         Window { pool, prints, settings, deadline, now, clock }: Window<'_>,
     ) -> Option<()> {
-        let protocol = reader.protocol();
-        let segment = &reader.read(payload)?;
-        let envelope = &Envelope::alone(payload, segment)?;
-        let sequences = segment.first..segment.first + u64::from(segment.count);
-        let leads = stream.waits() && segment.first == stream.counts.frontier;
-        (leads && fits_window((segment, envelope), stream, pool, settings)).then_some(())?;
+        // The envelope is written first, and has the padding. Only a block that ends with a zero can have some.
+        let may_be_padded = R::LEAVES_PADDING && arrived.segment.block.ends_with(&[0]);
+        let arrived = if may_be_padded { arrived.checked()? } else { *arrived };
+        let Arrived { reader, ref segment, capture_ns, .. } = arrived;
+        let envelope = &arrived.envelope()?;
+        let sequences = arrived.sequences();
+
+        // Only the general path notes an end mark.
+        (stream.is_led_by(segment.first) && !arrived.may_have_end_message()).then_some(())?;
+        let slots_max = SlotPool::slots_max(segment, envelope.encoded_bytes());
+        fits_window(sequences.end, slots_max, stream, pool, settings).then_some(())?;
 
         stream.index.reach(stream.next, sequences.end);
         let send_ns = segment.send_ns.unwrap_or(NO_TIME);
         let mut slots = pool.begin_packet(Stored { side: self.route.side, capture_ns, clock, send_ns, body: &[] });
+        let mut messages = segment.messages();
         let copied = self.note_each(
-            (protocol, segment),
+            reader,
+            &mut messages,
+            sequences.clone(),
             (prints, stream.owner),
             #[inline(always)]
             |sequence, body, keys| {
                 stream.index.prepare(sequence, slots.next_slot());
-                Some(slots.message(envelope, body, keys))
+                Some(slots.message(
+                    envelope,
+                    body,
+                    #[inline(always)]
+                    |to| reader.copy_with_fingerprint(keys, body, to),
+                ))
             },
         );
-        if copied.is_none() {
+        if copied.is_none() || !messages.rest().is_empty() {
             // A fingerprint proves that its message was kept.
             prints.forget(stream.owner, sequences);
             return None;
@@ -101,7 +115,7 @@ impl Lane {
 }
 
 impl Arbiter {
-    /// Looks whether a frame fills a hole, or comes after a loss of its side.
+    /// Looks whether a frame fills a hole, is a rare packet, or comes after a loss of its side.
     #[inline(never)]
     pub(super) fn at_edge<const OWN_TIME: bool>(&mut self, frame: &LentFrame<'_>, pass: &mut Pass<'_, '_>) -> Edge {
         self.try_edge::<OWN_TIME>(frame, pass).unwrap_or(Edge::Refused)
@@ -111,41 +125,48 @@ impl Arbiter {
     fn try_edge<const OWN_TIME: bool>(&mut self, frame: &LentFrame<'_>, pass: &mut Pass<'_, '_>) -> Option<Edge> {
         let protocol = pass.protocol;
         let untagged = Untagged::of(frame.bytes)?;
-        let found = segment(protocol, untagged.payload()).filter(|segment| segment.count > 0)?;
-        let lane = *self.lanes.table.find(frame, untagged, protocol, &found.session)?;
+        let found = first_segment(protocol, untagged.payload())?;
+        let lane = self.lanes.table.find(frame, untagged, protocol, &found.session)?;
+        let (at, route) = (lane.at as usize, lane.route);
         if found.first > lane.stretch.end {
-            return self.skip::<OWN_TIME>(&lane, frame, pass).map(|()| Edge::Skipped);
+            (found.count > 0).then_some(())?;
+            return self.skip::<OWN_TIME>((at, route), frame, pass).map(|()| Edge::Skipped);
         }
 
-        let stream = &self.streams[lane.route.stream as usize];
-        (stream.waits() && found.first == stream.next).then_some(())?;
-        let taken = self.take::<OWN_TIME, true, _>(frame, pass, protocol)?;
-        let stream = &self.streams[lane.route.stream as usize];
-        if stream.next == stream.hole_end {
-            self.lanes.filled = Some(lane.at as usize);
+        let taken = self.take_any::<OWN_TIME>(frame, pass, true)?;
+        let stream = &self.streams[route.stream as usize];
+        if stream.hole_end > 0 && stream.next == stream.hole_end {
+            self.lanes.filled = Some(at);
         }
-        Some(Edge::Filled(taken))
+        Some(Edge::Taken(taken))
     }
 
     /// Counts the loss of a side, and moves its lane up to the frame after the loss.
     ///
     /// The frame is the only evidence for that loss. So it must first pass each test of the general path.
-    fn skip<const OWN_TIME: bool>(&mut self, lane: &Lane, frame: &LentFrame<'_>, pass: &Pass<'_, '_>) -> Option<()> {
-        let (at, side) = (lane.at as usize, lane.route.side);
+    fn skip<const OWN_TIME: bool>(
+        &mut self,
+        (at, route): (usize, Route),
+        frame: &LentFrame<'_>,
+        pass: &Pass<'_, '_>,
+    ) -> Option<()> {
+        let side = route.side;
         let untagged = Untagged::of(frame.bytes)?;
         let capture_ns = frame.capture_ns.wrapping_sub(pass.shift_ns(side));
         (!OWN_TIME || capture_ns < self.deadline).then_some(())?;
-        pass.checksums.get(usize::from(lane.route.place))?.has_v4(untagged.summed()).then_some(())?;
+        pass.checksums.get(usize::from(route.place))?.has_v4(untagged.summed()).then_some(())?;
         let segment = pass.protocol.parse(untagged.payload()).ok().filter(|segment| !segment.reset)?;
         let claim = PacketRange::of(&segment, capture_ns).filter(|it| (it.end | it.offset_end) < NUMBERS_END)?;
 
         self.count_lanes(at);
-        let stream = &self.streams[lane.route.stream as usize];
+        let stream = &self.streams[route.stream as usize];
         if claim.first > stream.next {
             let mut others = self.sessions[at].live;
             others.remove(side);
             let envelope = Envelope::alone(untagged.payload(), &segment)?;
-            let fits = fits_window((&segment, &envelope), stream, &self.pool, &self.settings);
+            let slots = SlotPool::slots_max(&segment, envelope.encoded_bytes());
+            let fits =
+                fits_window(claim.end, slots, stream, &self.pool, &self.settings) && !segment.may_have_end_message();
             (fits && claim.first >= stream.counts.frontier && stream.expects_next_from(others)).then_some(())?;
         }
         stream.compare(&self.prints, &segment).other.is_none().then_some(())?;
@@ -156,7 +177,7 @@ impl Arbiter {
         (decision == RunDecision::Believe(RunMatch::In(runs.as_slice().len() - 1))).then_some(())?;
 
         runs.skip_to(side, &claim)?;
-        self.streams[lane.route.stream as usize].skip_to(arrival, &claim);
+        self.streams[route.stream as usize].skip_to(arrival, &claim);
         let number = at * self.settings.sides + side.index();
         let stretch = &mut self.lanes.table.open_ones(number..number + 1).next().expect("the frame's lane").stretch;
         stretch.first = claim.first;

@@ -11,10 +11,12 @@ mod hole;
 mod packet;
 mod pass;
 mod release;
+mod several;
 mod steps;
 mod table;
 
-pub use self::packet::segment;
+use self::packet::data_plan;
+pub use self::packet::{first_segment, segment};
 use self::table::{Table, Way};
 use super::fingerprints::Cursor;
 use super::publish::Publisher;
@@ -23,6 +25,7 @@ use super::{Arbiter, Stream};
 use crate::feed::session_runs::{PacketRange, Stretch};
 use crate::units::{CaptureClock, SIDES_MAX, Side};
 use crate::wire::framing::iextp;
+use crate::wire::framing::plan::data::{DataHeader, StreamBits};
 use crate::wire::framing::segment::{Protocol, SessionKey};
 use crate::wire::packet::checksum::Usual;
 use crate::wire::packet::lent::LentFrame;
@@ -60,6 +63,8 @@ pub struct Pass<'a, 'b> {
     /// The new messages so far. With files, also their latest capture time.
     pub new: u64,
     pub latest_ns: i64,
+    /// The packets that were not the first of their datagram.
+    pub later_packets: u64,
     /// With files: the frames that each side has given.
     pub frames_of_sides: [u64; SIDES_MAX],
 }
@@ -86,8 +91,15 @@ impl<'a> Pass<'a, '_> {
             publisher: None,
             new: 0,
             latest_ns: i64::MIN,
+            later_packets: 0,
             frames_of_sides: [0; SIDES_MAX],
         }
+    }
+
+    /// The arbiter's time after a frame. `OWN_TIME`: the frame is of a file.
+    #[inline(always)]
+    fn time_after<const OWN_TIME: bool>(&self, capture_ns: i64) -> i64 {
+        if OWN_TIME { self.now.max(capture_ns) } else { self.now }
     }
 
     #[inline(always)]
@@ -126,6 +138,8 @@ struct Lane {
     at: u32,
     /// Its times show the runs of the session.
     is_timed: bool,
+    /// How the packets of a described protocol name the session.
+    stream_bits: StreamBits,
 }
 
 impl Lane {
@@ -140,13 +154,13 @@ impl Lane {
         assert!(data_packets <= messages, "each data packet has a message");
         assert!(data_packets > 0 || messages == 0, "heartbeats do not move a lane");
         assert!(new + held <= messages, "a message is new at most once");
-        let known = if held > 0 { stream.counts.frontier } else { stream.next };
+        // A packet that fills a hole can end with copies of held messages.
+        let known = if held > 0 || stream.has_output() { stream.counts.frontier.max(stream.next) } else { stream.next };
         assert!(messages == 0 || end <= known, "the stream has each message that a lane took");
     }
 }
 
 /// The lanes of an arbiter.
-#[derive(Default)]
 pub(super) struct Lanes {
     table: Table,
     /// The sessions that have had an open lane in this epoch, and for each session whether it is among them.
@@ -154,6 +168,8 @@ pub(super) struct Lanes {
     is_used: Vec<bool>,
     /// The session whose hole a lane has filled, until its stream has passed on all that follows.
     filled: Option<usize>,
+    /// The packets of the current datagram, if its protocol can have several.
+    packets: Vec<DataHeader>,
 }
 
 impl Arbiter {
@@ -161,7 +177,7 @@ impl Arbiter {
     #[inline(never)]
     pub fn open_lane(&mut self, frame: &LentFrame<'_>, protocol: Protocol, path: Path) -> Option<()> {
         let (untagged, side) = (Untagged::of(frame.bytes)?, path.side);
-        let segment = segment(protocol, untagged.payload())?;
+        let segment = first_segment(protocol, untagged.payload())?;
         let at =
             self.index.find(&segment.session.in_group(path.group)).filter(|_| side.index() < self.settings.sides)?;
         self.count_lanes(at);
@@ -195,6 +211,7 @@ impl Arbiter {
             session: segment.session,
             at: at as u32,
             is_timed: claim.send_ns.is_some() || claim.by_capture,
+            stream_bits: data_plan(protocol).map(|plan| plan.stream_bits(untagged.payload())).unwrap_or_default(),
         };
         self.lanes.table.open(at * self.settings.sides + side.index(), lane, untagged)?;
         // So the short path checks the session again, and closes its lanes.
@@ -237,6 +254,13 @@ impl Arbiter {
             self.close_lanes(at);
             self.lanes.is_used[at] = false;
         }
+    }
+}
+
+impl Default for Lanes {
+    fn default() -> Lanes {
+        let packets = Vec::with_capacity(several::PACKETS_MAX);
+        Lanes { table: Table::default(), used: Vec::new(), is_used: Vec::new(), filled: None, packets }
     }
 }
 

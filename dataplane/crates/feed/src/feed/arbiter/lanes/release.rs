@@ -66,6 +66,8 @@ fn release_packet(stream: &mut Stream, pool: &mut SlotPool, pass: &mut Pass<'_, 
     let (side, clock) = (first.side, first.clock);
     let capture_ns = first.capture_ns.wrapping_add(pass.shift_ns(side));
     if let Some(block) = &mut pass.block {
+        let header = PacketHeader::of(envelope);
+        let is_derived = matches!(header, PacketHeader::Derived { .. });
         let new = NewPacket {
             stream: stream.id,
             side,
@@ -73,18 +75,18 @@ fn release_packet(stream: &mut Stream, pool: &mut SlotPool, pass: &mut Pass<'_, 
             count: envelope.count.into(),
             capture_ns,
             send_ns: first.send_ns,
-            header: PacketHeader::of(&envelope)?,
+            envelope_bytes_max: (!is_derived).then_some(envelope.encoded_bytes()),
         };
         block.append_held(
             &new,
             clock_flag(clock),
-            packet.bytes_max,
             #[inline(always)]
             |space| {
                 packet.each_message(
                     #[inline(always)]
                     |sequence, body| space.copy(sequence, body).map(|place| prefetch_after(place, AHEAD_BYTES)),
-                )
+                )?;
+                Some(header)
             },
         )?;
     }

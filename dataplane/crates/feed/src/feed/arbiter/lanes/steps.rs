@@ -1,30 +1,24 @@
-//! What a lane does with a packet that continues its side: a heartbeat, the first copy of its messages, or a later copy.
+//! What a lane does with a packet that continues its side: a heartbeat, the first copy of some messages, or a later copy of all.
 //!
-//! Most packets have one message. Only their steps are inlined into the lanes' loop, where they need no loop of their own and so few
-//! registers. Longer packets call a second copy of the same code.
+//! Each step walks the messages once, and checks their lengths on the way.
 
-use super::packet::{Reader, has_derived_header};
+use std::ops::Range;
+
+use super::packet::{Arrived, Reader, has_derived_header};
 use super::{Lane, Pass};
 use crate::feed::arbiter::Stream;
 use crate::feed::arbiter::fingerprints::{Fingerprints, PAGE};
-use crate::feed::arbiter::publish::{PublishedMessage, Publisher};
+use crate::feed::arbiter::publish::PublishedMessage;
 use crate::feed::arbiter::short_path::contents::age_ns;
 use crate::feed::fingerprint::Keys;
 use crate::sync::prefetch::prefetch_after;
-use crate::wire::framing::envelope::Envelope;
-use crate::wire::framing::segment::{Protocol, Segment};
+use crate::wire::framing::plan::FILL_BYTES_MAX;
+use crate::wire::framing::segment::{Framing, Messages, Protocol, Segment};
 use crate::wire::tri::NO_TIME;
 use crate::wire::tri::fill::loan::{NewPacket, PacketHeader};
 
 /// Each record loads the line so far after it. A write that waits for memory stops all later ones.
 pub(super) const AHEAD_BYTES: usize = 480;
-
-/// A packet that has passed the checks of its lane. A step that is not inlined reads its header again, which is cheaper than passing it.
-#[derive(Clone, Copy)]
-pub(super) struct Arrived<'a, R> {
-    pub payload: &'a [u8],
-    pub reader: R,
-}
 
 impl Lane {
     /// Moves the side past a packet. Returns its end offset, and the side's latest time.
@@ -61,176 +55,227 @@ impl Lane {
         Some(())
     }
 
-    #[inline(never)]
-    pub(super) fn keep_several<const OWN_TIME: bool, const FILLS: bool, R: Reader>(
-        &mut self,
-        arrived: Arrived<'_, R>,
-        common_ns: i64,
-        stream: &mut Stream,
-        prints: &mut Fingerprints,
-        pass: &mut Pass<'_, '_>,
-    ) -> Option<()> {
-        let segment = &arrived.reader.read(arrived.payload)?;
-        self.keep::<OWN_TIME, FILLS, R>(arrived, segment, common_ns, stream, prints, pass)
-    }
-
-    /// The first copy of the stream's next messages: notes their fingerprints, and stores and publishes them.
+    /// Stores and publishes the `new` messages of a packet, which are the stream's next ones. It proves that all others are copies.
     #[inline(always)]
-    pub(super) fn keep<const OWN_TIME: bool, const FILLS: bool, R: Reader>(
+    pub(super) fn keep<const OWN_TIME: bool, R: Reader>(
         &mut self,
-        Arrived { payload, reader }: Arrived<'_, R>,
-        segment: &Segment<'_>,
-        common_ns: i64,
+        arrived: &Arrived<'_, R>,
+        new: Range<u64>,
         stream: &mut Stream,
         prints: &mut Fingerprints,
         pass: &mut Pass<'_, '_>,
     ) -> Option<()> {
-        let (Segment { first, count, send_ns, .. }, side) = (*segment, self.route.side);
-        let end = first + u64::from(count);
-        let fits = if FILLS { end <= stream.hole_end } else { stream.hole_end == 0 };
-        // Only the general path notes an end mark.
-        if !fits || (R::MAY_END && segment.may_have_end_message()) {
+        let Arrived { reader, segment, .. } = *arrived;
+        let (all, side) = (arrived.sequences(), self.route.side);
+        let is_part = new.start != all.start || new.end != all.end;
+        let is_at_front = stream.hole_end == 0;
+        if is_part && matches!(segment.framing, Framing::Whole(_)) {
             return None;
         }
-        let capture_ns = common_ns.wrapping_add(if OWN_TIME { pass.shift_ns(side) } else { 0 });
-        let protocol = reader.protocol();
+
+        let mut messages = segment.messages();
+        if all.start != new.start {
+            self.compare_each(reader, &mut messages, all.start..new.start, (prints, stream.owner))?;
+        }
+
+        let count = (new.end - new.start) as u32;
+        let capture_ns = arrived.capture_ns.wrapping_add(if OWN_TIME { pass.shift_ns(side) } else { 0 });
         let kept = match &mut pass.block {
             Some(block) => {
-                let envelope;
-                let header = match protocol {
-                    Protocol::IexTp => {
-                        PacketHeader::Derived { offset: segment.offset?, length: segment.block.len() as u16 }
-                    }
-                    Protocol::MoldUdp64 => PacketHeader::Derived { offset: 0, length: 0 },
-                    _ => {
-                        envelope = Envelope::alone(payload, segment)?;
-                        PacketHeader::Stored(&envelope)
-                    }
-                };
-                let send_ns = send_ns.unwrap_or(NO_TIME);
+                let is_derived = has_derived_header(reader.protocol()) && !is_part;
+                let envelope_bytes_max = if is_derived { None } else { Some(arrived.envelope_bytes_max()?) };
+                let send_ns = segment.send_ns.unwrap_or(NO_TIME);
                 block.append(
-                    &NewPacket { stream: stream.id, side, first, count, capture_ns, send_ns, header },
-                    segment.messages(),
+                    &NewPacket {
+                        stream: stream.id,
+                        side,
+                        first: new.start,
+                        count,
+                        capture_ns,
+                        send_ns,
+                        envelope_bytes_max,
+                    },
                     #[inline(always)]
                     |space| {
-                        self.note_each(
-                            (protocol, segment),
+                        let checked = self.note_new(
+                            (arrived, messages),
+                            new.clone(),
                             (prints, stream.owner),
                             #[inline(always)]
                             |sequence, body, keys| {
                                 let place = space.record(sequence, body.len())?;
                                 prefetch_after(place, AHEAD_BYTES);
-                                Some(keys.copy_with_fingerprint(body, place))
+                                Some(reader.copy_with_fingerprint(keys, body, place))
                             },
-                        )
+                        )?;
+                        checked.header(is_part)
                     },
                 )
             }
-            None => self.note_each(
-                (protocol, segment),
-                (prints, stream.owner),
-                #[inline(always)]
-                |_, body, keys| Some(keys.fingerprint(body)),
-            ),
+            None => self
+                .note_new(
+                    (arrived, messages),
+                    new.clone(),
+                    (prints, stream.owner),
+                    #[inline(always)]
+                    |_, body, keys| Some(reader.fingerprint(keys, body)),
+                )
+                .map(drop),
         };
         if kept.is_none() {
             std::hint::cold_path();
             // A fingerprint proves that its message was kept.
-            prints.forget(stream.owner, first..end);
+            prints.forget(stream.owner, new);
             return None;
         }
-        let front = self.advance(segment, common_ns, stream);
-        if !FILLS {
+
+        let front = self.advance(&segment, arrived.capture_ns, stream);
+        if is_at_front {
             self.stretch.front = front;
         }
-        stream.next = end;
-        stream.note_first(side, common_ns, end, age_ns(segment));
+        stream.next = new.end;
+        stream.note_first(side, arrived.capture_ns, all.end, age_ns(&segment));
         self.stretch.new += u64::from(count);
         pass.new += u64::from(count);
         if OWN_TIME {
             pass.latest_ns = pass.latest_ns.max(capture_ns);
         }
+
         if let Some(publisher) = &mut pass.publisher {
             // Not rare, but the loop should not save its registers for this call.
             std::hint::cold_path();
-            let (stream, clock) = (stream.id, pass.clock);
-            let message = PublishedMessage { stream, side, sequence: first, capture_ns, clock, send_ns, body: &[] };
-            publish(&mut **publisher, message, segment);
+            let (stream, clock, send_ns) = (stream.id, pass.clock, segment.send_ns);
+            let first = PublishedMessage { stream, side, sequence: new.start, capture_ns, clock, send_ns, body: &[] };
+            if count == 1 {
+                let body = reader.next_message(&mut messages).expect("the lane has read it");
+                publisher.message(&PublishedMessage { body, ..first });
+            } else {
+                publisher.packet(&first, count, Messages::new(messages.rest(), segment.framing));
+            }
         }
         Some(())
     }
 
-    /// Writes the fingerprint that `read` returns for each message into the table.
+    /// Notes the `new` messages, with which `messages` begins, and checks the rest of their packet. Returns that without its padding.
     #[inline(always)]
-    pub(super) fn note_each(
+    fn note_new<'a, R: Reader>(
         &mut self,
-        (protocol, segment): (Protocol, &Segment<'_>),
+        (arrived, mut messages): (&Arrived<'a, R>, Messages<'a>),
+        new: Range<u64>,
+        (prints, owner): (&mut Fingerprints, u64),
+        read: impl FnMut(u64, &[u8], &Keys) -> Option<u64>,
+    ) -> Option<Arrived<'a, R>> {
+        let held = new.end..arrived.sequences().end;
+        self.note_each(arrived.reader, &mut messages, new, (prints, owner), read)?;
+        if held.start != held.end {
+            self.compare_each(arrived.reader, &mut messages, held, (prints, owner))?;
+        }
+
+        // Only the general path notes an end mark.
+        let checked = arrived.without_padding(&messages)?;
+        (!checked.may_have_end_message()).then_some(checked)
+    }
+
+    /// Writes the fingerprint that `read` returns for each of the next messages into the table. There is at least one.
+    #[inline(always)]
+    pub(super) fn note_each<R: Reader>(
+        &mut self,
+        reader: R,
+        messages: &mut Messages<'_>,
+        Range { start: mut sequence, end }: Range<u64>,
         (prints, owner): (&mut Fingerprints, u64),
         mut read: impl FnMut(u64, &[u8], &Keys) -> Option<u64>,
     ) -> Option<()> {
-        let (mut messages, mut sequence, end) =
-            (segment.messages(), segment.first, segment.first + u64::from(segment.count));
         let (mut page, mut keys) = prints.page_and_keys(owner, &mut self.page, sequence);
         loop {
-            page[sequence as usize % PAGE] = read(sequence, messages.next()?, keys)?;
-            sequence += 1;
-            if sequence == end {
-                return (messages.rest().is_empty() || !has_derived_header(protocol)).then_some(());
-            }
-            if sequence.is_multiple_of(PAGE as u64) {
-                (page, keys) = prints.page_and_keys(owner, &mut self.page, sequence);
+            page[sequence as usize % PAGE] = read(sequence, reader.next_message(messages)?, keys)?;
+            // Only the empty records of a whole packet repeat this inner loop.
+            loop {
+                sequence += 1;
+                if sequence == end {
+                    return Some(());
+                }
+                if sequence.is_multiple_of(PAGE as u64) {
+                    (page, keys) = prints.page_and_keys(owner, &mut self.page, sequence);
+                }
+                if !R::IS_WHOLE {
+                    break;
+                }
+                page[sequence as usize % PAGE] = read(sequence, &[], keys)?;
             }
         }
     }
 
-    #[inline(never)]
-    pub(super) fn prove_several(
+    /// Fails unless each of the next messages has the fingerprint of its first copy. There is at least one.
+    #[inline(always)]
+    pub(super) fn compare_each<R: Reader>(
         &mut self,
-        Arrived { payload, reader }: Arrived<'_, impl Reader>,
-        capture_ns: i64,
-        stream: &mut Stream,
-        prints: &Fingerprints,
+        reader: R,
+        messages: &mut Messages<'_>,
+        Range { start: mut sequence, end }: Range<u64>,
+        (prints, owner): (&Fingerprints, u64),
     ) -> Option<()> {
-        self.prove(reader.protocol(), &reader.read(payload)?, capture_ns, stream, prints)
+        let mut page = prints.page(owner, &mut self.page, sequence)?;
+        loop {
+            let print = reader.fingerprint(&prints.keys, reader.next_message(messages)?);
+            (page[sequence as usize % PAGE] == print).then_some(())?;
+            // Only the empty records of a whole packet repeat this inner loop.
+            loop {
+                sequence += 1;
+                if sequence == end {
+                    return Some(());
+                }
+                if sequence.is_multiple_of(PAGE as u64) {
+                    page = prints.page(owner, &mut self.page, sequence)?;
+                }
+                if !R::IS_WHOLE {
+                    break;
+                }
+                (page[sequence as usize % PAGE] == reader.fingerprint(&prints.keys, &[])).then_some(())?;
+            }
+        }
     }
 
-    /// A later copy is dropped only if each of its messages has the fingerprint of the first copy.
+    /// A packet below the stream's next message is dropped only if each of its messages has the fingerprint of the first copy.
     #[inline(always)]
     pub(super) fn prove(
         &mut self,
-        protocol: Protocol,
-        segment: &Segment<'_>,
-        capture_ns: i64,
+        arrived: &Arrived<'_, impl Reader>,
         stream: &mut Stream,
         prints: &Fingerprints,
     ) -> Option<()> {
-        let (owner, end) = (stream.owner, segment.first + u64::from(segment.count));
-        (end <= stream.next).then_some(())?;
-        let (mut messages, mut sequence) = (segment.messages(), segment.first);
-        let mut page = prints.page(owner, &mut self.page, sequence)?;
-        loop {
-            (page[sequence as usize % PAGE] == prints.keys.fingerprint(messages.next()?)).then_some(())?;
-            sequence += 1;
-            if sequence == end {
-                break;
-            }
-            if sequence.is_multiple_of(PAGE as u64) {
-                page = prints.page(owner, &mut self.page, sequence)?;
-            }
-        }
-        (messages.rest().is_empty() || !has_derived_header(protocol)).then_some(())?;
-        self.advance(segment, capture_ns, stream);
-        stream.note_later(self.route.side, capture_ns, end);
+        let mut messages = arrived.segment.messages();
+        self.compare_each(arrived.reader, &mut messages, arrived.sequences(), (prints, stream.owner))?;
+        arrived.without_padding(&messages)?;
+        self.count_copy(arrived, stream);
         Some(())
+    }
+
+    /// Moves the side past a packet that is a proved copy.
+    #[inline(always)]
+    pub(super) fn count_copy(&mut self, arrived: &Arrived<'_, impl Reader>, stream: &mut Stream) {
+        self.advance(&arrived.segment, arrived.capture_ns, stream);
+        stream.note_later(self.route.side, arrived.capture_ns, arrived.sequences().end);
     }
 }
 
-/// Publishes each message of a packet. `message` is the first one, without its body.
-#[inline(always)]
-fn publish<'a>(publisher: &mut dyn Publisher, mut message: PublishedMessage<'a>, segment: &Segment<'a>) {
-    for body in segment.messages() {
-        message.body = body;
-        publisher.message(&message);
-        message.sequence += 1;
+impl<'a, R: Reader> Arrived<'a, R> {
+    /// The most bytes of its encoded envelope, before its padding is known.
+    #[inline(always)]
+    pub(super) fn envelope_bytes_max(&self) -> Option<usize> {
+        Some(self.envelope()?.encoded_bytes() + if R::LEAVES_PADDING { FILL_BYTES_MAX } else { 0 })
+    }
+
+    /// What the block keeps of its header. `is_part`: only some of its messages are stored.
+    #[inline(always)]
+    fn header(&self, is_part: bool) -> Option<PacketHeader<'a>> {
+        let Segment { offset, block, .. } = self.segment;
+        Some(match self.reader.protocol() {
+            Protocol::IexTp | Protocol::MoldUdp64 if is_part => PacketHeader::Any(self.envelope()?),
+            Protocol::IexTp => PacketHeader::Derived { offset: offset?, length: block.len() as u16 },
+            Protocol::MoldUdp64 => PacketHeader::Derived { offset: 0, length: 0 },
+            _ if self.reader.plan().is_some() => PacketHeader::Plain(self.envelope()?),
+            _ => PacketHeader::of(self.envelope()?),
+        })
     }
 }

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::Lane;
-use super::packet::{has_derived_header, segment};
+use super::packet::{Reader, has_derived_header};
 use crate::wire::framing::segment::{Protocol, SessionKey};
 use crate::wire::packet::lent::LentFrame;
 use crate::wire::template::Untagged;
@@ -57,36 +57,39 @@ impl Default for Table {
 }
 
 impl Table {
-    /// The open lane of a packet. `untagged` and `session` are those of the frame.
+    /// The open lane of a packet. `untagged` and `session` are what `reader` has found in the frame.
     #[inline(always)]
     pub fn find(
         &mut self,
         frame: &LentFrame<'_>,
         untagged: Untagged<'_>,
-        protocol: Protocol,
+        reader: impl Reader,
         session: &SessionKey,
     ) -> Option<&mut Lane> {
-        let way = Way::of(untagged, frame.input, protocol);
+        // Other readers compare the bits of the frame, so they need not build the key.
+        let session = (!has_derived_header(reader.protocol()) && reader.plan().is_none()).then_some(session);
+        let way = Way::of(untagged, frame.input, reader.protocol());
         let first = self.slots[way.slot(untagged)];
-        if self.lanes.get(first as usize)?.serves(untagged, way, protocol, session) {
+        if self.lanes.get(first as usize)?.serves(untagged, way, reader, session) {
             return Some(&mut self.lanes[first as usize]);
         }
-        self.find_later(first, frame, protocol)
+        self.find_later(first, frame, reader, session.copied())
     }
 
-    /// It reads the frame again, so that the caller keeps nothing in memory for it.
+    /// It finds the datagram again, so that the caller keeps nothing in memory for it.
     #[cold]
     #[inline(never)]
-    fn find_later(&mut self, first: u32, frame: &LentFrame<'_>, protocol: Protocol) -> Option<&mut Lane> {
+    fn find_later(
+        &mut self,
+        first: u32,
+        frame: &LentFrame<'_>,
+        reader: impl Reader,
+        session: Option<SessionKey>,
+    ) -> Option<&mut Lane> {
         let untagged = Untagged::of(frame.bytes)?;
-        let number = protocol.specialise(
-            #[inline(always)]
-            |protocol| {
-                let (way, session) =
-                    (Way::of(untagged, frame.input, protocol), segment(protocol, untagged.payload())?.session);
-                self.chain(first).skip(1).find(|at| self.lanes[*at].serves(untagged, way, protocol, &session))
-            },
-        )?;
+        let way = Way::of(untagged, frame.input, reader.protocol());
+        let number =
+            self.chain(first).skip(1).find(|at| self.lanes[*at].serves(untagged, way, reader, session.as_ref()))?;
         Some(&mut self.lanes[number])
     }
 
@@ -145,9 +148,16 @@ impl Table {
 impl Lane {
     /// Whether a frame has the sender, the group and the session of this lane.
     #[inline(always)]
-    fn serves(&self, frame: Untagged<'_>, way: Way, protocol: Protocol, session: &SessionKey) -> bool {
-        self.template.matches(frame, protocol)
-            && self.way == way
-            && (has_derived_header(protocol) || self.session == *session)
+    fn serves(&self, frame: Untagged<'_>, way: Way, reader: impl Reader, session: Option<&SessionKey>) -> bool {
+        if !self.template.matches(frame, reader.protocol()) || self.way != way {
+            return false;
+        }
+        match (reader.plan(), session) {
+            (Some(plan), _) => {
+                self.session.protocol == reader.protocol() && plan.is_of_stream(frame.payload(), &self.stream_bits)
+            }
+            (None, Some(session)) => self.session.words() == session.words(),
+            (None, None) => true,
+        }
     }
 }

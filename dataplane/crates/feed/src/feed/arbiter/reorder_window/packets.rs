@@ -3,8 +3,8 @@
 //! The messages of a packet take the first slots of the free list, in that list's order. So the packet stays one chain: a lane
 //! reads it without the index, and frees it in one step. Each message is also held by itself, so other paths see no difference.
 
-use super::{SLOT_BYTES, Slot, SlotPool, Stored, Wrapping, joined, spread, wrap};
-use crate::feed::fingerprint::Keys;
+use super::{Slot, SlotPool, Stored, Wrapping, joined, spread, wrap};
+use crate::feed::fingerprint::fingerprint;
 use crate::sync::prefetch::prefetch_after;
 use crate::units::CaptureClock;
 use crate::wire::framing::envelope::Envelope;
@@ -28,8 +28,6 @@ pub struct HeldPacket<'a> {
     /// The first message.
     pub first: Stored<'a>,
     pub envelope: Envelope<'a>,
-    /// Its messages have no more bytes than this.
-    pub bytes_max: usize,
     slots: &'a [Slot],
     /// The first slot of the second message.
     second: u32,
@@ -61,8 +59,7 @@ impl SlotPool {
         let (envelope, body) = Envelope::decode(sequence, bytes)?;
         let Slot { side, capture_ns, send_ns, .. } = *slot;
         let first = Stored { side, clock: CaptureClock::of(slot.clock), capture_ns, send_ns, body };
-        let bytes_max = usize::from(slot.packet_slots) * SLOT_BYTES;
-        Some(HeldPacket { first, envelope, bytes_max, slots, second, scratch })
+        Some(HeldPacket { first, envelope, slots, second, scratch })
     }
 
     /// Gives the slots of [a packet](SlotPool::packet) back.
@@ -95,9 +92,9 @@ impl PacketWriter<'_> {
         self.next
     }
 
-    /// Copies the next message, and returns its fingerprint. The first one comes with the envelope.
+    /// Copies the next message, and returns its fingerprint. `copy` does both if one slot is enough. The first message comes with the envelope.
     #[inline(always)]
-    pub fn message(&mut self, envelope: &Envelope<'_>, body: &[u8], keys: &Keys) -> u64 {
+    pub fn message(&mut self, envelope: &Envelope<'_>, body: &[u8], copy: impl FnOnce(&mut [u8]) -> u64) -> u64 {
         let head = self.next;
         let slot = &mut self.pool.slots[head as usize];
         let is_first = self.slots == 0;
@@ -108,7 +105,7 @@ impl PacketWriter<'_> {
             self.last = spread_message(self.pool, head, is_first.then_some(*envelope), body);
             self.next = self.pool.slots[self.last as usize].next;
             self.slots += SlotPool::slots_for(bytes);
-            return keys.fingerprint(body);
+            return fingerprint(body);
         };
         if is_first {
             place = envelope.encode_into(envelope.first, place);
@@ -116,7 +113,7 @@ impl PacketWriter<'_> {
         self.last = head;
         self.next = slot.next;
         self.slots += 1;
-        keys.copy_with_fingerprint(body, place)
+        copy(place)
     }
 
     /// Takes the written slots from the free list.

@@ -16,6 +16,12 @@ impl Stream {
         self.next < self.counts.frontier
     }
 
+    /// Whether it waits, and a packet with this first message continues the leading side.
+    #[inline(always)]
+    pub(in crate::feed::arbiter) fn is_led_by(&self, first: u64) -> bool {
+        self.waits() && first == self.counts.frontier
+    }
+
     /// Whether one of these sides can still bring the next message.
     pub(in crate::feed::arbiter) fn expects_next_from(&self, sides: SideSet) -> bool {
         self.holders(sides).iter().any(|side| self.sides[side.index()].frontier <= self.next)
@@ -35,6 +41,19 @@ impl Stream {
             self.hole_end = ends.into_iter().flatten().fold(self.counts.frontier, u64::min);
             assert!(self.hole_end > self.next, "lanes have passed on all that follows the last hole");
         }
+    }
+
+    /// The new messages of a packet that has the stream's next one, and ends before `end`.
+    ///
+    /// `None` if the stream waits and the caller may not fill its hole, or if the packet has new messages beyond that hole too.
+    #[inline(always)]
+    pub(in crate::feed::arbiter) fn new_until(&self, end: u64, may_fill: bool) -> Option<Range<u64>> {
+        if self.hole_end == 0 {
+            return Some(self.next..end);
+        }
+        let is_held = |sequence| self.index.contains(sequence);
+        let fills = may_fill && end <= self.counts.frontier && (self.hole_end..end).all(is_held);
+        fills.then_some(self.next..end.min(self.hole_end))
     }
 
     /// Counts the messages that a side has lost before a packet, as [`Stream::deliver`] does. Its lane then takes that packet.
