@@ -45,7 +45,12 @@ pub(crate) fn cpus(config: &Config, store: &Store, inherited: &[usize]) -> Vec<u
     own.and_then(Core::pinned_cpu).map_or(free, |cpu| vec![cpu])
 }
 
-/// Each part has a block for the compressor, and one to read a compressed block whose write has failed. The thread has one more.
+/// The most threads of the store's compressor. It has fewer on a host with fewer free CPUs.
+pub(crate) fn threads_max(config: &Config, store: &Store) -> usize {
+    config.writer_cores(store).len().max(1)
+}
+
+/// Each part has a block for the compressor, and one to read a compressed block whose write has failed. The first thread has one more.
 pub(super) fn copies_bytes(config: &Config, store: &Store) -> u64 {
     store.block.0.saturating_mul(2 * config.writer_cores(store).len() as u64 + 1)
 }

@@ -48,7 +48,7 @@ pub fn descriptors(config: &Config, links: &Links) -> Vec<(String, u64)> {
     for store in &config.stores {
         rows.push((format!("store {}", store.name), DESCRIPTORS_OF_A_STORE * config.writer_cores(store).len() as u64));
     }
-    rows.extend(compressors(config).map(|name| (name, 1)));
+    rows.extend(compressors(config).map(|(name, threads)| (name, threads as u64)));
     rows.extend(destinations(&config.in_parts()).map(|name| (name, DESCRIPTORS_OF_A_DESTINATION)));
     rows.extend(config.ring.mirrors.iter().map(|mirror| (format!("mirror {}", mirror.name), DESCRIPTORS_OF_A_RING)));
     for serve in &config.ring.serves {
@@ -71,9 +71,10 @@ pub fn descriptors(config: &Config, links: &Links) -> Vec<(String, u64)> {
     rows
 }
 
-/// The compressors of all stores. Each has a thread and a doorbell.
-fn compressors(config: &Config) -> impl Iterator<Item = String> {
-    compressor::stores(config).map(|store| format!("compressor of store {}", store.name))
+/// The compressors of all stores, with their most threads. Each thread has a doorbell.
+fn compressors(config: &Config) -> impl Iterator<Item = (String, usize)> {
+    compressor::stores(config)
+        .map(|store| (format!("compressor of store {}", store.name), compressor::threads_max(config, store)))
 }
 
 /// The destinations of all stores. Each has a thread.
@@ -122,7 +123,7 @@ pub fn threads(config: &Config) -> Vec<String> {
         feeds.flat_map(|feed| &feed.sides).all(|side| side.source != config::SourceKind::File)
     };
     threads.extend(config.stores.iter().filter(is_live).map(|store| format!("inbox of store {}", store.name)));
-    threads.extend(compressors);
+    threads.extend(compressors.flat_map(|(name, threads)| std::iter::repeat_n(name, threads)));
     threads.extend(destinations(config));
     let published = config.feeds.iter().filter(|feed| feed.publish.is_some());
     threads.extend(published.map(|feed| format!("ring file of feed {}", feed.name)));

@@ -89,7 +89,16 @@ pub fn memory(config: &Config, links: &Links) -> Vec<Memory> {
     for store in compressor::stores(config) {
         let name = format!("store {}", store.name);
         row(name.clone(), "copies for the compressor", compressor::copies_bytes(config, store), Kind::Reserved);
-        row(name, "zstd context", compressor::context_bytes(store.zstd, store.block.0), Kind::AtMost);
+        let context = compressor::context_bytes(store.zstd, store.block.0);
+        row(name.clone(), "zstd context", context, Kind::AtMost);
+        if let further @ 1.. = compressor::threads_max(config, store) as u64 - 1 {
+            row(
+                name,
+                "further compressor threads",
+                store.block.0.saturating_add(context).saturating_mul(further),
+                Kind::AtMost,
+            );
+        }
     }
     for mirror in &config.ring.mirrors {
         let name = format!("mirror {}", mirror.name);

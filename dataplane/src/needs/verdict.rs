@@ -138,12 +138,13 @@ impl Quotas {
     /// The quota in percent that the configuration needs on so many CPUs, if it has less.
     ///
     /// A core that never sleeps uses a whole CPU, and the other threads get one more. A quota for all CPUs stops nothing.
-    /// A compressor uses its whole CPU in a burst, when the cores need theirs too. So with one, each core counts.
+    /// Each thread of a compressor uses a whole CPU in a burst, when the cores need theirs too. So with one, each core counts.
     pub fn wanted_cpu_percent(self, config: &Config, cpus: usize) -> Option<u64> {
         let compresses = compressor::runs_beside_capture(config);
         let busy = config.cores.iter().filter(|core| compresses || matches!(core.idle, Idle::Spin | Idle::Backoff));
         let busy = busy.filter(|core| config::has_work(config, &core.name)).count();
-        let wanted = 100 * cpus.min(busy + 1) as u64;
+        let threads: usize = compressor::stores(config).map(|store| compressor::threads_max(config, store)).sum();
+        let wanted = 100 * cpus.min(busy + threads.max(1)) as u64;
         (busy > 0 && self.cpu_percent? < wanted).then_some(wanted)
     }
 }

@@ -16,7 +16,7 @@ use crate::support::pipeline::number;
 use crate::support::wait::{BOUND, wait};
 
 #[test]
-fn parts_share_one_compressor_and_each_gets_its_own_blocks_back() {
+fn parts_share_a_thread_for_each_cpu_and_each_gets_its_own_blocks_back() {
     const FRAMES: u32 = 100;
     let folder = tempfile::tempdir().expect("a folder");
     let keys = "direct = false\nsegment = \"8MiB\"\nblock = \"128KiB\"\nflush = \"10ms\"\nzstd = 1";
@@ -46,7 +46,11 @@ fn parts_share_one_compressor_and_each_gets_its_own_blocks_back() {
         writers.push((parts, Vec::new()));
     }
     let (mut workers, views) = open_store(&store, writers, None, |_| Ok(Vec::new())).expect("a store");
-    start_compressor(&mut workers, cpu::allowed()).expect("a thread");
+    start_compressor(&mut workers, cpu::allowed()).expect("the threads");
+    // Other tests of this process can have such threads too.
+    let tasks = std::fs::read_dir("/proc/self/task").expect("the threads").flatten();
+    let names = tasks.filter_map(|task| std::fs::read_to_string(task.path().join("comm")).ok());
+    assert!(names.filter(|name| name.trim() == "store-zstd").count() >= cpu::allowed().len().min(workers.len()));
     let cores = workers.into_iter().zip(doorbells).map(|(worker, doorbell)| CorePlan {
         name: "part".into(),
         cpu: None,

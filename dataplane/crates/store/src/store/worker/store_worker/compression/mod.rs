@@ -30,20 +30,33 @@ pub(super) struct Compression {
     counters: CounterWriter<CompressionCounter>,
 }
 
-/// Starts one compressor on `cpus` for the workers of a store's parts. Without `zstd` or without a CPU, it starts none.
+/// Starts the compressor for the workers of a store's parts: a thread for each of `cpus`, but at most one for each part.
+/// Without `zstd` or without a CPU, it starts none.
 ///
 /// # Errors
-/// When the host refuses the thread or its CPUs.
+/// When the host refuses a thread or its CPUs.
 #[doc(hidden)]
 pub fn start_compressor(workers: &mut [StoreWorker], cpus: Vec<usize>) -> Result<(), StoreError> {
-    let first = workers.first().expect("a store has a writer");
-    let settings = first.writer.settings();
-    if settings.codec == Codec::None || cpus.is_empty() {
+    if workers.first().expect("a store has a writer").writer.settings().codec == Codec::None {
         return Ok(());
     }
+
+    let mut rest = workers;
+    for threads_left in (1..=cpus.len().min(rest.len())).rev() {
+        let share = rest.split_off_mut(..rest.len() / threads_left).expect("a share of the parts");
+        start_thread(share, cpus.clone())?;
+    }
+    Ok(())
+}
+
+/// Starts one thread for these parts. It may use each of `cpus`, so the kernel can move it away from other work.
+fn start_thread(workers: &mut [StoreWorker], cpus: Vec<usize>) -> Result<(), StoreError> {
+    let first = &workers[0];
+    let settings = first.writer.settings();
     let cores = workers.iter().map(|worker| worker.parts.doorbell.clone());
     let links = thread::start(settings.zstd_level, settings.block_bytes, cpus, cores)
         .map_err(|source| StoreError::io("start the compressor for", &first.parts.settings.path, source))?;
+
     for (worker, link) in workers.iter_mut().zip(links) {
         let is_live = worker.parts.stamp_source != StampSource::File;
         worker.compression.waiting = is_live.then(|| Waiting::new(worker.writer.blocks()));

@@ -1,4 +1,4 @@
-//! The compressor of a running store: one thread with one zstd context, which serves the store's parts in turn.
+//! A thread of a running store's compressor. It has one zstd context, and serves its share of the store's parts in turn.
 //!
 //! Never does: touch the memory of a block, or share a lock with a core. So a core can write a block while the thread has its copy.
 
