@@ -225,6 +225,7 @@ impl Job<'_> {
     fn export_records(&self, schemas: &Schemas) -> Outcome {
         let (args, store) = (self.args, &self.source.path);
         let mut answer = args.records.open(store, &self.source.notes).map_err(refused)?;
+        answer.select_whole_packets().map_err(refused)?;
         let mut kept = args.messages.filter(store, &answer, schemas).map_err(refused)?;
         let bar = self.begin(&mut answer, false)?;
         let output = Arc::new(Mutex::new(self.writer.open(&args.out)?));
@@ -326,7 +327,11 @@ impl Job<'_> {
             let skipped = counted(exported.skipped, "record");
             message += &format!("\n  left out {skipped}: this format has only messages and captured frames");
         }
-        let ExportedMessages { without_header, apart, .. } = messages.unwrap_or_default();
+        let ExportedMessages { without_header, apart, without_packet, .. } = messages.unwrap_or_default();
+        if without_packet > 0 {
+            let records = counted(without_packet, "empty record");
+            super::warn(&[format!("left out {records}: the bytes are in an earlier record, which is not selected")]);
+        }
         let rebuilt =
             [(without_header, "the store does not have them"), (apart, "the export has only a part of their packets")];
         for (count, cause) in rebuilt.into_iter().filter(|(count, _)| *count > 0 && !args.json) {

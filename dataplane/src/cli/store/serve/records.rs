@@ -73,7 +73,10 @@ impl Selected {
             table.limit(asked.limit);
             return Ok(Selected::Table(Box::new(table), format));
         }
-        let answer = asked.records.open(store, &Default::default())?;
+        let mut answer = asked.records.open(store, &Default::default())?;
+        if format.is_none() {
+            answer.select_whole_packets()?;
+        }
         let kept = asked.messages.filter(store, &answer, schemas)?;
         Ok(Selected::Records(Box::new(answer), kept))
     }

@@ -228,6 +228,35 @@ fn released_stores_of_busy_feeds_keep_their_rows_and_packets() {
     }
 }
 
+/// The first packet of the first channel has the messages 1 to 4.
+#[test]
+fn a_selection_inside_a_packet_of_opra_exports_that_packet_and_names_its_record() {
+    let Some(released) = Released::copy(SIXTH) else { return };
+    let run = |command: &str| {
+        let output = sluice_in(released.folder.path(), &Vec::from_iter(command.split(' ')));
+        (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+    };
+    let channel = "store-opra --stream 239.192.0.1:30001";
+
+    for out in ["part.pcap", "part.csv"] {
+        let (succeeded, said) = run(&format!("store export {channel} --sequence 3..4 --out {out}"));
+        assert!(succeeded && !said.contains("inside a packet"), "{said}");
+        assert!(said.contains(if out == "part.csv" { "5 records written, 5" } else { "4 records written, 4" }), "{said}");
+    }
+    let exported: Vec<_> = payloads(&released.path("part.pcap")).into_iter().map(|packet| packet.2).collect();
+    assert_eq!(exported, [payloads(&released.path("opra.pcap.gz")).remove(0).2]);
+
+    let (succeeded, said) = run(&format!("store query {channel} --sequence 3..4"));
+    assert!(succeeded && said.contains("the record with sequence 1 has all messages"), "{said}");
+    let (_, said) = run(&format!("store query {channel} --sequence 5..6"));
+    assert!(!said.contains("inside a packet"), "{said}");
+
+    let (succeeded, said) = run("store export store-opra --arrival 3..4 --out empty.pcap");
+    assert!(!succeeded && said.contains("only empty records") && !released.path("empty.pcap").exists(), "{said}");
+    let (succeeded, said) = run("store export store-opra --arrival 3..6 --out later.pcap");
+    assert!(succeeded && said.contains("left out 2 empty records") && said.contains("1 record written"), "{said}");
+}
+
 /// Fails unless an export of `store-NAME` has the UDP payloads of `NAME.pcap.gz`.
 fn exports_the_payloads(released: &Released, name: &str) {
     let exported = format!("exported-{name}.pcap");

@@ -16,5 +16,6 @@ pub(super) mod reader;
 pub(super) mod snapshot;
 pub mod stream_groups;
 pub(super) mod verify;
+mod whole_packets;
 #[cfg(all(feature = "capture", feature = "ring"))]
 pub(crate) mod whole_store;

@@ -6,9 +6,9 @@ use std::sync::OnceLock;
 
 use self::channels::StreamTimes;
 pub use self::selection::Selection;
-use crate::store::read::moved_streams;
 use crate::store::read::query::envelopes::Enveloped;
 use crate::store::read::query::{Next, Search};
+use crate::store::read::{moved_streams, whole_packets};
 use crate::store::segments::scan::{Damage, ScanMode};
 use crate::store::segments::stream_totals::{merge, span, stream_place};
 use crate::store::streams::keys::selects;
@@ -69,6 +69,8 @@ pub struct Answer {
     harmless: Vec<Damage>,
     /// With the times of its day, and without a group. `None` after an error.
     selection: Option<Selection>,
+    /// The record with the bytes of the first selected message, if the selection begins after it.
+    record_before: Option<u64>,
     stream_times: Option<StreamTimes>,
     notes: coverage::FileNotes,
     warnings: OnceLock<coverage::Warnings>,
@@ -132,6 +134,7 @@ impl Answer {
             order: None,
             harmless: Vec::new(),
             selection: None,
+            record_before: None,
             stream_times: None,
             notes: coverage::FileNotes::default(),
             warnings: OnceLock::new(),
@@ -145,6 +148,7 @@ impl Answer {
     /// As [`Answer::open`]. The answer has no records then.
     pub fn select(&mut self, selection: &Selection) -> Result<(), StoreError> {
         self.selection = None;
+        self.record_before = None;
         self.warnings.take();
         self.harmless.clear();
         self.of_parts.clear();
@@ -173,6 +177,13 @@ impl Answer {
             return Err(StoreError::Unsupported(
                 "each part of this store has its own arrival indexes: give one part".into(),
             ));
+        }
+        for part in &mut self.parts {
+            let stream = part.places.iter().position(|&place| Some(place) == self.stream);
+            if let (Some(stream), Some((first, _))) = (stream, selection.sequence) {
+                self.record_before =
+                    self.record_before.or(whole_packets::record_before(&mut part.reader, stream, first)?);
+            }
         }
         let predecessors = moved_streams::predecessors(self.readers());
         for (part, predecessors) in self.parts.iter_mut().zip(predecessors) {
@@ -323,6 +334,16 @@ impl Answer {
         let marks = self.marks().unwrap_or_default();
         let ends = marks.into_iter().filter_map(|(key, marks)| Some((key, marks.end?)));
         ends.filter(|(key, end)| coverage::ranges::meet(self.selected_times_of(key), (end.at_ns, end.at_ns))).collect()
+    }
+
+    /// Also selects the record that has the bytes of the first selected message. Call it before the first step.
+    #[doc(hidden)]
+    pub fn select_whole_packets(&mut self) -> Result<(), StoreError> {
+        let sequences = self.selection.as_ref().and_then(|selection| selection.sequence);
+        let (Some(first), Some((_, last)), Some(stream)) = (self.record_before, sequences, self.stream) else {
+            return Ok(());
+        };
+        self.select(&Selection { sequence: Some((first, last)), ..Selection::of_stream(&self.streams[stream].key) })
     }
 
     /// Selects the unplaced packets together with the other records. Call it before the first step.

@@ -12,11 +12,19 @@ use crate::wire::framing::marks::Marks;
 impl Answer {
     /// Lines for the user about the losses of the feed in the selection, and about times that no sequence number proves.
     /// They do not make the answer incomplete. Each cause has one line, with its only loss or with the total of several.
+    /// A selection that begins inside a packet of OPRA gets a line too, which names the record with that packet's bytes.
     ///
     /// The first call after a selection reads the store's coverage. [`Selection`] has an example.
     pub fn warnings(&self) -> Vec<String> {
         let command = coverage::verdict_command(self.notes.capture().unwrap_or(&self.path));
-        self.judged().lines(self.next_step.unwrap_or(&command))
+        let mut lines = self.judged().lines(self.next_step.unwrap_or(&command));
+        lines.extend(self.record_before.map(|record| {
+            format!(
+                "the selection begins inside a packet, with empty records: the record with sequence {record} has all \
+                 messages of that packet, so select from there"
+            )
+        }));
+        lines
     }
 
     /// Replaces the command at the end of each warning, for a user on another host.

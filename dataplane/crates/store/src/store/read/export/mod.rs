@@ -99,6 +99,8 @@ pub struct ExportedMessages {
     pub without_header: u64,
     /// With a rebuilt header, because other messages of their datagram are not in the export.
     pub apart: u64,
+    /// Empty records that are left out, because the record with the bytes of their packet is not in the export.
+    pub without_packet: u64,
 }
 
 impl ExportedMessages {
@@ -163,7 +165,7 @@ pub fn export(
 /// When a write fails. Damaged parts of the store are no error: see [`Exported::damage`].
 pub fn write_to(
     reader: &mut Reader,
-    select: Select,
+    mut select: Select,
     format: Format,
     writer: Box<dyn Write + Send>,
     path: &Path,
@@ -171,6 +173,9 @@ pub fn write_to(
 ) -> Result<Exported, StoreError> {
     let rows = rows(format, writer, path, || stream_groups::of_streams(reader))?;
     let mut export = Export::new(reader.streams(), rows);
+    if let Select::Sequence { stream, first, .. } = &mut select {
+        *first = super::whole_packets::record_before(reader, *stream, *first)?.unwrap_or(*first);
+    }
     let mut query = reader.query(select);
     while let Some((result, envelope)) = query.step_with_envelope(format.is_capture())? {
         if let Writer::Capture(capture) = &mut export.rows {

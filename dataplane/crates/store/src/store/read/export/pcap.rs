@@ -41,6 +41,8 @@ pub(super) struct Capture<W: Write> {
     reached: HashMap<usize, Reached>,
     /// By the stream's place in the reader.
     groups: Vec<SideGroups>,
+    /// For each stream, the first sequence of the last packet that the export has.
+    last_packets: Vec<Option<u64>>,
     pub(super) end_packets: EndPackets,
 }
 
@@ -89,6 +91,7 @@ impl<W: Write> Capture<W> {
             payload: Vec::new(),
             frame: Vec::new(),
             reached: HashMap::new(),
+            last_packets: vec![None; groups.len()],
             groups,
             end_packets: EndPackets::default(),
         }
@@ -113,9 +116,13 @@ impl<W: Write> Capture<W> {
             }
             // The first record of its packet has its bytes.
             (_, Some(envelope)) if envelope.delimiter == Delimiter::Whole && !begins(found, envelope) => {
-                self.messages.joined[header.side.index()] += 1
+                match self.last_packets[found.stream] == Some(envelope.first) {
+                    true => self.messages.joined[header.side.index()] += 1,
+                    false => self.messages.without_packet += 1,
+                }
             }
             (_, Some(envelope)) => {
+                self.last_packets[found.stream] = Some(envelope.first);
                 if !self.datagram.continues_with(found, envelope) {
                     self.end_datagram(keys, exported)?;
                 }
@@ -241,6 +248,13 @@ impl<W: Write> Capture<W> {
     /// Writes the end of the file.
     pub(super) fn finish(mut self, keys: &[String], exported: &mut Exported) -> Result<ExportedMessages, StoreError> {
         self.end_datagram(keys, exported)?;
+        if exported.records == 0 && exported.damage.is_empty() && self.messages.without_packet > 0 {
+            return Err(StoreError::Unsupported(
+                "the selection has only empty records from inside a packet: the packet's first record has its bytes, \
+                 so select from there"
+                    .into(),
+            ));
+        }
         self.write_end_packets(i64::MAX, keys, exported)?;
         let finished = match self.format {
             Format::Pcapng(writer, _) => writer.finish().map(drop),
