@@ -187,7 +187,9 @@ class Session:
         measures: dict[str, Callable[[], dict[str, float]]] = {"floor": rig.floor}
         measures |= {name: functools.partial(rig.sluice, self.args.sluice, load) for name, load in loads.items()}
         if version := sustained.dpdk_version():
-            measures["DPDK"] = rig.dpdk
+            measures["DPDK"] = functools.partial(rig.dpdk, traffic.Feed())
+            for name, feed in sustained.BUSY_FEEDS.items():
+                measures[f"DPDK, {name}"] = functools.partial(rig.dpdk, feed)
             say("about", {"table": "sustained", "versions": {"DPDK": version}})
         else:
             why = f"version {sustained.DPDK_VERSION} is not installed: apt-get install {sustained.DPDK_PACKAGES}"

@@ -22,6 +22,8 @@ def report(case: str, found: Figures) -> None:
         figures.append(rate)
     elif not found["lost_messages"]:
         figures += [rate, ("core", "ns", found["core_ns"])]
+        if LOADS[case].case.feed.fill:
+            figures.append(("messages", "million/s", found["messages_per_second"] / 1e6))
     for name, unit, value in figures:
         figure = {"name": f"sustained/{case}/{name}", "unit": unit, "samples": [round(value, 2)]}
         print("figure", json.dumps(figure), flush=True)

@@ -10,13 +10,15 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from . import capture
-from .traffic import Lap
+from .traffic import RECORD_HEAD, Lap
 from .wire import PCAP_HEADER_BYTES, SENDER_CPU, Ports, Wire, build, call, pointer
 
 # As the port of a side: it sends nothing. As a side: both of them.
 SILENT = 2
 BOTH_SIDES = 2
 CONTROL = capture.FOLDER / "card"
+# `enum protocol` of digest.c.
+DIGEST_PROTOCOLS = ("iex-tp", "moldudp64", "opra", "cboe-pitch", "miax-mach")
 
 
 def words(*names: str) -> tuple[tuple[str, type[ctypes.c_uint64]], ...]:
@@ -39,7 +41,7 @@ class Reply(ctypes.Structure):
 class Digest(ctypes.Structure):
     """`struct digest` of digest.c."""
 
-    _fields_ = words("messages", "sum_of_hashes")
+    _fields_ = words("protocol", "messages", "sum_of_hashes")
 
 
 @functools.cache
@@ -48,9 +50,9 @@ def digests() -> ctypes.CDLL:
     return ctypes.CDLL(str(build("digest", "-shared", "-fPIC")))
 
 
-def digest_of(path: Path) -> Digest:
+def digest_of(path: Path, protocol: int) -> Digest:
     """Return the digest of a pcap or pcapng file."""
-    digest = Digest()
+    digest = Digest(protocol)
     with path.open("r+b") as file, mmap.mmap(file.fileno(), 0, mmap.MAP_SHARED | mmap.MAP_POPULATE) as data:
         if path.suffix == ".pcapng":
             call(digests(), "add_pcapng", ctypes.byref(digest), pointer(data), len(data))
@@ -66,6 +68,10 @@ class Frames:
     def __init__(self, wire: Wire, lap: Lap, laps: int) -> None:
         self.lap_packets = len(lap.packets.payloads)
         self.lap_bytes = len(lap.records)
+        self.protocol = DIGEST_PROTOCOLS.index(lap.feed.protocol)
+        self.lap_messages = lap.packets.messages
+        self.frame_bytes = self.lap_bytes / lap.frames - RECORD_HEAD.size
+
         descriptor = os.memfd_create("frames")
         os.ftruncate(descriptor, laps * self.lap_bytes)
         self.path = f"/proc/{os.getpid()}/fd/{descriptor}"

@@ -7,7 +7,7 @@ import time
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from . import capture, card, tools, traffic
+from . import capture, card, generated, tools, traffic
 from .capture import Case
 from .card import Card, Digest, Frames
 from .traffic import Feed
@@ -18,6 +18,8 @@ LAPS = 24
 # One more lap comes first, and does not count. It is slow, because a new stream holds its messages for 20 ms.
 FIRST_LAP = range(1)
 FIRST_LAP_RATE = 500_000
+# A busy feed has up to 20 messages in a packet, and those of the first 20 ms must fit into the window.
+BUSY_FIRST_LAP_RATE = 200_000
 # Longer than the default of `side_timeout`.
 DOWN_SECONDS = 3.5
 # The exit code of sluice here: it has received frames that its XDP program never counted.
@@ -47,6 +49,14 @@ class Load:
 
 
 LATE = Feed(lag=2000, lacks_one_of=1000)
+BUSY_FEEDS = {
+    "itch": Feed("moldudp64", fill=20),
+    "opra": Feed("opra", groups=6, fill=7),
+    "cboe": Feed("cboe-pitch", groups=8, fill=8, has_own_borders=True),
+    "miax": Feed("miax-mach", groups=8, fill=3),
+}
+# These feeds fill the default blocks in about 15 ms, and the card can keep the writing thread off its CPU for longer.
+BUSY_STORE = "blocks_in_flight = 256"
 # The card waits for free buffers, so these run at the highest rate.
 LOADS = {
     "clean": Load(),
@@ -58,6 +68,9 @@ LOADS = {
     "dead": Load(Case(LATE), silent_seconds=DOWN_SECONDS),
     "publish": Load(Case(publishes=True)),
     "late_publish": Load(Case(LATE, publishes=True)),
+    **{name: Load(Case(feed, store_keys=BUSY_STORE)) for name, feed in BUSY_FEEDS.items()},
+    "itch_publish": Load(Case(BUSY_FEEDS["itch"], publishes=True, store_keys=BUSY_STORE)),
+    "opra_publish": Load(Case(BUSY_FEEDS["opra"], publishes=True, store_keys=BUSY_STORE)),
 }
 # These run at half of the clean rate, and the card drops a frame that finds no buffer.
 # 0e89cce2 compresses only on a store's own core.
@@ -76,7 +89,7 @@ def dpdk_version() -> str | None:
 
 def lost_messages(sent: Digest, path: Path) -> int:
     """Return how many sent messages a capture file lacks. 0 means that it has each sent packet, byte for byte."""
-    stored = card.digest_of(path)
+    stored = card.digest_of(path, sent.protocol)
     if stored.messages >= sent.messages and bytes(stored) != bytes(sent):
         raise RuntimeError(
             f"{path.name} has other packets than were sent: {stored.messages} of {sent.messages} messages"
@@ -93,7 +106,8 @@ class Sustained:
 
         @functools.cache
         def frames_of(feed: Feed) -> Frames:
-            return Frames(wire, traffic.lap_of(replace(feed, packets_max=packets)), self.laps.stop)
+            lap_of = generated.busy_lap if feed.fill else traffic.lap_of
+            return Frames(wire, lap_of(replace(feed, packets_max=packets)), self.laps.stop)
 
         self.frames_of = frames_of
 
@@ -113,6 +127,9 @@ class Sustained:
         program_cpu_ns = core_ns if len(process.cpus) > 1 else process_ns
         return {
             "frames_per_second": 1e9 * frames / reply.elapsed_ns,
+            # Each message counts once, although both sides carry it.
+            "messages_per_second": 1e9 * len(laps) * own.frames.lap_messages / reply.elapsed_ns,
+            "frame_bytes": own.frames.frame_bytes,
             "core_ns": core_ns / frames,
             "process_ns": process_ns / frames,
             "program_cpu_percent": 100 * program_cpu_ns / reply.elapsed_ns,
@@ -126,34 +143,34 @@ class Sustained:
         ports = TWO_PORTS if has_both_sides else (0, card.SILENT)
         laps = self.laps
         with card.started(capture.sluice_command(program, load.case), frames, True, load.on_both_cpus) as own:
-            own.receive(FIRST_LAP, TWO_PORTS, FIRST_LAP_RATE)
+            own.receive(FIRST_LAP, TWO_PORTS, BUSY_FIRST_LAP_RATE if load.case.feed.fill else FIRST_LAP_RATE)
             time.sleep(capture.START_SECONDS)
             if load.silent_seconds:
                 own.receive(laps[:1], ports, frames.lap_packets / load.silent_seconds)
                 laps = laps[1:]
             found = self._measure(own, laps, ports, rate)
-        sent = Digest()
+        sent = Digest(frames.protocol)
         frames.add_to(sent, FIRST_LAP, SIDE_B)
         frames.add_to(sent, self.laps, SIDE_B if has_both_sides else SIDE_A)
         export = capture.FOLDER / "export.pcap"
         run(program, "store", "export", capture.STORE, "--partial", "--out", export)
         return found | {"lost_messages": lost_messages(sent, export)}
 
-    def _peer(self, command: list[str | Path], file: Path, ports: Ports) -> Figures:
-        frames = self.frames_of(Feed())
+    def _peer(self, command: list[str | Path], file: Path, ports: Ports, feed: Feed) -> Figures:
+        frames = self.frames_of(feed)
         with card.started(command, frames, is_sluice=False, on_both_cpus=False) as own:
             own.receive(FIRST_LAP, ports, 0)
             found = self._measure(own, self.laps, ports, 0)
-        sent = Digest()
+        sent = Digest(frames.protocol)
         frames.add_to(sent, range(self.laps.stop), card.BOTH_SIDES)
         return found | {"lost_messages": lost_messages(sent, file)}
 
     def floor(self) -> Figures:
         """Measure floor.c. It has one socket, so both sides come on one port."""
         file = capture.FOLDER / "floor.pcap"
-        return self._peer([build("floor"), INTERFACES[0], file], file, ONE_PORT)
+        return self._peer([build("floor"), INTERFACES[0], file], file, ONE_PORT, Feed())
 
-    def dpdk(self) -> Figures:
+    def dpdk(self, feed: Feed) -> Figures:
         """Measure dpdk.c."""
         program = build("dpdk", "-O3", *run("pkg-config", "--cflags", "--libs", "libdpdk").split())
         file = capture.FOLDER / "dpdk.pcapng"
@@ -162,7 +179,7 @@ class Sustained:
         options = [f"--lcores={PROGRAM_CPU}", "--no-pci", "--in-memory", "--no-telemetry", *devices]
         try:
             with tools.huge_pages(DPDK_HUGE_PAGES):
-                return self._peer([program, file, *options], file, TWO_PORTS)
+                return self._peer([program, file, *options], file, TWO_PORTS, feed)
         finally:
             # The XDP programs of DPDK outlive its process.
             for name in INTERFACES:

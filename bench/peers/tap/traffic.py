@@ -149,6 +149,10 @@ class Feed:
     # A lap can leave out the start of the sample, and have fewer packets.
     first_packet: int = 0
     packets_max: int | None = None
+    # A busy feed of generated.py has so many messages in an average datagram. With 0, the packets are real.
+    fill: int = 0
+    # The sides of a busy feed divide the same messages into different packets.
+    has_own_borders: bool = False
 
     @property
     def ip_at(self) -> int:

@@ -8,7 +8,8 @@ use crate::{setup, shell};
 
 #[derive(clap::Args)]
 pub struct InstructionsArgs {
-    /// The cases, with commas between them: tops, groups, mold, cme, publish. Without it: all.
+    /// The cases, with commas between them: tops, groups, mold, cme, publish, or "feeds" for these five; the name of a
+    /// protocol, or "protocols" for each of them. Without it: all.
     cases: Option<String>,
     /// Keep callgrind's profile of each case in this folder.
     #[arg(long, value_name = "FOLDER")]
@@ -46,10 +47,13 @@ pub fn smoke() -> Result<(), String> {
     let program = std::env::var_os(super::build::PROGRAM).map_or_else(crate::docs::binary, |given| Ok(given.into()))?;
     let few = ["--packets", "500"];
     shell::output(script("programs/capture.py", &program).arg("mold,cme,xdp,burst,two_queue_cores").args(few))?;
-    let sustained = shell::output(script("programs/sustained.py", &program).arg("lossy,channels,dying").args(few))?;
-    if sustained.matches("\"messages\", \"samples\": [0]").count() != 4 {
+    let cases = "lossy,channels,dying,itch,opra_publish,cboe,miax";
+    let sustained = shell::output(script("programs/sustained.py", &program).arg(cases).args(few))?;
+    // The script also runs the clean case.
+    if sustained.matches("\"messages\", \"samples\": [0]").count() != 1 + cases.split(',').count() {
         return Err(format!("a trial behind the stand-in card has lost messages:\n{sustained}"));
     }
+    shell::output(script("programs/instructions.py", &program).args(["aquis,twse,nse-mtbt", "--without-counting"]))?;
     let inputs = shell::target_folder().join("bench-programs/files-small");
     shell::output(script("programs/files.py", &program).arg("--small").arg(inputs))?;
     let tools = ["sluice", "floor", "UDP socket, spin", "sluice, default keys"];
