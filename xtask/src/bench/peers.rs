@@ -18,6 +18,7 @@ use crate::shell;
 mod cells;
 mod chart;
 mod costs;
+mod feeds;
 mod page;
 mod summary;
 mod sustained;
@@ -313,10 +314,14 @@ fn rendered() -> Result<Vec<(&'static str, String)>, String> {
     let costs = costs::Costs::newest(&comparisons)?;
     let constants = costs.constants() + &sustained::constant(&peers)?;
     let mut files = vec![("bench/peers.md", page::page(&peers)), (costs::CONSTANTS, constants)];
+    files.push((feeds::CONSTANTS, feeds::constants(&peers)?));
     files.extend(summary::chart(&peers).map(|chart| (summary::CHART, chart)));
     let pages = [
-        ("README.md", vec![sustained::readme(&peers) + &summary::readme(&peers).unwrap_or_default()]),
-        ("docs/benchmarks.md", vec![sustained::cases(&peers), summary::costs(&peers), summary::delays(&peers)]),
+        ("README.md", vec![sustained::readme(&peers)]),
+        (
+            "docs/benchmarks.md",
+            vec![sustained::feeds(&peers), sustained::cases(&peers), summary::costs(&peers), summary::delays(&peers)],
+        ),
         ("bench/figures.md", vec![costs.page()]),
     ];
     for (name, parts) in pages {

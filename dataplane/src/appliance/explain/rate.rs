@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::cost;
+use crate::capture::packet_cost::{self, AssumedPacket};
 use crate::config::{Config, Feed, Interface, Record, Store};
 use crate::metrics::fields::counted;
 use crate::needs::steering::{self, Flow};
@@ -10,8 +11,7 @@ use crate::needs::{Links, compressor};
 
 /// The costs were measured with so many sides.
 const MEASURED_SIDES: f64 = 2.0;
-/// The time that a key adds on the arbiter's core.
-const PUBLISH: u32 = cost::WITH_PUBLISH.saturating_sub(cost::TOGETHER);
+/// The time that raw records add on the arbiter's core.
 const RAW: u32 = cost::WITH_RAW.saturating_sub(cost::TOGETHER);
 
 /// The traffic of [`cost::LATE_LINE_FACTOR`].
@@ -45,24 +45,25 @@ struct Load {
 /// The steps of one packet, with their cores and costs. The arbiter takes `factor` times as long as with clean lines.
 fn steps<'a>(config: &'a Config, flow: &Flow<'a>, queue_core: &'a str, factor: f64) -> Vec<(&'a str, Role, f64)> {
     let Flow { feed, core, .. } = *flow;
+    let packet = AssumedPacket::of(feed.protocol.name());
     let (queue, arbiter) = match queue_core == core {
-        true => (cost::XDP, cost::TOGETHER),
-        false => (cost::XDP + cost::QUEUE, cost::ARBITER),
+        true => (cost::XDP, packet.capture_ns()),
+        false => (cost::XDP + cost::QUEUE, packet.scaled_by_time(cost::ARBITER)),
     };
     let factor = if feed.sides.len() > 1 { factor } else { 1.0 };
     let mut steps = vec![(queue_core, Role::Queue, queue.into()), (core, Role::Arbiter, factor * f64::from(arbiter))];
     if let Some(store) = config.stores.iter().find(|store| feed.store.as_ref() == Some(&store.name)) {
         // The arbiter's core fills the blocks, also for a store on another core.
         let has_raw = feed.record != Record::Merged;
-        steps.extend(has_raw.then_some((core, Role::Arbiter, RAW.into())));
+        steps.extend(has_raw.then_some((core, Role::Arbiter, packet.scaled_by_time(RAW).into())));
         steps.push(match store.core.is_empty() || store.core == core {
             true => (core, Role::Store, 0.0),
-            false => (&store.core, Role::Store, cost::STORE.into()),
+            false => (&store.core, Role::Store, packet.scaled_by_bytes(cost::STORE).into()),
         });
     }
     if feed.publish.is_some() {
         // Only the first copy of a message is published. The link to `publish_core` costs about as much as a ring.
-        let ns = f64::from(PUBLISH) * MEASURED_SIDES / feed.sides.len() as f64;
+        let ns = f64::from(packet.publish_ns()) * MEASURED_SIDES / feed.sides.len() as f64;
         steps.extend([core].into_iter().chain(feed.publish_core.as_deref()).map(|core| (core, Role::Publish, ns)));
     }
     steps
@@ -127,10 +128,17 @@ pub(super) fn rate(config: &Config) -> Vec<String> {
         late_line.map(|million| format!("{million:.1} million packets/s with a late, lossy line: {LATE_LINE}")),
     );
     lines.extend(compressor::stores(config).filter_map(|store| compressor_line(config, store)));
+    for feed in config.feeds.iter().filter(|feed| !feed.is_files()) {
+        lines.push(format!("feed {}: {}", feed.name, AssumedPacket::of(feed.protocol.name()).description()));
+    }
     lines.push(
         "this is arithmetic, not a measurement: evenly busy groups, on the queues that sluice steer gives them".into(),
     );
     lines.push("the costs were measured on a virtual machine, without a NIC's driver: see docs/benchmarks.md".into());
+    lines.push(format!("the CPU of the benchmark was {}", packet_cost::CPU));
+    if cost::CPU != packet_cost::CPU {
+        lines.push(format!("XDP, raw records, links between cores and compression were measured on {}", cost::CPU));
+    }
     if config.feeds.iter().any(|feed| has_other_work(config, feed)) {
         lines.push("IPv6 and a store for several cores take more time than these costs".into());
     }
@@ -155,9 +163,10 @@ fn line(core: &str, load: &Load, packets: usize, most_ns: f64) -> String {
 fn compressor_line(config: &Config, store: &Store) -> Option<String> {
     let feeds = config.feeds.iter().filter(|feed| !feed.is_files() && feed.store.as_ref() == Some(&store.name));
     let ns = |feed: &Feed| {
-        let messages = f64::from(cost::ZSTD) * MEASURED_SIDES / feed.sides.len() as f64;
+        let packet = AssumedPacket::of(feed.protocol.name());
+        let messages = f64::from(packet.scaled_by_bytes(cost::ZSTD)) * MEASURED_SIDES / feed.sides.len() as f64;
         let raw = if feed.record == Record::Merged { 0 } else { cost::ZSTD_WITH_RAW.saturating_sub(cost::ZSTD) };
-        messages + f64::from(raw)
+        messages + f64::from(packet.scaled_by_bytes(raw))
     };
     let million = 1e3 / feeds.map(ns).max_by(f64::total_cmp)?;
     let Store { name, zstd, .. } = store;
@@ -198,19 +207,24 @@ mod tests {
 
     #[test]
     fn each_step_counts_for_its_core() {
+        let packet = AssumedPacket::of("opra");
+        let [together, publish] = [packet.capture_ns(), packet.publish_ns()];
+        let [arbiter, raw] = [ARBITER, RAW].map(|ns| packet.scaled_by_time(ns));
+        let store = packet.scaled_by_bytes(STORE);
+
         let named = |times: &[(&str, u32)]| Vec::from_iter(times.iter().map(|(core, ns)| (core.to_string(), *ns)));
-        let (both, parts, half) = ("[\"x\", \"y\"]", "cores = [\"x\", \"y\"]", 4 * (XDP + TOGETHER));
+        let (both, parts, half) = ("[\"x\", \"y\"]", "cores = [\"x\", \"y\"]", 4 * (XDP + together));
         assert_eq!(times("[\"x\"]", "core = \"x\"", ", core = \"x\""), named(&[("x", 2 * half)]));
         assert_eq!(times(both, parts, ""), named(&[("x", half), ("y", half)]));
-        assert_eq!(times("[\"x\"]", parts, ""), named(&[("x", half + 4 * (XDP + QUEUE)), ("y", 4 * ARBITER)]));
-        let apart = [("s", 8 * STORE), ("x", 4 * (XDP + QUEUE)), ("y", 4 * (XDP + QUEUE)), ("z", 8 * ARBITER)];
+        assert_eq!(times("[\"x\"]", parts, ""), named(&[("x", half + 4 * (XDP + QUEUE)), ("y", 4 * arbiter)]));
+        let apart = [("s", 8 * store), ("x", 4 * (XDP + QUEUE)), ("y", 4 * (XDP + QUEUE)), ("z", 8 * arbiter)];
         assert_eq!(times(both, "core = \"z\"", ", core = \"s\""), named(&apart));
-        let store_apart = [("s", 8 * STORE), ("x", 8 * (XDP + TOGETHER))];
+        let store_apart = [("s", 8 * store), ("x", 8 * (XDP + together))];
         assert_eq!(times("[\"x\"]", "core = \"x\"", ", core = \"s\""), named(&store_apart));
-        let compressed = [("s", 8 * STORE), ("x", 8 * (XDP + TOGETHER + RAW))];
+        let compressed = [("s", 8 * store), ("x", 8 * (XDP + together + raw))];
         assert_eq!(times("[\"x\"]", "core = \"x\"\nrecord = \"both\"", ", core = \"s\", zstd = 1"), named(&compressed));
         let one_ring = format!("{parts}\npublish = \"/r\"\npublish_core = \"p\"");
-        let published = [("p", 8 * PUBLISH), ("x", half + 4 * PUBLISH), ("y", half + 4 * PUBLISH)];
+        let published = [("p", 8 * publish), ("x", half + 4 * publish), ("y", half + 4 * publish)];
         assert_eq!(times(both, &one_ring, ""), named(&published));
     }
 }

@@ -8,8 +8,10 @@ use serde_json::Value;
 use crate::bench::stats::{self, Verdict};
 
 /// The figures of a trial that a record keeps.
-const FIGURES: [&str; 29] = [
+const FIGURES: [&str; 31] = [
     "frames_per_second",
+    "messages_per_second",
+    "frame_bytes",
     "kernel_ns",
     "process_ns",
     "core_ns",

@@ -1,4 +1,4 @@
-//! The figures of live captures in the README and in docs/benchmarks.md. They stand between marks, and come from the records.
+//! The figures of live captures in docs/benchmarks.md. They stand between marks, and come from the records.
 
 use super::cells::Cell;
 use super::chart::{self, Row};
@@ -23,7 +23,7 @@ pub fn inserted(page: &str, parts: &[String]) -> Option<String> {
 
 /// The cells of the newest record with a table.
 pub struct Table<'a> {
-    record: &'a Record,
+    pub record: &'a Record,
     cells: Vec<&'a Cell>,
 }
 
@@ -38,6 +38,10 @@ impl<'a> Table<'a> {
 
     pub fn median(&self, tool: &str, figure: &str) -> Option<f64> {
         Some(self.values(tool, figure)?[0])
+    }
+
+    pub fn has_only_invalid_trials(&self, tool: &str) -> bool {
+        self.cells.iter().any(|cell| cell.tool == tool && cell.valid == 0)
     }
 
     /// The program, the CPU and the link.
@@ -82,21 +86,6 @@ pub fn chart(records: &[Record]) -> Option<String> {
         ("Receive cost, kernel and process", "ns for a frame; less is better", 0),
     ];
     Some(chart::svg(panels, &rows))
-}
-
-/// The README's comparison with tcpdump and its kind. It has no rate, because a reader would take the sender's limit for that of sluice.
-pub fn readme(records: &[Record]) -> Option<String> {
-    let live = Table::newest(records, "live")?;
-    let ours_ns = live.median("sluice", COST)?;
-    let (other, other_ns) = live.best_other(COST)?;
-    let text = format!(
-        "When the same frames [pass through the kernel](docs/benchmarks.md#capture) from tap devices, a frame costs {} ns of CPU time \
-        with sluice, and {} ns with {other}, the best of the other capture programs. That program stores both copies, and its frames \
-        also enter the IP stack. In this test the sending CPU limits sluice's rate.",
-        grouped(ours_ns.round() as u64),
-        grouped(other_ns.round() as u64)
-    );
-    Some(format!("\n{}\n\n", wrapped(&text)))
 }
 
 /// Rates and costs for docs/benchmarks.md.
@@ -154,10 +143,8 @@ mod tests {
         let text = costs(&records);
         assert!(text.contains("| 1.00 million/s (2.00 ×) | – | tcpdump: 0.50 million/s |"), "{text}");
         assert!(text.contains("| 600 ns (0.40 ×) | – | xdpdump: 1,500 ns |"), "{text}");
-        let text = readme(&records).expect("a paragraph").replace('\n', " ");
-        assert!(text.contains("600 ns of CPU time with sluice, and 1,500 ns with xdpdump"), "{text}");
         assert!(chart(&records).is_some_and(|chart| chart.contains(">xdpdump<") && !chart.contains("floor")));
-        assert_eq!((readme(&[]), costs(&[]), chart(&[])), (None, String::new(), None));
+        assert_eq!((costs(&[]), chart(&[])), (String::new(), None));
     }
 
     #[test]

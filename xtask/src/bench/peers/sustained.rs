@@ -1,21 +1,14 @@
 //! The figures from behind the stand-in card: the README's table, the cases of docs/benchmarks.md, and a constant of `--explain`.
 
+use super::feeds::{FEEDS, Feed, TABLE};
 use super::page::{Record, rows, wrapped};
 use super::summary::{RATE, Table};
 
-pub const TABLE: &str = "sustained";
 const LATE: &str = "sluice, late";
 
 /// The tool of a cell, and its words in a table.
 type Row = (&'static str, &'static str);
 
-const README: &[Row] = &[
-    ("sluice", "**sluice**, default settings"),
-    (LATE, "**sluice**, if line A loses one packet in 1,000 and line B is 2,000 packets late"),
-    ("sluice, one_cpu", "**sluice**, if the core's CPU must also write the files"),
-    ("floor", "a loop that only copies frames from AF_XDP into a file"),
-    ("DPDK", "DPDK: its AF_XDP driver and its pcapng library"),
-];
 const CASES: &[Row] = &[
     ("sluice", "clean lines"),
     ("sluice, one_cpu", "clean lines, and the core's CPU also writes the files"),
@@ -35,23 +28,58 @@ fn millions(table: &Table<'_>, tool: &str) -> Option<String> {
     Some(format!("{:.1} million", table.median(tool, RATE)? / 1e6))
 }
 
-pub fn readme(records: &[Record]) -> String {
-    let Some(table) = Table::newest(records, TABLE) else { return String::new() };
-    let line = |&(tool, words): &Row| {
-        let rate = table.median(tool, RATE)?;
-        let ratio = table.median("DPDK", RATE).map_or("–".into(), |dpdk| format!("{:.1} ×", rate / dpdk));
-        let [busier, _] = loads(&table, tool)?;
-        let limit = format!("{} CPU, {:.0} % busy", busier.cpu, busier.percent);
-        Some(vec![words.into(), millions(&table, tool)?, ratio, limit])
-    };
-    let heads = ["sustained rate of one core, without loss", "frames a second", "÷ DPDK", "limited by"];
-    let note = "A thread on the second CPU stands in for a zero-copy card: it writes real IEX frames of lines A and B into each program's \
-        AF_XDP rings, so no driver and no XDP program runs. Files are in memory. sluice merges the lines and stores one copy, which the \
-        kernel writes on the second CPU. The other two programs store both copies, check nothing, and write on their own CPU.";
-    format!("\n{}{}\n", rows(&heads, README.iter().filter_map(line)), wrapped(note))
+/// The frames and the messages a second, and the ratio to DPDK with the same feed.
+fn rates(table: &Table<'_>, feed: &Feed, tool: &str) -> Option<Vec<String>> {
+    let rate = table.median(tool, RATE)?;
+    let messages = format!("{:.1} million", feed.message_rate(table, tool)? / 1e6);
+    let ratio = table.median(&feed.tool("DPDK"), RATE).map_or("–".into(), |dpdk| format!("{:.1} ×", rate / dpdk));
+    Some(vec![millions(table, tool)?, messages, ratio])
 }
 
-/// All cases, for docs/benchmarks.md.
+pub fn readme(records: &[Record]) -> String {
+    let Some(table) = Table::newest(records, TABLE) else { return String::new() };
+    let line = |feed: &Feed| Some([vec![feed.name.into()], rates(&table, feed, &feed.tool("sluice"))?].concat());
+    let heads = ["one core, without loss", "frames a second, lines A + B", "merged messages a second", "÷ DPDK"];
+
+    let cpu = table.record.word("cpu").split(',').next().unwrap_or_default();
+    let method = format!(
+        "In a virtual machine ({cpu}), a second CPU stands in for the card and its driver, and writes sluice's files to \
+        memory, while DPDK's capture writes both lines on its own CPU."
+    );
+    format!("\n{}{}\n\n", rows(&heads, FEEDS.iter().filter_map(line)), wrapped(&method))
+}
+
+/// Each feed with sluice, with `publish` and with DPDK, for docs/benchmarks.md.
+pub fn feeds(records: &[Record]) -> String {
+    let Some(table) = Table::newest(records, TABLE) else { return String::new() };
+    let line = |feed: &Feed, tool: &str, program: &str| {
+        let time = |figure| Some(format!("{:.0} ns", table.median(tool, figure)?));
+        let [busier, _] = loads(&table, tool)?;
+        let costs = vec![time("core_ns")?, time("process_ns")?, format!("{}: {:.0} %", busier.cpu, busier.percent)];
+        Some([vec![feed.name.into(), program.into()], rates(&table, feed, tool)?, costs].concat())
+    };
+
+    let mut lines = Vec::new();
+    for feed in &FEEDS {
+        lines.extend(line(feed, &feed.tool("sluice"), "sluice"));
+        lines.extend(line(feed, &feed.publishing_tool(), "sluice with `publish`"));
+        lines.extend(line(feed, &feed.tool("DPDK"), "DPDK"));
+    }
+
+    let heads = [
+        "feed",
+        "program",
+        "frames a second",
+        "messages a second",
+        "÷ DPDK",
+        "the core's time for a frame",
+        "with writing the files",
+        "the busier CPU",
+    ];
+    format!("\n{}{}\n\n", rows(&heads, lines.into_iter()), table.origin())
+}
+
+/// The cases of IEX TOPS, for docs/benchmarks.md.
 pub fn cases(records: &[Record]) -> String {
     let Some(table) = Table::newest(records, TABLE) else { return String::new() };
     let line = |&(tool, words): &Row| {
@@ -96,15 +124,22 @@ mod tests {
     #[test]
     fn a_rate_has_its_ratio_to_dpdk_and_the_cpu_that_limits_it() {
         let cell = |tool: &str, rate: f64, card_percent: f64| {
-            let figures = json!({RATE: ([rate; 3]), "core_ns": ([100; 3]), "cost_ratio": ([1; 3]),
+            let figures = json!({RATE: ([rate; 3]), "core_ns": ([100; 3]), "process_ns": ([140; 3]), "cost_ratio": ([1; 3]),
                                  "program_cpu_percent": ([90; 3]), "card_cpu_percent": ([card_percent; 3])});
             json!({"table": TABLE, "case": "tops", "tool": tool, "command": "", "trials": 1, "valid": 1, "figures": figures})
         };
-        let facts = json!({"cells": [cell("sluice", 7e6, 99.0), cell("DPDK", 2e6, 20.0)], "controls": []});
+        let cells = [
+            cell("sluice", 7e6, 99.0),
+            cell("DPDK", 2e6, 20.0),
+            cell("sluice, opra", 2e6, 50.0),
+            cell("DPDK, opra", 1e6, 20.0),
+        ];
+        let facts = json!({"cells": cells, "controls": []});
         let records = [Record::of(facts, "a.json".into()).expect("a record")];
-        let text = readme(&records) + &cases(&records);
+        let text = readme(&records) + &feeds(&records) + &cases(&records);
         for part in [
-            "default settings | 7.0 million | 3.5 × | the card's CPU, 99 % busy |",
+            "| IEX TOPS | 7.0 million | 6.1 million | 3.5 × |\n| OPRA | 2.0 million | 7.0 million | 2.0 × |\n\n",
+            "| OPRA | sluice | 2.0 million | 7.0 million | 2.0 × | 100 ns | 140 ns | the core's: 90 % |",
             "| clean lines | 7.0 million | 100 ns (1.00 ×) | the card's: 99 % busy, the core's 90 % |",
             "| 2.0 million | 100 ns (1.00 ×) | the core's: 90 % busy, the card's 20 % |",
         ] {

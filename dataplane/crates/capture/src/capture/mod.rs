@@ -16,6 +16,8 @@ pub mod link_state;
 pub mod metrics;
 #[doc(hidden)]
 pub mod nic_clocks;
+#[doc(hidden)]
+pub mod packet_cost;
 pub mod plan;
 pub mod quality;
 pub mod queue_worker;
