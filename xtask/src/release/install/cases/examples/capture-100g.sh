@@ -14,7 +14,7 @@ drop_in 20-capture
 sed -i 's/enp65s0f0/ens1f0np0/; s/enp65s0f1/ens2f0np0/; s|/data/sluice|/data/opra|' $DROP_INS/20-capture.conf
 start
 protocol=opra
-send ens1f0np0 233.252.0.1:11101 ens2f0np0 233.252.0.101:12101 ens1f0np0 233.252.0.48:11148 ens2f0np0 233.252.0.148:12148
+send ens1f0np0 233.252.0.1:11101 ens2f0np0 233.252.0.101:12101 ens1f0np0 233.252.0.96:11196 ens2f0np0 233.252.0.196:12196
 stored /data/opra/part-0
 stored /data/opra/part-1
 mirrored /dev/shm/opra/part-1-of-2 10.0.0.5:7400 --iface 10.0.0.7
