@@ -1,6 +1,8 @@
-//! The same frames through the whole capture, in each layout and without lanes. Stores, published messages, reports and counters must be equal.
+//! The same frames through the whole capture, in each layout and without lanes. Stores, rings, reports and counters must be equal.
 
+mod every_protocol;
 mod late_line;
+mod witness;
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -12,15 +14,16 @@ use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 use sluice::config::capture::protocols;
 use sluice::config::{self, Config};
-use sluice::feed::arbiter::publish::{PublishCounts, PublishedMessage, Publisher};
+use sluice::feed::arbiter::publish::Publisher;
 use sluice::metrics::table::Source as _;
 use sluice::store::{QueryResult, Reader, RecordKind, Select, verify};
 use sluice::sys::clock;
-use sluice::units::{CaptureClock, NANOS_PER_MILLI, Side, StreamId};
+use sluice::units::{CaptureClock, NANOS_PER_MILLI};
 use sluice::wire::framing::segment::{Protocol, SessionKey};
 use sluice::wire::framing::{iextp, write};
 use sluice::wire::packet::{UdpHeader, VLAN_NONE};
 
+use self::witness::Witness;
 use crate::support::feed::{EPOCH_NS, session};
 use crate::support::memory_queue::{Faults, MemoryQueue, Pace, Scripted};
 use crate::support::pipeline::{ByHand, with_layout};
@@ -30,6 +33,8 @@ const PROTOCOLS: [&str; 5] = ["iex-tp", "moldudp64", "cme-mdp3", "sola", "t7-fas
 const LAYOUTS: [&str; 6] = ["aabb", "aaab", "abcc", "aabc", "abcd", "aaa"];
 const GROUPS: u8 = 3;
 const PACKETS: usize = 2_500;
+/// The clock stands still during a batch of frames, so a batch ends at a long pause.
+const BATCH_NS_MAX: i64 = 50 * NANOS_PER_MILLI;
 const SENDER: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 1);
 
 /// One session of a group.
@@ -44,7 +49,7 @@ struct Source {
 
 impl Source {
     fn new(protocol: &str, feed: u8, group: u8, id: u32) -> Source {
-        let protocol = protocols::find(protocol).expect("known");
+        let protocol = protocols::find(protocol).unwrap_or_else(every_protocol::own_protocol);
         let key = if protocol == Protocol::IexTp { session(id) } else { write::key_of(protocol, id, id) };
         Source { key, feed, group, next: protocol.first_number(), offset: 0 }
     }
@@ -199,48 +204,12 @@ fn configuration(world: &World, store: &Path, ports: usize) -> Config {
             text += &format!("join_from = [\"{SENDER}\"]\n");
         }
     }
+    text += &format!("[[protocol]]\n{}", every_protocol::OWN_FORM);
     config::parse(&text).unwrap_or_else(|error| panic!("{error}\n{text}"))
 }
 
 /// Lines that must be equal, by what they describe.
 type Lines = BTreeMap<String, Vec<String>>;
-
-/// Writes down what a feed publishes.
-struct Witness(Arc<Mutex<Lines>>, String);
-
-impl Witness {
-    fn tell(&self, line: String) {
-        self.0.lock().expect("no panic").entry(self.1.clone()).or_default().push(line);
-    }
-}
-
-impl Publisher for Witness {
-    fn start(&mut self) -> Result<(), String> {
-        Ok(())
-    }
-    fn stream_begin(&mut self, stream: StreamId, key: &SessionKey, run: u32, base: u64, _: i64) {
-        self.tell(format!("begin {stream:?} {key} {run} {base}"));
-    }
-    fn message(&mut self, message: &PublishedMessage<'_>) {
-        self.tell(format!("{message:?}"));
-    }
-    fn gap(&mut self, stream: StreamId, first: u64, last: u64, _: i64) {
-        self.tell(format!("gap {stream:?} {first} {last}"));
-    }
-    fn end_mark(&mut self, stream: StreamId, next: u64, capture_ns: i64) {
-        self.tell(format!("end mark {stream:?} {next} {capture_ns}"));
-    }
-    fn stream_end(&mut self, stream: StreamId, _: i64) {
-        self.tell(format!("end {stream:?}"));
-    }
-    fn side_state(&mut self, key: &SessionKey, side: Side, live: bool, _: i64) {
-        self.tell(format!("side {key} {side} {live}"));
-    }
-    fn turn(&mut self, _: i64) {}
-    fn counts(&self) -> PublishCounts {
-        PublishCounts::default()
-    }
-}
 
 /// Each record of a verified store, with its envelope. Marks have the time of the host, which is left out.
 fn add_records(store: &Path, lines: &mut Lines) {
@@ -268,8 +237,9 @@ fn capture(world: &World, seed: u64, layout: &str, has_lanes: bool) -> (Lines, u
         MemoryQueue::new(frames, 1024, 256, Pace::Released, Faults::default()).with_clocks(clocks)
     };
     let queues: Vec<MemoryQueue> = (0..ports).map(queue).collect();
-    let witness =
-        |feed: &config::Feed| Some(Box::new(Witness(published.clone(), feed.name.clone())) as Box<dyn Publisher>);
+    let witness = |feed: &config::Feed| {
+        Some(Box::new(Witness::new(&feed.name, published.clone(), has_lanes)) as Box<dyn Publisher>)
+    };
     let facts: Vec<_> = queues.iter().map(MemoryQueue::facts).collect();
     let mut config = with_layout(configuration(world, folder.path(), ports), layout);
     config.stores[0].zstd = config.filling_core(&config.stores[0]).is_some().into();
@@ -280,7 +250,9 @@ fn capture(world: &World, seed: u64, layout: &str, has_lanes: bool) -> (Lines, u
         // Timers are due at the same frames in both runs: they have a turn before the frames come.
         hand.now = Some(start_ns + world.frames[released].1.capture_ns - world.frames[0].1.capture_ns);
         hand.until_released(&facts, 1);
-        for (side, _) in world.frames[released..].iter().take(random.random_range(1..150)) {
+        let until_ns = world.frames[released].1.capture_ns + BATCH_NS_MAX;
+        let batch = world.frames[released..].iter().take(random.random_range(1..150));
+        for (side, _) in batch.take_while(|(_, frame)| frame.capture_ns < until_ns) {
             facts[side % ports].released.fetch_add(1, Ordering::Relaxed);
             released += 1;
         }

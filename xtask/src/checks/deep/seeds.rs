@@ -8,11 +8,13 @@ use crate::checks::{sim, test};
 use crate::shell;
 
 /// The seeded tests of `tests/sim`: a name for the record, and the beginning of the test's name.
-const SIMULATIONS: [(&str, &str); 10] = [
+const SIMULATIONS: [(&str, &str); 12] = [
     ("arbiter", "arbiter::the_arbiter_keeps"),
     ("arbiter-runs", "arbiter_runs::"),
     ("history", "history::each_sequence"),
     ("lanes", "lanes::lanes_store"),
+    ("lanes-late-line", "lanes::late_line::"),
+    ("lanes-protocols", "lanes::every_protocol::"),
     ("ledger", "ledger::every_subscriber"),
     ("ledger-restart", "ledger_restart::ledgers_of_two_runs"),
     ("ledger-slow", "ledger_slow::nothing_slow"),

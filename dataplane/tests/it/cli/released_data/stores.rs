@@ -241,7 +241,10 @@ fn a_selection_inside_a_packet_of_opra_exports_that_packet_and_names_its_record(
     for out in ["part.pcap", "part.csv"] {
         let (succeeded, said) = run(&format!("store export {channel} --sequence 3..4 --out {out}"));
         assert!(succeeded && !said.contains("inside a packet"), "{said}");
-        assert!(said.contains(if out == "part.csv" { "5 records written, 5" } else { "4 records written, 4" }), "{said}");
+        assert!(
+            said.contains(if out == "part.csv" { "5 records written, 5" } else { "4 records written, 4" }),
+            "{said}"
+        );
     }
     let exported: Vec<_> = payloads(&released.path("part.pcap")).into_iter().map(|packet| packet.2).collect();
     assert_eq!(exported, [payloads(&released.path("opra.pcap.gz")).remove(0).2]);

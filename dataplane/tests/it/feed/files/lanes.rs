@@ -24,11 +24,36 @@ fn day(protocol: &str) -> impl Iterator<Item = Sent> {
         let sent_us = 100 * i64::from(number) + i64::from(channel);
         let payload = match protocol {
             "moldudp64" => mold::packet(number.into(), 1, |number| [&[channel][..], &mold::body(number)].concat()),
+            "cboe-pitch" => pitch_packet(channel, messages_of(number, is_b)),
+            "miax-mach" => messages_of(number, is_b).flat_map(|sequence| mach_packet(channel, sequence)).collect(),
             _ => cme_packet(0, number, sent_us).1[42..].to_vec(),
         };
         let at_us = sent_us + if is_b == (number / 70 % 2 == 0) { 30 } else { 10 };
         Sent { is_b, number, at_us, interface: 0, udp: Udp::to([239, 0, 0, 1 + channel].into(), 30_000, &payload) }
     })
+}
+
+/// Most borders of side B lie one or two messages after those of side A.
+fn messages_of(number: u32, is_b: bool) -> std::ops::Range<u32> {
+    let end = |number: u32| 1 + 4 * number + if is_b { number % 3 } else { 0 };
+    end(number - 1)..end(number)
+}
+
+/// Multicast PITCH: a Sequenced Unit Header, and a Delete Order for each number.
+fn pitch_packet(channel: u8, sequences: std::ops::Range<u32>) -> Vec<u8> {
+    let count = sequences.len() as u8;
+    let mut packet = [[8 + 14 * count, 0, count, 1 + channel], sequences.start.to_le_bytes()].concat();
+    for sequence in sequences {
+        packet.extend([14, 0x29, channel, 0, 0, 0]);
+        packet.extend(u64::from(sequence).to_le_bytes());
+    }
+    packet
+}
+
+/// MACH: sequence, length, the type "application data" and the session, and then one message.
+fn mach_packet(channel: u8, sequence: u32) -> Vec<u8> {
+    let sequence = u64::from(sequence).to_le_bytes();
+    [&sequence[..], &[22, 0, 3, 1, b'B', channel], &sequence].concat()
 }
 
 fn write_day(folder: &Folder, link: LinkType, day: &[Sent]) {
@@ -91,6 +116,12 @@ fn sides_in_two_groups() {
 }
 
 #[test]
+fn sides_with_their_own_borders() {
+    compare_both("cboe-pitch", to_own_group);
+    compare_both("miax-mach", to_own_group);
+}
+
+#[test]
 fn sides_on_two_interfaces() {
     compare_both("moldudp64", |sent| sent.interface = 1);
 }
@@ -124,7 +155,9 @@ fn sides_with_two_clocks() {
 /// Side B is 35 packets late, so the packets after each loss of side A wait for it. Their records keep the times of their own clock.
 #[test]
 fn a_late_side_that_fills_the_losses_of_the_other() {
-    for (protocol, clock_us) in [("moldudp64", 0), ("cme-mdp3", 0), ("cme-mdp3", -5_000_000)] {
+    for (protocol, clock_us) in
+        [("moldudp64", 0), ("cme-mdp3", 0), ("cme-mdp3", -5_000_000), ("cboe-pitch", 0), ("miax-mach", 0)]
+    {
         compare_both(protocol, |sent| {
             to_own_group(sent);
             sent.at_us += clock_us + if (150..550).contains(&sent.number) { 3_500 } else { 0 };

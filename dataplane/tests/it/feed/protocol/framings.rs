@@ -11,6 +11,8 @@ use sluice::config::capture::protocols::{ABOUT, built_in, to_toml};
 use sluice::wire::framing::segment::{Protocol, SegmentError, SegmentKind};
 use sluice::wire::packet;
 
+use super::both_readers;
+use crate::feed::gap_truth::payloads;
 use crate::support;
 use crate::support::command::sluice;
 
@@ -235,4 +237,38 @@ fn rows_have_type_length_and_body() {
     assert_eq!(row("otc-link", "v4_3-Quote.1.pcap"), "0,224.0.23.210:21000,0,6456,1,,,,,,,length=66");
     assert_eq!(row("eurex-eobi", "v6_0-OrderAdd.pcap").split(',').nth(4), Some("13100"));
     assert_eq!(row("cta-cqs", "v2_10_a-C_O_FINRA_Open.pcap").split(',').nth(4), Some("CO"));
+}
+
+#[test]
+fn lanes_read_real_packets_and_each_wrong_bit_as_the_general_reader_does() {
+    let Some(data) = support::data() else { return };
+    let mut accepted = 0;
+    for (path, expected) in captures(&data) {
+        let id = protocols::plan(expected["protocol"].as_str().expect("a name")).expect("a plan");
+        let plan = id.get().data().expect("lanes");
+        for (number, (_, _, mut payload)) in payloads(&path).into_iter().enumerate() {
+            let general = Protocol::Described(id).parse(&payload).ok();
+            let is_usual = general.is_some_and(|it| it.count > 0 && !it.reset) && !id.get().is_compressed(&payload);
+            let session = both_readers::compare(id, &payload);
+            assert!(session.is_some() || !is_usual, "{}, packet {number}", path.display());
+            accepted += u32::from(session.is_some());
+
+            // The first packet of each file is enough for the bits.
+            let Some(session) = session.filter(|_| number == 0) else { continue };
+            let stream = plan.stream_bits(&payload);
+            for bit in 0..8 * payload.len().min(40) {
+                payload[bit / 8] ^= 1 << (bit % 8);
+                if let Some(changed) = both_readers::compare(id, &payload) {
+                    assert_eq!(
+                        plan.is_of_stream(&payload, &stream),
+                        changed == session,
+                        "{}, bit {bit}",
+                        path.display()
+                    );
+                }
+                payload[bit / 8] ^= 1 << (bit % 8);
+            }
+        }
+    }
+    assert!(accepted > 10_000, "{accepted} packets");
 }

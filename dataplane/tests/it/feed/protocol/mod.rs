@@ -1,5 +1,6 @@
 //! The protocols of feeds, compared with specifications, real packets and other decoders.
 
+mod both_readers;
 pub mod days;
 pub mod deep_plus;
 pub mod framings;
