@@ -2,24 +2,36 @@
 //!
 //! Most messages have 16 to 48 bytes, and their lengths change from one to the next. XXH3 has a branch for each 16 bytes. So these
 //! messages get XXH3's step for three pieces that may overlap, without a branch. Its last mixing step is left out: it prevents no collision.
-//! With 8 to 15 bytes, the two words of a piece overlap too. Other lengths get XXH3, whose library chooses AVX2 or NEON at run time.
+//!
+//! With 8 to 15 bytes, the two words of a piece overlap too. A longer message repeats the step for each *stripe* of 48 bytes.
+//! The longest ones get XXH3 itself, whose library chooses AVX2 or NEON at run time.
 
 use twox_hash::XxHash3_64;
 
-/// The bytes of a piece.
-const PIECE: usize = 2 * WORD;
 const WORD: usize = 8;
-const BYTES_MAX: usize = 3 * PIECE;
+const PIECE: usize = 2 * WORD;
+const STRIPE: usize = 3 * PIECE;
+/// On a Xeon, stripes took 0.74 of the time of XXH3 with AVX2 for 120 to 400 bytes, 0.87 for 500 to 900, and 1.15 for 900 to 1,450.
+const STRIPES_MAX: usize = 16;
 /// The fingerprint of an empty message. Any odd number would do.
 const OF_EMPTY: u64 = 0xc0ac_29b7_c97c_50dd;
-/// Hexadecimal digits of π. Each piece has its own two, so that pieces cannot change places.
-pub(super) const KEYS: Keys = Keys([
-    [0x243f_6a88_85a3_08d3, 0x1319_8a2e_0370_7344],
-    [0xa409_3822_299f_31d0, 0x082e_fa98_ec4e_6c89],
-    [0x4528_21e6_38d0_1377, 0xbe54_66cf_34e9_0c6c],
-]);
+/// The keys of a message's last stripe, and of those before it.
+pub(super) const KEYS: Keys = Keys::numbered(0);
+static EARLIER_KEYS: [Keys; STRIPES_MAX - 1] = {
+    let mut keys = [KEYS; STRIPES_MAX - 1];
+    let mut stripe = 1;
+    while stripe < STRIPES_MAX {
+        keys[stripe - 1] = Keys::numbered(stripe);
+        stripe += 1;
+    }
+    keys
+};
 
-pub(super) struct Keys([[u64; 2]; 3]);
+/// Three pieces of two words.
+type Stripe = [[u64; 2]; 3];
+
+/// Each word of each stripe has its own key, so that pieces cannot change places.
+pub(super) struct Keys(Stripe);
 
 /// The fingerprint of a message. It is never 0.
 #[inline(always)]
@@ -29,10 +41,24 @@ pub fn fingerprint(body: &[u8]) -> u64 {
 }
 
 impl Keys {
+    /// Mixes the number of each word with hexadecimal digits of π.
+    const fn numbered(stripe: usize) -> Keys {
+        const PI: [[u64; 2]; 2] =
+            [[0x243f_6a88_85a3_08d3, 0x1319_8a2e_0370_7344], [0xa409_3822_299f_31d0, 0x082e_fa98_ec4e_6c89]];
+        let mut keys = [[0; 2]; 3];
+        let mut word = 0;
+        while word < STRIPE / WORD {
+            let number = (stripe * STRIPE / WORD + word) as u64;
+            keys[word / 2][word % 2] = mixed([mixed([number; 2], PI[0]); 2], PI[1]);
+            word += 1;
+        }
+        Keys(keys)
+    }
+
     #[inline(always)]
     pub fn fingerprint(&self, body: &[u8]) -> u64 {
         let Some((pieces, _)) = pieces(body) else { return of_any_length(body) };
-        self.of_pieces(pieces.map(words), body.len())
+        finish(self.sum(words(&pieces)), body)
     }
 
     /// Copies a message, and returns its fingerprint. One load serves both.
@@ -42,81 +68,112 @@ impl Keys {
         for (at, piece) in [0, last / 2, last].into_iter().zip(pieces) {
             to[at..at + PIECE].copy_from_slice(&piece);
         }
-        self.of_pieces(pieces.map(words), body.len())
+        finish(self.sum(words(&pieces)), body)
     }
 
-    /// As [`Keys::fingerprint`], for feeds in which other lengths are usual too. Half of Cboe's messages can be deletes of 14 bytes,
-    /// and a branch for them would often be mispredicted.
+    /// As [`Keys::fingerprint`], for feeds in which other lengths are usual too. Cboe's many deletes have 14 bytes, and a branch for
+    /// them would often be mispredicted.
     #[inline(always)]
     pub fn fingerprint_of_mixed(&self, body: &[u8]) -> u64 {
-        let Some([head, middle, tail]) = word_places(body.len()) else { return of_empty_or_xxh3(body) };
-        self.of_pieces([read(body, head), read(body, middle), read(body, tail)], body.len())
+        match body.len() {
+            WORD..=STRIPE => finish(self.sum(short_words(body, None)), body),
+            0 => OF_EMPTY,
+            _ => of_long::<false>(body, &mut []),
+        }
     }
 
     /// As [`Keys::copy_with_fingerprint`], for [such feeds](Keys::fingerprint_of_mixed).
     #[inline(always)]
     pub fn copy_with_fingerprint_of_mixed(&self, body: &[u8], to: &mut [u8]) -> u64 {
-        let Some([head, middle, tail]) = word_places(body.len()) else {
-            to.copy_from_slice(body);
-            return of_empty_or_xxh3(body);
-        };
-        self.of_pieces([copy(body, head, to), copy(body, middle, to), copy(body, tail, to)], body.len())
+        match body.len() {
+            WORD..=STRIPE => finish(self.sum(short_words(body, Some(to))), body),
+            0 => OF_EMPTY,
+            _ => of_long::<true>(body, to),
+        }
     }
 
     #[inline(always)]
-    fn of_pieces(&self, [head, middle, tail]: [[u64; 2]; 3], bytes: usize) -> u64 {
-        let sum = mixed(head, self.0[0]).wrapping_add(mixed(middle, self.0[1])).wrapping_add(mixed(tail, self.0[2]));
-        sum.wrapping_add(2 * bytes as u64) | 1
+    fn sum(&self, [head, middle, tail]: Stripe) -> u64 {
+        mixed(head, self.0[0]).wrapping_add(mixed(middle, self.0[1])).wrapping_add(mixed(tail, self.0[2]))
     }
 }
 
-/// Where the two words of each piece begin, in a message of 8 to 48 bytes.
 #[inline(always)]
-fn word_places(bytes: usize) -> Option<[[usize; 2]; 3]> {
-    let last_word = Some(bytes.wrapping_sub(WORD)).filter(|last| *last <= BYTES_MAX - WORD)?;
-    let apart = last_word.min(WORD);
-    let last = last_word - apart;
-    Some([[0, apart], [last / 2, last / 2 + apart], [last, last_word]])
+fn finish(sum: u64, body: &[u8]) -> u64 {
+    sum.wrapping_add(2 * body.len() as u64) | 1
 }
 
+/// Multiplies the words of a piece, and joins the halves of the product.
 #[inline(always)]
-fn read(body: &[u8], [low, high]: [usize; 2]) -> [u64; 2] {
-    let word = |at: usize| u64::from_le_bytes(body[at..at + WORD].try_into().expect("a whole word"));
-    [word(low), word(high)]
-}
-
-#[inline(always)]
-fn copy(body: &[u8], [low, high]: [usize; 2], to: &mut [u8]) -> [u64; 2] {
-    let words = read(body, [low, high]);
-    to[low..low + WORD].copy_from_slice(&words[0].to_le_bytes());
-    to[high..high + WORD].copy_from_slice(&words[1].to_le_bytes());
-    words
-}
-
-#[inline(always)]
-fn words(piece: [u8; PIECE]) -> [u64; 2] {
-    let piece = u128::from_le_bytes(piece);
-    [piece as u64, (piece >> 64) as u64]
+const fn mixed(piece: [u64; 2], keys: [u64; 2]) -> u64 {
+    let product = (piece[0] ^ keys[0]) as u128 * (piece[1] ^ keys[1]) as u128;
+    product as u64 ^ (product >> 64) as u64
 }
 
 /// The three pieces of a message of the usual length, and where the last one begins.
 #[inline(always)]
 fn pieces(body: &[u8]) -> Option<([[u8; PIECE]; 3], usize)> {
-    let last = Some(body.len().wrapping_sub(PIECE)).filter(|last| *last <= BYTES_MAX - PIECE)?;
+    let last = Some(body.len().wrapping_sub(PIECE)).filter(|last| *last <= STRIPE - PIECE)?;
     let piece = |at: usize| body[at..at + PIECE].try_into().expect("a whole piece");
     Some(([piece(0), piece(last / 2), piece(last)], last))
 }
 
-/// Multiplies the words of a piece, and joins the halves of the product.
+/// The words of three pieces.
 #[inline(always)]
-fn mixed(piece: [u64; 2], keys: [u64; 2]) -> u64 {
-    let product = u128::from(piece[0] ^ keys[0]) * u128::from(piece[1] ^ keys[1]);
-    product as u64 ^ (product >> 64) as u64
+fn words(pieces: &[[u8; PIECE]]) -> Stripe {
+    let halves = |piece: usize| {
+        let piece = u128::from_le_bytes(pieces[piece]);
+        [piece as u64, (piece >> 64) as u64]
+    };
+    [halves(0), halves(1), halves(2)]
 }
 
+/// The words of a message of 8 to 48 bytes, which it also copies `to` a place. From 16 bytes on they are those of its [`pieces`].
 #[inline(always)]
-fn of_empty_or_xxh3(body: &[u8]) -> u64 {
-    if body.is_empty() { OF_EMPTY } else { xxh3(body) }
+fn short_words(body: &[u8], mut to: Option<&mut [u8]>) -> Stripe {
+    let last = body.len().saturating_sub(PIECE);
+    let apart = body.len() - WORD - last;
+    let low = three_words(body, 0, last, &mut to);
+    let high = three_words(body, apart, last, &mut to);
+    [[low[0], high[0]], [low[1], high[1]], [low[2], high[2]]]
+}
+
+/// The word at the byte `from`, the one `last` bytes after it, and one halfway between them.
+#[inline(always)]
+fn three_words(body: &[u8], from: usize, last: usize, to: &mut Option<&mut [u8]>) -> [u64; 3] {
+    let body = &body[from..][..last + WORD];
+    let mut words = [0; 3];
+    for (word, at) in words.iter_mut().zip([0, last / 2, last]) {
+        *word = u64::from_le_bytes(body[at..at + WORD].try_into().expect("a whole word"));
+        if let Some(to) = to {
+            to[from..][..body.len()][at..at + WORD].copy_from_slice(&word.to_le_bytes());
+        }
+    }
+    words
+}
+
+/// The fingerprint of a message with more than a stripe, or with less than a word. `COPIES`: it also goes `to` a place.
+#[inline(never)]
+fn of_long<const COPIES: bool>(body: &[u8], to: &mut [u8]) -> u64 {
+    let Some(last) = body.last_chunk::<STRIPE>().filter(|_| body.len() <= STRIPES_MAX * STRIPE) else {
+        if COPIES {
+            to.copy_from_slice(body);
+        }
+        return xxh3(body);
+    };
+
+    let mut sum = KEYS.sum(words(last.as_chunks().0));
+    if COPIES {
+        to[body.len() - STRIPE..].copy_from_slice(last);
+    }
+    let earlier = body[..body.len() - 1].as_chunks::<STRIPE>().0;
+    for (at, (stripe, keys)) in earlier.iter().zip(&EARLIER_KEYS).enumerate() {
+        sum = sum.wrapping_add(keys.sum(words(stripe.as_chunks().0)));
+        if COPIES {
+            to.as_chunks_mut().0[at] = *stripe;
+        }
+    }
+    finish(sum, body)
 }
 
 #[inline(never)]
@@ -133,8 +190,7 @@ fn of_any_length(body: &[u8]) -> u64 {
 #[cold]
 #[inline(never)]
 fn copy_of_any_length(body: &[u8], to: &mut [u8]) -> u64 {
-    to.copy_from_slice(body);
-    of_any_length(body)
+    KEYS.copy_with_fingerprint_of_mixed(body, to)
 }
 
 #[cfg(test)]
@@ -145,7 +201,7 @@ mod tests {
 
     #[test]
     fn all_ways_give_the_same_odd_fingerprint_and_an_exact_copy() {
-        for bytes in 0..300 {
+        for bytes in 0..900 {
             let body: Vec<u8> = (0..bytes).map(|at| (at * 37 + bytes) as u8).collect();
             let mut copies = [vec![0; bytes], vec![0; bytes]];
             let found = [
@@ -161,7 +217,7 @@ mod tests {
     #[test]
     fn each_length_and_each_one_or_two_bits_give_another_fingerprint() {
         let mut seen = HashSet::new();
-        for (bytes, filler) in (1..=66).flat_map(|bytes| [(bytes, 0), (bytes, b' ')]) {
+        for (bytes, filler) in (1..=66).chain([96, 97, 767, 768, 769]).flat_map(|bytes| [(bytes, 0), (bytes, b' ')]) {
             let mut check = |bits: &[usize]| {
                 let mut body = vec![filler; bytes];
                 bits.iter().for_each(|bit| body[bit / 8] ^= 1 << (bit % 8));

@@ -202,10 +202,15 @@ impl<M: Record, S: InlineSender> BlobProducer<M, S> {
         arena.write(placed, len, fill);
         let descriptor = Descriptor { offset: placed.offset, len: len as u32, flags };
         let sequence = writer.next;
-        slots::write_with(writer.slot(sequence), sequence, |words| {
-            slots::copy_in(words, meta);
-            slots::copy_in(&words[words.len() - DESCRIPTOR_WORDS..], &descriptor.encode());
-        });
+        slots::write_with(
+            writer.slot(sequence),
+            sequence,
+            #[inline(always)]
+            |words| {
+                slots::copy_in(words, meta);
+                slots::copy_in(&words[words.len() - DESCRIPTOR_WORDS..], &descriptor.encode());
+            },
+        );
         writer.next = sequence + 1;
         Ok(())
     }

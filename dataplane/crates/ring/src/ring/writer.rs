@@ -97,7 +97,7 @@ impl ArenaWriter {
     }
 
     /// Takes room, and lets `fill` write the words of the blob. The last word may have bytes after `len`.
-    #[inline]
+    #[inline(always)]
     pub fn write(&mut self, placed: Placed, len: usize, fill: impl FnOnce(&[AtomicU64])) {
         if len > 0 {
             self.reserved = placed.reserved;

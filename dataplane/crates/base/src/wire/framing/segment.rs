@@ -338,6 +338,7 @@ impl<'a> Iterator for Messages<'a> {
 
 impl<'a> Messages<'a> {
     /// How the rest is cut.
+    #[inline]
     pub fn framing(&self) -> Framing {
         self.framing
     }

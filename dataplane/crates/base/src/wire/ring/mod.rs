@@ -206,6 +206,7 @@ pub struct Descriptor {
 }
 
 impl Descriptor {
+    #[inline]
     pub fn encode(&self) -> [u8; DESCRIPTOR_BYTES] {
         let mut bytes = [0; DESCRIPTOR_BYTES];
         bytes[..8].copy_from_slice(&self.offset.to_le_bytes());
@@ -241,6 +242,7 @@ pub struct Placed {
 }
 
 impl Arena {
+    #[inline]
     pub fn blob_bytes_max(&self) -> u64 {
         self.capacity.min(u64::from(u32::MAX))
     }

@@ -32,7 +32,7 @@ impl Differences {
     /// Whether the new envelope, which has so many bytes, equals the last one.
     #[inline(always)]
     pub fn is_repeated(&self, bytes: usize) -> bool {
-        bytes == self.last_bytes && self.new[..bytes.div_ceil(8)].iter().zip(&*self.last).all(|(new, last)| new == last)
+        bytes == self.last_bytes && self.new[..words_of(bytes)].iter().zip(&*self.last).all(|(new, last)| new == last)
     }
 
     /// Writes the differences of the new envelope, which has so many bytes. Returns their length. It is the last one afterwards.
@@ -44,19 +44,19 @@ impl Differences {
         self.last_bytes = bytes;
 
         let mut at = 0;
-        for (&new, last) in self.new[..bytes.div_ceil(8)].iter().zip(&mut *self.last) {
-            let place = &mut out[at..at + WORD_BYTES_MAX];
-            at += 1;
+        for (&new, last) in self.new[..words_of(bytes)].iter().zip(&mut *self.last) {
             if new == *last {
-                place[0] = 0;
+                out[at] = 0;
+                at += 1;
                 continue;
             }
 
             let mask = nonzero_bytes(new ^ std::mem::replace(last, new));
             let gather = &GATHERS[usize::from(mask)];
+            let place = &mut out[at..at + WORD_BYTES_MAX];
             place[0] = mask;
             place[1..].copy_from_slice(&gather.apply(new).to_le_bytes());
-            at += gather.count;
+            at += 1 + gather.count;
         }
         at
     }
@@ -67,6 +67,12 @@ impl Differences {
         self.last[bytes.div_ceil(8)..self.last_bytes.div_ceil(8)].fill(0);
         self.last_bytes = bytes;
     }
+}
+
+/// The words of an envelope, which is never empty. `div_ceil` would take more instructions.
+#[inline(always)]
+fn words_of(bytes: usize) -> usize {
+    (bytes - 1) / 8 + 1
 }
 
 /// A bit for each byte that is not 0.

@@ -48,10 +48,10 @@ struct Lengths {
     at: u8,
     /// Two bytes are read as little-endian, rotated by so many bits, and masked.
     rotation: u8,
-    mask: u16,
-    add: u8,
+    mask: usize,
+    add: usize,
     /// The bytes before the stored message.
-    prefix_bytes: u8,
+    prefix_bytes: usize,
     /// A message cannot end before its length does.
     bytes_min: usize,
 }
@@ -242,11 +242,11 @@ impl DataPlan {
         let lengths = &self.lengths;
         let at = usize::from(lengths.at);
         let field = u16::from_le_bytes(*block.get(at..at + 2)?.first_chunk()?);
-        let bytes = usize::from(field.rotate_left(lengths.rotation.into()) & lengths.mask) + usize::from(lengths.add);
+        let bytes = (usize::from(field.rotate_left(lengths.rotation.into())) & lengths.mask) + lengths.add;
         (bytes >= lengths.bytes_min).then_some(())?;
 
         let (message, rest) = block.split_at_checked(bytes)?;
-        Some((message.get(usize::from(lengths.prefix_bytes)..)?, rest))
+        Some((message.get(lengths.prefix_bytes..)?, rest))
     }
 
     /// Whether the last message of a packet ends its session. The block must have no padding.
@@ -298,8 +298,8 @@ impl Lengths {
             at,
             rotation: if big && bytes == 2 { 8 } else { 0 },
             mask: if bytes == 2 { 0xffff } else { 0xff },
-            add,
-            prefix_bytes: length.prefix().map_or(0, |(bytes, _)| bytes),
+            add: add.into(),
+            prefix_bytes: length.prefix().map_or(0, |(bytes, _)| bytes.into()),
             bytes_min: usize::from(at + bytes),
         }
     }

@@ -31,18 +31,12 @@ impl Known {
         }
     }
 
-    /// As [`Known::toggle`], for a header that is these `bytes` of little-endian words. One more word must follow it.
+    /// As [`Known::toggle`], for a header that is these `bytes` of little-endian words.
     #[inline(always)]
     pub(crate) fn toggle_words(self, words: &mut [u64], bytes: Range<usize>, first: u64, send_ns: i64) {
         let (first, send_ns) = self.as_sent(first, send_ns);
-        let sequence_at = bytes.start + usize::from(self.sequence_at);
-        if sequence_at + size_of_val(&first) <= bytes.end {
-            toggle_at(words, sequence_at, first.into());
-        }
-        let time_at = bytes.start + usize::from(self.time_at);
-        if time_at + size_of_val(&send_ns) <= bytes.end {
-            toggle_at(words, time_at, send_ns as u64);
-        }
+        toggle_field::<4>(words, bytes.start + usize::from(self.sequence_at), bytes.end, first.into());
+        toggle_field::<8>(words, bytes.start + usize::from(self.time_at), bytes.end, send_ns as u64);
     }
 
     /// The values as little-endian numbers of their bytes in a header.
@@ -64,9 +58,16 @@ impl Known {
     }
 }
 
+/// Toggles a field at the byte `at`, unless it reaches beyond `end`.
 #[inline(always)]
-fn toggle_at(words: &mut [u64], byte: usize, value: u64) {
-    let moved = u128::from(value) << (byte % 8 * 8);
-    words[byte / 8] ^= moved as u64;
-    words[byte / 8 + 1] ^= (moved >> 64) as u64;
+fn toggle_field<const BYTES: usize>(words: &mut [u64], at: usize, end: usize, value: u64) {
+    if at + BYTES > end {
+        return;
+    }
+    let bits = at % 8 * 8;
+    words[at / 8] ^= value << bits;
+    // Without this test the compiler loads both words as one vector, and the CPU waits until it has written them.
+    if at % 8 + BYTES > 8 {
+        words[at / 8 + 1] ^= value >> (64 - bits);
+    }
 }
