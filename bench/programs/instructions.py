@@ -26,6 +26,9 @@ FRAMES_MIN = 100_000
 # Longer than a nap.
 REST_SECONDS = 0.05
 IDLE_SECONDS = 1
+# No frame takes fewer instructions. Under callgrind, a program sometimes seems to rest before it has read its frames.
+INSTRUCTIONS_MIN = 100
+ATTEMPTS = 4
 # The cases of a protocol: the messages in a datagram, and the datagrams of one side.
 STRETCHES = (Stretch(datagrams=8192, fill=1), Stretch(datagrams=4096, fill=8))
 TEST_DATAGRAMS = 100
@@ -120,6 +123,16 @@ def measure_protocol(program: Path, wire: Wire, protocol: str) -> dict[str, Coun
     return {f"{protocol}.{stretch.fill}": count for stretch, count in zip(stretches, counts, strict=True)}
 
 
+def measure_case(program: Path, wire: Wire, name: str) -> dict[str, Count]:
+    """Count a feed or a protocol. Repeat a trial in which a count has ended before the core's work."""
+    trial = measure_feed if name in capture.CASES else measure_protocol
+    for _ in range(ATTEMPTS):
+        counts = trial(program, wire, name)
+        if all(count.instructions >= INSTRUCTIONS_MIN for count in counts.values()):
+            return counts
+    raise RuntimeError(f"{name}: in {ATTEMPTS} trials, the core has not read its frames in time")
+
+
 def prove_protocol(program: Path, wire: Wire, protocol: str) -> None:
     """Send a few packets of a protocol's cases to a capture without callgrind. It must store each message."""
     lap = generated.even_lap(protocol, [Stretch(TEST_DATAGRAMS, stretch.fill) for stretch in stretches_of(protocol)])
@@ -169,8 +182,7 @@ def main() -> None:
 
     counts: dict[str, Count] = {}
     for name in dict.fromkeys(names):
-        trial = measure_feed if name in capture.CASES else measure_protocol
-        for case, count in trial(args.program.resolve(), wire, name).items():
+        for case, count in measure_case(args.program.resolve(), wire, name).items():
             counts[case] = count
             report(case, counts)
             if args.keep:
