@@ -171,7 +171,8 @@ fn compressor_line(config: &Config, store: &Store) -> Option<String> {
     let million = 1e3 / feeds.map(ns).max_by(f64::total_cmp)?;
     let Store { name, zstd, .. } = store;
     let slower = if *zstd > 1 { format!("; its level {zstd} is slower") } else { String::new() };
-    Some(format!("store {name}: with a free CPU, zstd = 1 compresses up to {million:.1} million packets/s{slower}"))
+    let cpus = if compressor::threads_max(config, store) > 1 { "on each free CPU" } else { "with a free CPU" };
+    Some(format!("store {name}: {cpus}, zstd = 1 compresses up to {million:.1} million packets/s{slower}"))
 }
 
 fn has_other_work(config: &Config, feed: &Feed) -> bool {
