@@ -28,7 +28,8 @@ struct Slot {
     /// The next slot of the free list. A slot keeps this when it is taken, so it also leads through a body, and through a packet.
     next: u32,
     /// For the first message of a packet that is held whole: the last slot of the packet, and the number of its slots. Else that is 0.
-    packet_last: u32,
+    /// For a free slot: one that is probably taken soon after it.
+    later: u32,
     packet_slots: u16,
     body_bytes: u16,
     side: Side,
@@ -94,7 +95,7 @@ impl SlotPool {
             send_ns: 0,
             body_bytes: 0,
             next: NONE,
-            packet_last: NONE,
+            later: NONE,
             packet_slots: 0,
             side,
             clock,
@@ -110,6 +111,7 @@ impl SlotPool {
         };
         for (index, slot) in pool.slots.iter_mut().enumerate() {
             slot.next = if index + 1 == slots as usize { NONE } else { index as u32 + 1 };
+            slot.later = (index as u32).saturating_add(packets::AHEAD_MESSAGES as u32);
         }
         pool
     }
@@ -203,19 +205,15 @@ impl SlotPool {
     /// Gives the slots of the body whose first slot is `head` back.
     pub fn release(&mut self, head: u32) {
         let slots = SlotPool::slots_for(self.slots[head as usize].body_bytes.into());
-        self.release_chain(head, self.last_of(head, slots), slots);
+        let last = self.last_of(head, slots);
+        self.slots[last as usize].next = self.free_head;
+        self.free_head = head;
+        self.free_count += slots;
     }
 
     /// The last one of so many slots that follow each other.
     fn last_of(&self, head: u32, slots: u32) -> u32 {
         (1..slots).fold(head, |slot, _| self.slots[slot as usize].next)
-    }
-
-    #[inline(always)]
-    fn release_chain(&mut self, head: u32, last: u32, slots: u32) {
-        self.slots[last as usize].next = self.free_head;
-        self.free_head = head;
-        self.free_count += slots;
     }
 }
 
@@ -352,6 +350,12 @@ impl Index {
     #[inline(always)]
     pub(super) fn get(&self, sequence: u64) -> Option<u32> {
         self.contains(sequence).then(|| self.slots[(sequence & self.mask) as usize])
+    }
+
+    /// The slot of a held sequence. For another one, it is any slot.
+    #[inline(always)]
+    fn slot_at(&self, sequence: u64) -> u32 {
+        self.slots[(sequence & self.mask) as usize]
     }
 
     /// Notes the slot of a sequence that is not held. It counts after [`Index::insert_all`].

@@ -49,7 +49,10 @@ impl Arbiter {
         self.count_lanes(at);
         let run = self.sessions[at].session.runs.as_slice().last().expect("lanes serve the newest run");
         let stream = &mut self.streams[run.handle as usize];
-        while release_packet(stream, &mut self.pool, pass).is_some() {}
+        let mut last_freed = None;
+        while let Some(slot) = release_packet(stream, &mut self.pool, last_freed, pass) {
+            last_freed = Some(slot);
+        }
         if !stream.has_output() {
             stream.find_hole_end();
             self.lanes.filled = None;
@@ -57,9 +60,14 @@ impl Arbiter {
     }
 }
 
-/// Passes on the stream's next packet. `None`, and no change, if that is not held whole, or if the block refuses it.
+/// Passes on the stream's next packet, and returns its last slot. `None`, and no change, if that is not held whole, or if the block refuses it.
 #[inline(always)]
-fn release_packet(stream: &mut Stream, pool: &mut SlotPool, pass: &mut Pass<'_, '_>) -> Option<()> {
+fn release_packet(
+    stream: &mut Stream,
+    pool: &mut SlotPool,
+    last_freed: Option<u32>,
+    pass: &mut Pass<'_, '_>,
+) -> Option<u32> {
     let head = stream.index.get(stream.next)?;
     let mut packet = pool.packet(stream.next, head)?;
     let (first, envelope) = (packet.first, packet.envelope);
@@ -83,6 +91,7 @@ fn release_packet(stream: &mut Stream, pool: &mut SlotPool, pass: &mut Pass<'_, 
             #[inline(always)]
             |space| {
                 packet.each_message(
+                    &stream.index,
                     #[inline(always)]
                     |sequence, body| space.copy(sequence, body).map(|place| prefetch_after(place, AHEAD_BYTES)),
                 )?;
@@ -91,16 +100,16 @@ fn release_packet(stream: &mut Stream, pool: &mut SlotPool, pass: &mut Pass<'_, 
         )?;
     }
     if let Some(publisher) = &mut pass.publisher {
-        let (stream, send_ns) = (stream.id, first.send_ns());
-        packet.each_message(|sequence, body| {
+        let (index, stream, send_ns) = (&stream.index, stream.id, first.send_ns());
+        packet.each_message(index, |sequence, body| {
             publisher.message(&PublishedMessage { stream, side, sequence, capture_ns, clock, send_ns, body });
             Some(())
         });
     }
     let messages = u64::from(envelope.count);
-    pool.release_packet(head);
+    let last_slot = pool.release_packet(stream.next..stream.next + messages, &stream.index, last_freed);
     stream.note_released(messages);
     pass.new += messages;
     pass.latest_ns = pass.latest_ns.max(capture_ns);
-    Some(())
+    Some(last_slot)
 }

@@ -2,15 +2,20 @@
 //!
 //! The messages of a packet take the first slots of the free list, in that list's order. So the packet stays one chain: a lane
 //! reads it without the index, and frees it in one step. Each message is also held by itself, so other paths see no difference.
+//!
+//! After some holes, neighbours in the free list are no neighbours in memory, and the CPU would wait for each slot to find the next.
+//! So packets that leave together keep their order in the list, and each of their slots names a later one to load.
 
-use super::{Slot, SlotPool, Stored, Wrapping, joined, spread, wrap};
+use std::ops::Range;
+
+use super::{Index, Slot, SlotPool, Stored, Wrapping, joined, spread, wrap};
 use crate::feed::fingerprint::fingerprint;
 use crate::sync::prefetch::prefetch_after;
 use crate::units::CaptureClock;
 use crate::wire::framing::envelope::Envelope;
 
-/// A packet's first message loads the slots that lie so far after its own. The window of a late line does not fit the fastest caches.
-const AHEAD_BYTES: usize = 4 * size_of::<Slot>();
+/// Each message loads the slot of the one that comes so much later. The window of a late line does not fit the fastest caches.
+pub(super) const AHEAD_MESSAGES: u64 = 10;
 
 /// Writes the messages of one packet into free slots. They stay free until [`PacketWriter::finish`].
 pub struct PacketWriter<'a> {
@@ -54,7 +59,6 @@ impl SlotPool {
         let SlotPool { slots, scratch, wrapped, .. } = self;
         let slot = &slots[head as usize];
         let (1.., Wrapping::Own(())) = (slot.packet_slots, slot.wrapping) else { return None };
-        load_ahead(slot);
         let (bytes, second) = joined(slots, head, wrapped);
         let (envelope, body) = Envelope::decode(sequence, bytes)?;
         let Slot { side, capture_ns, send_ns, .. } = *slot;
@@ -62,11 +66,27 @@ impl SlotPool {
         Some(HeldPacket { first, envelope, slots, second, scratch })
     }
 
-    /// Gives the slots of [a packet](SlotPool::packet) back.
+    /// Gives the slots of [a packet](SlotPool::packet) back, and returns its last one. In the free list, they follow the free slot `after`.
     #[inline(always)]
-    pub(in crate::feed::arbiter) fn release_packet(&mut self, head: u32) {
-        let Slot { packet_last, packet_slots, .. } = self.slots[head as usize];
-        self.release_chain(head, packet_last, packet_slots.into());
+    pub(in crate::feed::arbiter) fn release_packet(
+        &mut self,
+        sequences: Range<u64>,
+        index: &Index,
+        after: Option<u32>,
+    ) -> u32 {
+        let head = index.slot_at(sequences.start);
+        let Slot { later: last, packet_slots, .. } = self.slots[head as usize];
+        for sequence in sequences {
+            self.slots[index.slot_at(sequence) as usize].later = index.slot_at(sequence + AHEAD_MESSAGES);
+        }
+
+        let link = match after {
+            Some(after) => &mut self.slots[after as usize].next,
+            None => &mut self.free_head,
+        };
+        self.slots[last as usize].next = std::mem::replace(link, head);
+        self.free_count += u32::from(packet_slots);
+        last
     }
 }
 
@@ -74,15 +94,17 @@ impl Slot {
     /// A packet with more slots than the field can count leaves the window message by message.
     #[inline(always)]
     fn begin_packet(&mut self, last: u32, slots: u32) {
-        self.packet_last = last;
+        self.later = last;
         self.packet_slots = u16::try_from(slots).unwrap_or(0);
     }
 }
 
+/// Loads the lines that a short message uses in a slot. Any number is harmless.
 #[inline(always)]
-fn load_ahead(slot: &Slot) {
-    prefetch_after(slot, AHEAD_BYTES);
-    prefetch_after(slot, AHEAD_BYTES + 64);
+fn load(slots: &[Slot], slot: u32) {
+    let at = slot as usize * size_of::<Slot>();
+    prefetch_after(slots, at);
+    prefetch_after(slots, at + 64);
 }
 
 impl PacketWriter<'_> {
@@ -96,11 +118,11 @@ impl PacketWriter<'_> {
     #[inline(always)]
     pub fn message(&mut self, envelope: &Envelope<'_>, body: &[u8], copy: impl FnOnce(&mut [u8]) -> u64) -> u64 {
         let head = self.next;
+        load(&self.pool.slots, self.pool.slots[head as usize].later);
         let slot = &mut self.pool.slots[head as usize];
         let is_first = self.slots == 0;
         let bytes = body.len() + if is_first { envelope.encoded_bytes() } else { 0 };
         slot.describe(&self.arrival, bytes, if is_first { Wrapping::Own(()) } else { Wrapping::AsBefore });
-        load_ahead(slot);
         let Some(mut place) = slot.body.get_mut(..bytes) else {
             self.last = spread_message(self.pool, head, is_first.then_some(*envelope), body);
             self.next = self.pool.slots[self.last as usize].next;
@@ -138,18 +160,18 @@ fn spread_message(pool: &mut SlotPool, head: u32, envelope: Option<Envelope<'_>>
 impl HeldPacket<'_> {
     /// Shows each message with its sequence, until `visit` returns `None`.
     #[inline(always)]
-    pub fn each_message(&mut self, mut visit: impl FnMut(u64, &[u8]) -> Option<()>) -> Option<()> {
+    pub fn each_message(&mut self, index: &Index, mut visit: impl FnMut(u64, &[u8]) -> Option<()>) -> Option<()> {
         let mut sequence = self.envelope.first;
         let end = sequence + u64::from(self.envelope.count);
         let mut message = (self.first.body, self.second);
         loop {
             let (body, next) = message;
+            load(self.slots, index.slot_at(sequence + AHEAD_MESSAGES));
             visit(sequence, body)?;
             sequence += 1;
             if sequence == end {
                 return Some(());
             }
-            load_ahead(&self.slots[next as usize]);
             message = joined(self.slots, next, self.scratch);
         }
     }
