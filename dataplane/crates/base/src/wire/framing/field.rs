@@ -385,6 +385,7 @@ impl Test {
     }
 
     /// The answer for a payload of any length. False if a field is missing.
+    #[inline]
     pub(crate) fn finds(&self, payload: &[u8]) -> bool {
         let finds = |condition: &Condition| condition.field.find(payload).is_some_and(|value| condition.accepts(value));
         finds(&self.first) && self.second.as_ref().is_none_or(finds)

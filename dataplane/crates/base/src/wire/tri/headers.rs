@@ -121,7 +121,7 @@ impl Headers {
             packet: NO_PACKET,
             envelope: Vec::with_capacity(ENVELOPE_BYTES_MAX),
             room: 0,
-            room_max: block_bytes / 4,
+            room_max: (block_bytes / 4).min(DERIVED_ROOM + differences_bytes(ENVELOPE_BYTES_MAX)),
             is_open: false,
             starts: [0; STARTS_BYTES],
             entries: vec![0; block_bytes + WORD_BYTES_MAX].into(),

@@ -165,15 +165,16 @@ impl DataPlan {
         if let Some((high, up)) = &self.sequence_high {
             first |= high.read_in::<KIND>(payload) << up;
         }
-        let count = match &self.count {
-            Some(count) => u16::try_from(count.read_in::<KIND>(payload)).ok().filter(|count| *count > 0)?,
-            None => 1,
-        };
+        let mut count = 1;
+        if let Some(field) = &self.count {
+            count = field.read_in::<KIND>(payload);
+            (1..=u16::MAX.into()).contains(&count).then_some(())?;
+        }
         let send_ns = match &self.time {
             Some(time) => time.read_in::<KIND>(payload),
             None => None,
         };
-        Some(DataHeader { first, count, send_ns, bytes })
+        Some(DataHeader { first, count: count as u16, send_ns, bytes })
     }
 
     #[cold]

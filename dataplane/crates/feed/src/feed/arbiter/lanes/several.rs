@@ -12,6 +12,7 @@ use crate::feed::arbiter::fingerprints::Fingerprints;
 use crate::feed::arbiter::reorder_window::SLOT_BYTES;
 use crate::feed::arbiter::{Arbiter, Stream};
 use crate::wire::framing::plan::data::{DataHeader, Neighbours};
+use crate::wire::framing::segment::Segment;
 use crate::wire::packet::lent::LentFrame;
 use crate::wire::template::Untagged;
 use crate::wire::tri::NO_TIME;
@@ -55,13 +56,19 @@ impl Arbiter {
             lane.check_block::<OWN_TIME, WHOLE>(&first.packet(header, 0)?, new, packets.len(), stream, pass)?;
         }
 
-        let mut before = 0;
+        let mut end_byte = 0;
         for &header in packets {
-            let arrived = first.packet(header, before).expect("it was read before");
-            before = arrived.end_byte();
+            let before = end_byte;
+            end_byte = reader.plan.start_after(before) + header.bytes;
             if !unknown.contains(&header.first) {
-                lane.count_copy(&arrived, stream);
-            } else if is_held {
+                let numbers =
+                    Segment { first: header.first, count: header.count.into(), send_ns: header.send_ns, ..segment };
+                lane.count_copy(&numbers, first.capture_ns, stream);
+                continue;
+            }
+
+            let arrived = first.packet(header, before).expect("it was read before");
+            if is_held {
                 let window = Window { pool, prints, settings, deadline, now, clock: pass.clock };
                 lane.hold_in_call(&{ arrived }, stream, window).expect("the window has room for the datagram");
             } else {
@@ -101,7 +108,7 @@ impl Lane {
 
             (packets.len() < PACKETS_MAX).then_some(())?;
             packets.push(header);
-            before = arrived.end_byte();
+            before = payload.len() - arrived.neighbours.after;
             if before == payload.len() {
                 return Some(end);
             }
@@ -151,11 +158,5 @@ impl<const WHOLE: bool> Arrived<'_, Described<WHOLE>> {
         let segment = plan.segment::<WHOLE>(self.reader.protocol(), rest, header)?;
         let neighbours = Neighbours { before, after: rest.len() - header.bytes };
         Some(Arrived { segment, neighbours, ..*self })
-    }
-
-    /// Where the packet ends in its datagram.
-    #[inline(always)]
-    fn end_byte(&self) -> usize {
-        self.payload.len() - self.neighbours.after
     }
 }

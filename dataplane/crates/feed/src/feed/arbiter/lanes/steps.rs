@@ -247,15 +247,15 @@ impl Lane {
         let mut messages = arrived.segment.messages();
         self.compare_each(arrived.reader, &mut messages, arrived.sequences(), (prints, stream.owner))?;
         arrived.without_padding(&messages)?;
-        self.count_copy(arrived, stream);
+        self.count_copy(&arrived.segment, arrived.capture_ns, stream);
         Some(())
     }
 
     /// Moves the side past a packet that is a proved copy.
     #[inline(always)]
-    pub(super) fn count_copy(&mut self, arrived: &Arrived<'_, impl Reader>, stream: &mut Stream) {
-        self.advance(&arrived.segment, arrived.capture_ns, stream);
-        stream.note_later(self.route.side, arrived.capture_ns, arrived.sequences().end);
+    pub(super) fn count_copy(&mut self, segment: &Segment<'_>, capture_ns: i64, stream: &mut Stream) {
+        self.advance(segment, capture_ns, stream);
+        stream.note_later(self.route.side, capture_ns, segment.first + u64::from(segment.count));
     }
 }
 
