@@ -2,9 +2,12 @@
 
 use std::ops::Range;
 
+pub use super::delimiter::Delimiter;
 use super::plan::FILL_BYTES_MAX;
+#[cfg(feature = "capture")]
+use super::plan::data::{DataPlan, Neighbours};
 use super::plan::known_fields::Known;
-use super::segment::{Framing, MESSAGE_END, MESSAGE_START, Protocol, Segment, SegmentKind};
+use super::segment::{Framing, Protocol, Segment, SegmentKind};
 
 /// Bytes of an encoded envelope before its parts.
 pub const FIXED_BYTES: usize = 17;
@@ -14,59 +17,6 @@ const SHARES_HEAD: u8 = 0x10;
 const BIG: u8 = 0x20;
 /// Words for the longest encoded envelope, and for zeros after it.
 pub const WORDS_MAX: usize = (FIXED_BYTES + u16::MAX as usize) / 8 + 3;
-
-/// The bytes that a packet has around each stored message.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Delimiter {
-    /// The message has its own length.
-    None,
-    /// One record has all messages. The records of the other numbers are empty.
-    Whole,
-    U8,
-    U16Le,
-    U16Be,
-    Marked,
-    /// As `U16Le`, behind a header of IEX-TP.
-    IexTp,
-    /// As `U16Be`, behind a header of MoldUDP64.
-    MoldUdp64,
-}
-
-impl Delimiter {
-    /// By their numbers in a file.
-    const ALL: [Delimiter; 8] =
-        [Self::None, Self::Whole, Self::U8, Self::U16Le, Self::U16Be, Self::Marked, Self::IexTp, Self::MoldUdp64];
-
-    #[inline(always)]
-    pub(super) fn of(framing: Framing) -> Delimiter {
-        match framing {
-            Framing::U16Le => Delimiter::IexTp,
-            Framing::U16Be => Delimiter::MoldUdp64,
-            Framing::Whole(_) => Delimiter::Whole,
-            Framing::Marked => Delimiter::Marked,
-            Framing::Length(length) => match length.prefix() {
-                None => Delimiter::None,
-                Some((1, _)) => Delimiter::U8,
-                Some((_, false)) => Delimiter::U16Le,
-                Some((_, true)) => Delimiter::U16Be,
-            },
-        }
-    }
-
-    /// Appends a message as its packet had it.
-    pub fn write(self, body: &[u8], out: &mut Vec<u8>) {
-        let length = body.len() as u16;
-        match self {
-            Delimiter::None | Delimiter::Whole => {}
-            Delimiter::U8 => out.push(length as u8),
-            Delimiter::U16Le | Delimiter::IexTp => out.extend_from_slice(&length.to_le_bytes()),
-            Delimiter::U16Be | Delimiter::MoldUdp64 => out.extend_from_slice(&length.to_be_bytes()),
-            Delimiter::Marked => out.push(MESSAGE_START),
-        }
-        out.extend_from_slice(body);
-        out.extend((self == Delimiter::Marked).then_some(MESSAGE_END));
-    }
-}
 
 /// An envelope whose bytes are of the type `B`. Its share of the datagram is: `lead`, `head`, the messages, `tail`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -86,7 +36,7 @@ pub struct EnvelopeOf<B> {
     pub after: u16,
     /// The header is that of the datagram, and is not directly before these messages.
     pub shares_head: bool,
-    pub(super) known: Known,
+    known: Known,
 }
 
 pub type Envelope<'a> = EnvelopeOf<&'a [u8]>;
@@ -235,6 +185,33 @@ impl<'a> Envelope<'a> {
         let (first, delimiter) = (sequence.wrapping_sub(index.into()), *Delimiter::ALL.get(usize::from(flags & 0xf))?);
         let (shares_head, known) = (flags & SHARES_HEAD != 0, Known { sequence_at, time_at, is_big: flags & BIG != 0 });
         Some((Envelope { first, count, delimiter, lead, head, tail, before, after, shares_head, known }, rest))
+    }
+}
+
+#[cfg(feature = "capture")]
+impl DataPlan {
+    /// The envelope of a packet in a datagram that has only data packets.
+    #[inline(always)]
+    pub fn envelope<'a>(
+        &self,
+        datagram: &'a [u8],
+        segment: &Segment<'_>,
+        Neighbours { before, after }: Neighbours,
+    ) -> Option<Envelope<'a>> {
+        let shares_head = before > 0 && self.by_message;
+        let head_at = if shares_head { 0 } else { before };
+        Some(Envelope {
+            first: segment.first,
+            count: segment.count as u16,
+            delimiter: self.delimiter,
+            lead: &[],
+            head: datagram.get(head_at..)?.get(..self.header_bytes)?,
+            tail: datagram.get(range_in(datagram, segment.block).end..datagram.len() - after)?,
+            before: before as u16,
+            after: after as u16,
+            shares_head,
+            known: self.known,
+        })
     }
 }
 

@@ -3,6 +3,8 @@
 #[cfg(feature = "capture")]
 pub mod cut;
 #[cfg(feature = "runtime")]
+mod delimiter;
+#[cfg(feature = "runtime")]
 pub mod emdi;
 #[cfg(feature = "runtime")]
 mod end_mark;

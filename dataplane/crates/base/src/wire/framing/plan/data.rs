@@ -6,7 +6,7 @@
 use super::end_message::EndMessage;
 use super::known_fields::Known;
 use super::{PADDED_BYTES, Plan};
-use crate::wire::framing::envelope::{Delimiter, Envelope, range_in};
+use crate::wire::framing::delimiter::Delimiter;
 use crate::wire::framing::field::{ANY, BIG, Field, LITTLE, Part, Test, Time, Values, WORD};
 use crate::wire::framing::segment::{Framing, MessageLength, Protocol, Segment, SegmentKind, SessionId, SessionKey};
 
@@ -63,7 +63,7 @@ pub struct DataPlan {
     /// No field is loaded from beyond this byte.
     fields_end: usize,
     packet_bytes_min: usize,
-    header_bytes: usize,
+    pub(crate) header_bytes: usize,
     extent: Option<Field>,
     sequence: Field,
     sequence_high: Option<(Field, u32)>,
@@ -76,9 +76,9 @@ pub struct DataPlan {
     numbered: Option<MessageLength>,
     lengths: Lengths,
     end_message: Option<EndMessage>,
-    known: Known,
-    delimiter: Delimiter,
-    by_message: bool,
+    pub(crate) known: Known,
+    pub(crate) delimiter: Delimiter,
+    pub(crate) by_message: bool,
     /// A datagram can have several packets.
     pub has_several: bool,
     /// As [`Plan::tells_no_session`].
@@ -257,30 +257,6 @@ impl DataPlan {
             Some(end) => end.is_last_of(segment.block, segment.count),
             None => false,
         }
-    }
-
-    /// The envelope of a packet in a datagram that has only data packets.
-    #[inline(always)]
-    pub fn envelope<'a>(
-        &self,
-        datagram: &'a [u8],
-        segment: &Segment<'_>,
-        Neighbours { before, after }: Neighbours,
-    ) -> Option<Envelope<'a>> {
-        let shares_head = before > 0 && self.by_message;
-        let head_at = if shares_head { 0 } else { before };
-        Some(Envelope {
-            first: segment.first,
-            count: segment.count as u16,
-            delimiter: self.delimiter,
-            lead: &[],
-            head: datagram.get(head_at..)?.get(..self.header_bytes)?,
-            tail: datagram.get(range_in(datagram, segment.block).end..datagram.len() - after)?,
-            before: before as u16,
-            after: after as u16,
-            shares_head,
-            known: self.known,
-        })
     }
 }
 
