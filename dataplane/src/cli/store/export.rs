@@ -309,7 +309,7 @@ impl Job<'_> {
             true => json!({
                 "out": args.out, "records": exported.records, "read_back": exported.read_back,
                 "skipped": exported.skipped, "sides": exported.sides, "damage": damage, "missing": missing,
-                "frames": frames,
+                "frames": frames, "without_packet": messages.map(|messages| messages.without_packet),
                 "rebuilt_headers": messages.map(|messages| messages.without_header + messages.apart),
             })
             .to_string(),
@@ -330,7 +330,7 @@ impl Job<'_> {
         let ExportedMessages { without_header, apart, without_packet, .. } = messages.unwrap_or_default();
         if without_packet > 0 {
             let records = counted(without_packet, "empty record");
-            super::warn(&[format!("left out {records}: the bytes are in an earlier record, which is not selected")]);
+            super::warn(&[format!("left out {records}: the bytes are in an earlier record, which the export lacks")]);
         }
         let rebuilt =
             [(without_header, "the store does not have them"), (apart, "the export has only a part of their packets")];

@@ -251,6 +251,8 @@ fn a_selection_inside_a_packet_of_opra_exports_that_packet_and_names_its_record(
 
     let (succeeded, said) = run(&format!("store query {channel} --sequence 3..4"));
     assert!(succeeded && said.contains("the record with sequence 1 has all messages"), "{said}");
+    let (_, said) = run("store query store-opra --arrival 3..4");
+    assert!(said.contains("the record with sequence 1 has all messages"), "{said}");
     let (_, said) = run(&format!("store query {channel} --sequence 5..6"));
     assert!(!said.contains("inside a packet"), "{said}");
 

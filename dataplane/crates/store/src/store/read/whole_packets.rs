@@ -49,6 +49,17 @@ pub(super) fn record_before(reader: &mut Reader, stream: usize, selected: u64) -
     Ok(nearest)
 }
 
+/// As [`record_before`], for the record with this arrival index. The records of a packet arrive together, so no later one lacks its bytes.
+pub(super) fn record_before_arrival(reader: &mut Reader, arrival: u64) -> Result<Option<u64>, StoreError> {
+    // A header record can have this index, and is no result.
+    let mut query = reader.query(Select::Arrival { first: arrival, last: arrival.saturating_add(1) });
+    let (stream, sequence) = match query.step()? {
+        Some(QueryResult::Record(found)) if found.body.is_empty() => (found.stream, found.header.sequence),
+        _ => return Ok(None),
+    };
+    record_before(reader, stream, sequence)
+}
+
 fn has_empty_records(protocol: Protocol) -> bool {
     let Protocol::Described(plan) = protocol else { return false };
     let plan = plan.get();

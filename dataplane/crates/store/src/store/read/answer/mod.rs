@@ -180,10 +180,12 @@ impl Answer {
         }
         for part in &mut self.parts {
             let stream = part.places.iter().position(|&place| Some(place) == self.stream);
-            if let (Some(stream), Some((first, _))) = (stream, selection.sequence) {
-                self.record_before =
-                    self.record_before.or(whole_packets::record_before(&mut part.reader, stream, first)?);
-            }
+            let found = match (stream.zip(selection.sequence), selection.arrival) {
+                (Some((stream, (first, _))), _) => whole_packets::record_before(&mut part.reader, stream, first)?,
+                (None, Some((first, _))) => whole_packets::record_before_arrival(&mut part.reader, first)?,
+                (None, None) => None,
+            };
+            self.record_before = self.record_before.or(found);
         }
         let predecessors = moved_streams::predecessors(self.readers());
         for (part, predecessors) in self.parts.iter_mut().zip(predecessors) {
@@ -343,7 +345,12 @@ impl Answer {
         let (Some(first), Some((_, last)), Some(stream)) = (self.record_before, sequences, self.stream) else {
             return Ok(());
         };
-        self.select(&Selection { sequence: Some((first, last)), ..Selection::of_stream(&self.streams[stream].key) })
+        self.select(&Selection { sequence: Some((first, last)), ..Selection::of_stream(&self.streams[stream].key) })?;
+
+        // A single segment or a pruned store can lack that record. The warning then stays.
+        let stored = self.stream.and_then(|stream| self.streams[stream].sequences);
+        self.record_before = stored.is_none_or(|(lowest, _)| lowest > first).then_some(first);
+        Ok(())
     }
 
     /// Selects the unplaced packets together with the other records. Call it before the first step.

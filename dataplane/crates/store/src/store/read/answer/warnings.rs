@@ -21,7 +21,7 @@ impl Answer {
         lines.extend(self.record_before.map(|record| {
             format!(
                 "the selection begins inside a packet, with empty records: the record with sequence {record} has all \
-                 messages of that packet, so select from there"
+                 messages of that packet"
             )
         }));
         lines

@@ -250,8 +250,8 @@ impl<W: Write> Capture<W> {
         self.end_datagram(keys, exported)?;
         if exported.records == 0 && exported.damage.is_empty() && self.messages.without_packet > 0 {
             return Err(StoreError::Unsupported(
-                "the selection has only empty records from inside a packet: the packet's first record has its bytes, \
-                 so select from there"
+                "the selection has only empty records from inside a packet: the bytes are in an earlier record, \
+                 which is not selected or not in this store. \"store query\" names that record"
                     .into(),
             ));
         }
