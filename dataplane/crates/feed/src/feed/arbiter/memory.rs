@@ -1,6 +1,7 @@
 //! The most memory that an arbiter needs.
 
 use super::fingerprints::Fingerprints;
+use super::lanes::Lanes;
 use super::reorder_window::{BODY_BYTES_MAX, Index, SLOT_MEMORY_BYTES};
 use super::settings::ArbiterSettings;
 use super::stream::busy_bytes;
@@ -43,6 +44,7 @@ impl ArbiterSettings {
                 + (6 * BODY_BYTES_MAX
                     + 2 * size_of::<Vec<u8>>()
                     + 1024
+                    + Lanes::RESERVED_BYTES
                     + self.sides * SUSPECTS_PER_SIDE_MAX * size_of::<UnconfirmedPacket>()) as u64,
             stream_idle_max: STREAM_IDLE_BYTES_MAX,
             stream_max: STREAM_IDLE_BYTES_MAX + (lists + index + histograms + busy_bytes(self.window_messages)) as u64,

@@ -265,6 +265,9 @@ impl Default for Lanes {
 }
 
 impl Lanes {
+    /// The memory that they take before the first session.
+    pub const RESERVED_BYTES: usize = several::PACKETS_MAX * size_of::<DataHeader>();
+
     fn note_used(&mut self, session: usize) {
         if self.is_used.len() <= session {
             self.is_used.resize(session + 1, false);
