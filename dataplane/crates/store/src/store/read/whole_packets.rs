@@ -14,13 +14,11 @@ const MESSAGES_BEFORE_MAX: u64 = 254;
 /// The sequence of the record with the bytes of the message `selected`, unless that is its own record.
 pub(super) fn record_before(reader: &mut Reader, stream: usize, selected: u64) -> Result<Option<u64>, StoreError> {
     let Some(key) = reader.streams().get(stream).map(|stream| &stream.key) else { return Ok(None) };
-
-    // Other feeds need no further reading. The description of a user's own protocol can be unknown here.
-    let protocol = parse_key(key).map(|(session, _)| session.protocol);
-    if selected == 0 || key.starts_with(RING_PREFIX) || protocol.is_some_and(|protocol| !has_empty_records(protocol)) {
+    if selected == 0 || !can_have_empty_records(key) {
         return Ok(None);
     }
 
+    let is_known_protocol = parse_key(key).is_some();
     let mut query = reader.query(Select::Sequence { stream, first: selected, last: selected });
     let packet_first = loop {
         let Some((result, envelope)) = query.step_with_envelope(true)? else { return Ok(None) };
@@ -29,7 +27,7 @@ pub(super) fn record_before(reader: &mut Reader, stream: usize, selected: u64) -
             (_, Some(envelope)) if envelope.delimiter == Delimiter::Whole && envelope.first < selected => {
                 break Some(envelope.first);
             }
-            (QueryResult::Record(_), None) if protocol.is_some() => break None,
+            (QueryResult::Record(_), None) if is_known_protocol => break None,
             _ => {}
         }
     };
@@ -49,15 +47,29 @@ pub(super) fn record_before(reader: &mut Reader, stream: usize, selected: u64) -
     Ok(nearest)
 }
 
-/// As [`record_before`], for the record with this arrival index. The records of a packet arrive together, so no later one lacks its bytes.
-pub(super) fn record_before_arrival(reader: &mut Reader, arrival: u64) -> Result<Option<u64>, StoreError> {
-    // A header record can have this index, and is no result.
-    let mut query = reader.query(Select::Arrival { first: arrival, last: arrival.saturating_add(1) });
-    let (stream, sequence) = match query.step()? {
-        Some(QueryResult::Record(found)) if found.body.is_empty() => (found.stream, found.header.sequence),
-        _ => return Ok(None),
+/// As [`record_before`], for the first selected message. The records of a packet arrive together, so no later one lacks its bytes.
+///
+/// A segment can end inside a packet. So each selection of a single segment or of a pruned store can begin with empty records.
+pub(super) fn record_before_first(reader: &mut Reader, select: Select) -> Result<Option<u64>, StoreError> {
+    if !reader.streams().iter().any(|stream| can_have_empty_records(&stream.key)) {
+        return Ok(None);
+    }
+
+    let mut query = reader.query(select);
+    let (stream, sequence) = loop {
+        match query.step()? {
+            Some(QueryResult::Damage(_)) => {}
+            Some(QueryResult::Record(found)) if !found.header.kind.is_data() => {}
+            Some(QueryResult::Record(found)) if found.body.is_empty() => break (found.stream, found.header.sequence),
+            _ => return Ok(None),
+        }
     };
     record_before(reader, stream, sequence)
+}
+
+/// The description of a user's own protocol can be unknown here.
+fn can_have_empty_records(key: &str) -> bool {
+    !key.starts_with(RING_PREFIX) && parse_key(key).is_none_or(|(session, _)| has_empty_records(session.protocol))
 }
 
 fn has_empty_records(protocol: Protocol) -> bool {

@@ -178,22 +178,23 @@ impl Answer {
                 "each part of this store has its own arrival indexes: give one part".into(),
             ));
         }
-        for part in &mut self.parts {
-            let stream = part.places.iter().position(|&place| Some(place) == self.stream);
-            let found = match (stream.zip(selection.sequence), selection.arrival) {
-                (Some((stream, (first, _))), _) => whole_packets::record_before(&mut part.reader, stream, first)?,
-                (None, Some((first, _))) => whole_packets::record_before_arrival(&mut part.reader, first)?,
-                (None, None) => None,
-            };
-            self.record_before = self.record_before.or(found);
-        }
         let predecessors = moved_streams::predecessors(self.readers());
         for (part, predecessors) in self.parts.iter_mut().zip(predecessors) {
             part.predecessors = predecessors;
             let stream = part.places.iter().position(|&place| Some(place) == self.stream);
-            if stream.is_some() || self.stream.is_none() {
-                part.search = Some(Search::new(&part.reader, selection.select(&part.reader, stream)));
+            if stream.is_none() && self.stream.is_some() {
+                continue;
             }
+
+            // After a repair, the lowest selected sequence need not come first.
+            let select = selection.select(&part.reader, stream);
+            if let (None, Some(stream), Some((first, _))) = (self.record_before, stream, selection.sequence) {
+                self.record_before = whole_packets::record_before(&mut part.reader, stream, first)?;
+            }
+            if self.record_before.is_none() {
+                self.record_before = whole_packets::record_before_first(&mut part.reader, select)?;
+            }
+            part.search = Some(Search::new(&part.reader, select));
         }
         self.of_parts = of_parts.into_iter().chain(self.doubled().filter(|_| !selection.unplaced)).collect();
         for (times, damage) in self.parts.iter().filter_map(|part| part.reader.coming.as_ref()) {
@@ -342,15 +343,13 @@ impl Answer {
     #[doc(hidden)]
     pub fn select_whole_packets(&mut self) -> Result<(), StoreError> {
         let sequences = self.selection.as_ref().and_then(|selection| selection.sequence);
-        let (Some(first), Some((_, last)), Some(stream)) = (self.record_before, sequences, self.stream) else {
+        let (Some(record), Some((first, last)), Some(stream)) = (self.record_before, sequences, self.stream) else {
             return Ok(());
         };
-        self.select(&Selection { sequence: Some((first, last)), ..Selection::of_stream(&self.streams[stream].key) })?;
 
-        // A single segment or a pruned store can lack that record. The warning then stays.
-        let stored = self.stream.and_then(|stream| self.streams[stream].sequences);
-        self.record_before = stored.is_none_or(|(lowest, _)| lowest > first).then_some(first);
-        Ok(())
+        // A single segment or a pruned store can lack that record. The new selection then has the same warning.
+        let sequence = Some((first.min(record), last));
+        self.select(&Selection { sequence, ..Selection::of_stream(&self.streams[stream].key) })
     }
 
     /// Selects the unplaced packets together with the other records. Call it before the first step.
