@@ -12,12 +12,6 @@ pub mod appliance;
 #[doc(hidden)]
 pub mod cli;
 #[cfg(feature = "cli")]
-#[doc(hidden)]
-pub mod doctor;
-#[cfg(feature = "cli")]
-#[doc(hidden)]
-pub mod needs;
-#[cfg(feature = "cli")]
 mod offline;
 #[cfg(any(feature = "ring", feature = "runtime"))]
 #[doc(hidden)]
@@ -45,6 +39,12 @@ pub use sluice_feed::feed;
 pub use sluice_history::history;
 #[cfg(feature = "cli")]
 use sluice_history::tables;
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub use sluice_host::doctor;
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub use sluice_host::needs;
 #[cfg(feature = "ledger-client")]
 #[doc(inline)]
 pub use sluice_ledger::ledger;

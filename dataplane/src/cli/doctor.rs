@@ -113,11 +113,10 @@ pub(super) fn failures(path: &Path, config: &Config, start: &Start) -> Vec<confi
 }
 
 fn calls(asked: &HostRequests, trial_bind: bool, start: &Start) -> SyscallData {
-    SyscallData {
-        service: start.service().map(Service::state),
-        quotas: start.quotas(),
-        ..SyscallData::live(asked, trial_bind)
-    }
+    let mut calls = SyscallData::live(asked, trial_bind);
+    calls.service = start.service().map(Service::state);
+    calls.quotas = start.quotas();
+    calls
 }
 
 fn captured_config(from: &Path) -> Option<PathBuf> {

@@ -26,7 +26,7 @@ pub struct DriverBug {
 
 const ANY: Release = (u32::MAX, 0);
 
-pub(crate) const KNOWN_BAD: [DriverBug; 4] = [
+pub const KNOWN_BAD: [DriverBug; 4] = [
     DriverBug {
         driver: "ice",
         from: (4, 18),

@@ -21,7 +21,7 @@ pub(super) fn judge(report: &mut Report<'_>) {
 
 /// Adds what `check --here ARGUMENTS` finds: problems that stop `run`, and problems after which it starts but cannot do its work.
 /// Those of `stops` that are in `missing` stop only a side.
-pub(crate) fn with_start(
+pub fn with_start(
     findings: &mut Vec<Finding>,
     stops: &[&config::Finding],
     missing: &[config::Finding],

@@ -18,7 +18,7 @@ use crate::units::counted;
 pub(super) const QUEUES_MAX: u32 = 1 << 16;
 
 /// What a NIC reports about its choice of a queue. A list is empty if the driver does not report it.
-pub(crate) struct QueueChoice {
+pub struct QueueChoice {
     /// The kernel's name of the interface, which ethtool needs.
     pub name: String,
     pub driver: String,
@@ -79,19 +79,19 @@ pub(crate) fn channel_word(channels: &Channels) -> &'static str {
 }
 
 /// The number of queues that the NIC's hash should use: a group needs only one, and so does a core.
-pub(crate) fn useful_queues(config: &Config, section: &Interface) -> u32 {
+pub fn useful_queues(config: &Config, section: &Interface) -> u32 {
     flows(config, section).len().min(section.cores.len()).max(1) as u32
 }
 
 /// The time for which a ring takes frames while its core does not run, at the rate for which the default is made.
-pub(crate) fn lasts(ring: u32) -> String {
+pub fn lasts(ring: u32) -> String {
     const FRAMES_PER_MS: f64 = 400.0;
     format!("a ring of {ring} frames lasts {:.0} ms at 400,000 frames a second", f64::from(ring) / FRAMES_PER_MS)
 }
 
 /// The queues of one interface that can get frames of its groups.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Reach {
+pub struct Reach {
     sockets: u32,
     /// Never empty.
     reached: BTreeSet<u32>,
@@ -136,7 +136,7 @@ fn first_rules(config: &Config, section: &Interface, choice: &QueueChoice) -> Ve
 }
 
 /// Rings that are short, because the NIC can use more queues than the capture needs.
-pub(crate) struct ShortRings {
+pub struct ShortRings {
     pub seen: String,
     /// `None` if only the key `ring` helps.
     pub command: Option<String>,
@@ -145,12 +145,7 @@ pub(crate) struct ShortRings {
 }
 
 /// `None` if the file sets `ring`, or if each queue beyond the useful ones has a rule that sends frames to it.
-pub(crate) fn short_rings(
-    config: &Config,
-    section: &Interface,
-    sockets: u32,
-    choice: &QueueChoice,
-) -> Option<ShortRings> {
+pub fn short_rings(config: &Config, section: &Interface, sockets: u32, choice: &QueueChoice) -> Option<ShortRings> {
     let reach = Reach::of(config, section, sockets, choice);
     let useful = useful_queues(config, section);
     let [now, ring] = [reach.count(), useful].map(|queues| config::sized(config, section, queues).ring);

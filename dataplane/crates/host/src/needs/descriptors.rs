@@ -101,7 +101,7 @@ fn mirror_descriptors(serve: &config::Serve) -> u64 {
 }
 
 /// Those of the descriptors that are for the connections of clients.
-pub(crate) fn connections(config: &Config) -> u64 {
+pub fn connections(config: &Config) -> u64 {
     let rings = config.ring.serves.iter().map(mirror_descriptors);
     let ledgers = config.ledger.serve.iter().map(|serve| DESCRIPTORS_OF_STRANGERS + u64::from(serve.subscribers_max));
     rings.chain(ledgers).sum()

@@ -105,7 +105,7 @@ fn number_at<T: std::str::FromStr>(text: &str, at: usize) -> Reading<T> {
 }
 
 /// `Max locked memory         8388608              8388608              bytes`.
-pub(crate) fn limit_of(limits: &str, name: &str) -> Reading<Limit> {
+pub fn limit_of(limits: &str, name: &str) -> Reading<Limit> {
     let values = limits.lines().find_map(|line| line.strip_prefix(name)).ok_or(ReadError::Absent)?;
     let value = |at: usize| match values.split_whitespace().nth(at) {
         Some("unlimited") => Ok(u64::MAX),

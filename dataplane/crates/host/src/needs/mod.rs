@@ -4,25 +4,25 @@
 //! Never does: change anything on the host.
 
 mod arbiter;
-pub(crate) mod compressor;
+pub mod compressor;
 mod descriptors;
-pub(crate) mod filters;
+pub mod filters;
 mod frames;
 mod memory;
-pub(crate) mod ports;
-pub(crate) mod reach;
+pub mod ports;
+pub mod reach;
 mod rings;
-pub(crate) mod steering;
-pub(crate) mod verdict;
+pub mod steering;
+pub mod verdict;
 
 use std::collections::BTreeMap;
 
 pub use arbiter::{ArbiterMemory, memory as arbiter_memory};
-pub(crate) use descriptors::connections;
+pub use descriptors::connections;
 pub use descriptors::{descriptors, threads};
-pub(crate) use frames::{frames, frames_risk, sized, spare};
+pub use frames::{frames, frames_risk, sized, spare};
 pub use memory::{Kind, Memory, locked, memory, published_bytes, shown, shown_free, total};
-pub(crate) use rings::stored_bytes;
+pub use rings::stored_bytes;
 pub use rings::{RingRoom, rings, taken_bytes};
 
 use self::reach::{QUEUES_MAX, QueueChoice, Reach};
@@ -32,7 +32,7 @@ use crate::sys::xdp::drivers::DriverFacts;
 use crate::sys::xdp::frame_size::{CHUNK_BYTES, FRAME_OVERHEAD_BYTES, USUAL_MTU, frame_bytes_max};
 
 /// The largest MTU whose frames fit the smaller chunk.
-pub(crate) const SMALL_MTU_MAX: u32 = frame_bytes_max(CHUNK_BYTES[0]) - FRAME_OVERHEAD_BYTES;
+pub const SMALL_MTU_MAX: u32 = frame_bytes_max(CHUNK_BYTES[0]) - FRAME_OVERHEAD_BYTES;
 
 /// The facts about one interface that the sums need.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -70,7 +70,7 @@ impl Links {
         Links::with_drivers(links).with_reach(reaches)
     }
 
-    pub(crate) fn with_drivers(links: impl IntoIterator<Item = (String, (Link, DriverFacts))>) -> Links {
+    pub fn with_drivers(links: impl IntoIterator<Item = (String, (Link, DriverFacts))>) -> Links {
         Links(links.into_iter().map(|(name, (link, driver))| (name, Known { link, driver, reach: None })).collect())
     }
 
@@ -82,7 +82,7 @@ impl Links {
     }
 
     /// Whether the size of its frames is only an upper limit, because the host lacks the interface.
-    pub(crate) fn assumes_frame_bytes(&self, interface: &Interface) -> bool {
+    pub fn assumes_frame_bytes(&self, interface: &Interface) -> bool {
         let is_large = self.frame_bytes(interface) > CHUNK_BYTES[0];
         is_large && interface.frame_bytes == 0 && !self.0.contains_key(&interface.name)
     }
@@ -93,7 +93,7 @@ impl Links {
     }
 
     /// The number of receive queues with a socket: from the file, or else from the host; 1 if it is unknown.
-    pub(crate) fn queues(&self, interface: &Interface) -> u64 {
+    pub fn queues(&self, interface: &Interface) -> u64 {
         let opened =
             self.0.get(&interface.name).map_or(interface.queues, |known| interface.opened_queues(known.link.queues));
         if interface.through == Through::Libpcap { 1 } else { u64::from(opened.clamp(1, QUEUES_MAX)) }
@@ -114,25 +114,25 @@ impl Links {
     }
 
     /// The number of queues with a small socket, and their sizes; `None` without such a queue.
-    pub(crate) fn spare(&self, interface: &Interface) -> Option<(u64, Interface)> {
+    pub fn spare(&self, interface: &Interface) -> Option<(u64, Interface)> {
         let count = self.queues(interface).saturating_sub(self.reach(interface).count().into());
         spare(interface, &self.driver(interface)).filter(|_| count > 0).map(|sizes| (count, sizes))
     }
 
     /// The sum of a value over all queues with a socket. `value` gets the sizes of a queue.
-    pub(crate) fn sum(&self, config: &Config, interface: &Interface, value: impl Fn(&Interface) -> u64) -> u64 {
+    pub fn sum(&self, config: &Config, interface: &Interface, value: impl Fn(&Interface) -> u64) -> u64 {
         let (spare, of_spare) = self.spare(interface).map_or((0, 0), |(count, sizes)| (count, value(&sizes)));
         let in_reach = (self.queues(interface) - spare).saturating_mul(value(&self.sized(config, interface)));
         in_reach.saturating_add(spare.saturating_mul(of_spare))
     }
 
     /// Frames that the rings and links of one queue can hold.
-    pub(crate) fn frames_needed(&self, config: &Config, interface: &Interface) -> u32 {
+    pub fn frames_needed(&self, config: &Config, interface: &Interface) -> u32 {
         self.sized(config, &Interface { frames: 0, ..interface.clone() }).frames
     }
 
     /// Bytes of one of its frames in memory.
-    pub(crate) fn frame_bytes(&self, interface: &Interface) -> u32 {
+    pub fn frame_bytes(&self, interface: &Interface) -> u32 {
         self.chunks(interface).0
     }
 

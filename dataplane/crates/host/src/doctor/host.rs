@@ -85,7 +85,7 @@ pub struct Kernel {
     pub(crate) multi_buffer: Option<bool>,
     /// The limits of the start.
     #[serde(default)]
-    pub(crate) quotas: Quotas,
+    pub quotas: Quotas,
     /// `None` for a distribution of another family.
     #[serde(default)]
     pub(crate) family: Option<Family>,
@@ -145,7 +145,7 @@ pub struct Process {
 
 /// The next start of sluice.service.
 #[derive(Clone, PartialEq, Debug, Deserialize, Serialize)]
-pub(crate) struct ServiceState {
+pub struct ServiceState {
     pub process: Process,
     /// The start of relative paths.
     pub directory: PathBuf,
@@ -287,7 +287,7 @@ pub struct Link {
 
 impl Link {
     /// The name and the addresses of the interface on which its groups are joined.
-    pub(crate) fn joined_on(&self) -> (&str, &[IpAddr]) {
+    pub fn joined_on(&self) -> (&str, &[IpAddr]) {
         match &self.master {
             Some((name, addresses)) => (name, addresses),
             None => (&self.name, &self.addresses),

@@ -30,7 +30,7 @@ mod start;
 mod xdp;
 
 pub use start::stopped;
-pub(crate) use start::with_start;
+pub use start::with_start;
 
 /// How bad it is.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize)]
@@ -142,7 +142,7 @@ pub fn judge_of(host: &HostState, config: Option<&Config>, path: &str) -> Vec<Fi
 }
 
 /// The same. `is_service`: the process of `host` is that of sluice.service.
-pub(crate) fn judge_start(host: &HostState, config: Option<&Config>, path: &str, is_service: bool) -> Vec<Finding> {
+pub fn judge_start(host: &HostState, config: Option<&Config>, path: &str, is_service: bool) -> Vec<Finding> {
     let interfaces = interfaces(host, config);
     let mut report = Report { host, config, path, is_service, interfaces, findings: Vec::new() };
     start::judge(&mut report);

@@ -18,7 +18,7 @@ fn request(section: &Interface) -> FrameRequest {
 }
 
 /// The frames that `run` uses, or its reason to refuse.
-pub(crate) fn frames(section: &Interface, driver: &DriverFacts, mtu: u32) -> Result<FrameChoice, FrameRefusal> {
+pub fn frames(section: &Interface, driver: &DriverFacts, mtu: u32) -> Result<FrameChoice, FrameRefusal> {
     match section.through {
         Through::AfXdp => request(section).choose(driver, mtu),
         Through::Libpcap => request(section).sizes(driver, mtu),
@@ -37,19 +37,19 @@ fn nic_frames(section: &Interface, driver: &DriverFacts) -> u32 {
 }
 
 /// The section with its values of `ring` and `frames`, for a queue in reach.
-pub(crate) fn sized(config: &Config, section: &Interface, reach: &Reach, driver: &DriverFacts) -> Interface {
+pub fn sized(config: &Config, section: &Interface, reach: &Reach, driver: &DriverFacts) -> Interface {
     config::sized_for_nic(config, section, reach.count(), nic_frames(section, driver))
 }
 
 /// The same for a spare queue. `None` if the file sets a size, which is then that of every queue.
-pub(crate) fn spare(section: &Interface, driver: &DriverFacts) -> Option<Interface> {
+pub fn spare(section: &Interface, driver: &DriverFacts) -> Option<Interface> {
     // For the receive ring, as many for the links, and for the NIC's ring.
     let frames = (2 * SPARE_RING).saturating_add(nic_frames(section, driver).max(SPARE_RING));
     (section.ring == 0 && section.frames == 0).then(|| Interface { ring: SPARE_RING, frames, ..section.clone() })
 }
 
 /// A risk that is no reason to refuse the start: the cause, and the next step.
-pub(crate) fn frames_risk(section: &Interface, driver: &DriverFacts) -> Option<(String, &'static str)> {
+pub fn frames_risk(section: &Interface, driver: &DriverFacts) -> Option<(String, &'static str)> {
     let request = request(section);
     let is_unproven =
         request.frame_bytes == Some(CHUNK_BYTES[0]) && !request.zero_copy_off && !driver.is_safe_with_small_chunks();

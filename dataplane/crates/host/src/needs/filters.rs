@@ -6,10 +6,10 @@ use crate::config::{self, Config, Promiscuous, Side, Through};
 use crate::sys::net::admitted::Admitted;
 
 /// A tag has 12 bits for the VLAN, so no frame has this number or a higher one.
-pub(crate) const VLANS: u16 = 1 << 12;
+pub const VLANS: u16 = 1 << 12;
 
 /// The filters of a NIC.
-pub(crate) struct NicFilters<'a> {
+pub struct NicFilters<'a> {
     /// The kernel's name of the interface.
     pub name: &'a str,
     pub driver: &'a str,
@@ -21,7 +21,7 @@ pub(crate) struct NicFilters<'a> {
 
 /// A side that will get no frames.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct FilteredSide {
+pub struct FilteredSide {
     pub feed: String,
     pub side: String,
     pub cause: String,
@@ -29,7 +29,7 @@ pub(crate) struct FilteredSide {
 }
 
 /// The sides of an interface whose frames its NIC drops.
-pub(crate) fn filtered_sides(config: &Config, section: &config::Interface, nic: &NicFilters<'_>) -> Vec<FilteredSide> {
+pub fn filtered_sides(config: &Config, section: &config::Interface, nic: &NicFilters<'_>) -> Vec<FilteredSide> {
     // libpcap has only one such mode.
     let by_libpcap = section.through == Through::Libpcap && section.promiscuous != Promiscuous::Off;
     // `veth_xmit` passes on every frame.

@@ -115,7 +115,7 @@ pub struct SyscallData {
     pub(crate) cpuset: Option<Vec<usize>>,
     /// The start to judge, if it is not one by the doctor's caller.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) service: Option<ServiceState>,
+    pub service: Option<ServiceState>,
     #[serde(default)]
     pub(crate) backend: Option<BackendTrial>,
     /// Whether AF_XDP sockets take frames of several buffers; `None` if it was not tried.
@@ -123,7 +123,7 @@ pub struct SyscallData {
     pub(crate) multi_buffer: Option<bool>,
     /// The limits of the start to judge.
     #[serde(default)]
-    pub(crate) quotas: Quotas,
+    pub quotas: Quotas,
 }
 
 /// One interface's answers.
@@ -282,7 +282,7 @@ fn trial_bind(interface: &Interface, forced: bool) -> Trial {
 }
 
 /// Loads the XDP program as a test, without attaching it, and removes it.
-pub(crate) fn load_program() -> Reading<ProgramTrial> {
+pub fn load_program() -> Reading<ProgramTrial> {
     let loopback = Interface::find("lo").map_err(|_| ReadError::Absent)?;
     // The program needs a destination, but never receives a frame.
     let destinations = vec![Destination { address: Ipv4Addr::LOCALHOST.into(), port: 1 }];

@@ -9,12 +9,12 @@ const TABLE_BYTES_PER_BYTE: u64 = 24;
 const TABLE_BYTES_MAX: u64 = 96 << 20;
 
 /// The stores with `zstd`.
-pub(crate) fn stores(config: &Config) -> impl Iterator<Item = &Store> {
+pub fn stores(config: &Config) -> impl Iterator<Item = &Store> {
     config.stores.iter().filter(|store| store.zstd > 0)
 }
 
 /// Whether a compressor shares the process, and so its CPU quota, with packets that cannot wait.
-pub(crate) fn runs_beside_capture(config: &Config) -> bool {
+pub fn runs_beside_capture(config: &Config) -> bool {
     stores(config).next().is_some() && config.cores.iter().any(|core| captures(config, core))
 }
 
@@ -33,7 +33,7 @@ fn only_writes(config: &Config, store: &Store, core: &Core) -> bool {
 }
 
 /// The CPUs of the store's compressor, if the process inherits these. Empty if it could only delay a capture.
-pub(crate) fn cpus(config: &Config, store: &Store, inherited: &[usize]) -> Vec<usize> {
+pub fn cpus(config: &Config, store: &Store, inherited: &[usize]) -> Vec<usize> {
     let mut free = inherited.to_vec();
     free.retain(|cpu| config.cores.iter().all(|core| core.cpu != *cpu));
     // A core without `cpu` runs on one of these too.
@@ -46,7 +46,7 @@ pub(crate) fn cpus(config: &Config, store: &Store, inherited: &[usize]) -> Vec<u
 }
 
 /// The most threads of the store's compressor. It has fewer on a host with fewer free CPUs.
-pub(crate) fn threads_max(config: &Config, store: &Store) -> usize {
+pub fn threads_max(config: &Config, store: &Store) -> usize {
     config.writer_cores(store).len().max(1)
 }
 

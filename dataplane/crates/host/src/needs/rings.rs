@@ -35,7 +35,7 @@ pub fn rings(config: &Config) -> Vec<RingRoom> {
 }
 
 /// The disk space of the segments in the directory of a store, or in `data_dir` of a ledger server.
-pub(crate) fn stored_bytes(directory: &Path) -> u64 {
+pub fn stored_bytes(directory: &Path) -> u64 {
     /// The most files that are counted.
     const ENTRIES_MAX: usize = 100_000;
     let mut folders = crate::store::parts_of(directory).map_or_else(|_| vec![directory.into()], |(parts, _)| parts);

@@ -3,7 +3,7 @@
 use crate::config::{AttachMode, Interface, Stamp, ZeroCopy};
 
 /// Why an interface works only in the generic path, and the configuration that is faster.
-pub(crate) struct OnlyGeneric {
+pub struct OnlyGeneric {
     /// A key of the section excludes the generic path.
     pub is_refused: bool,
     pub cause: String,
@@ -11,7 +11,7 @@ pub(crate) struct OnlyGeneric {
 }
 
 /// `None` if the section asks for the generic path.
-pub(crate) fn only_generic(section: &Interface, ports: &[String]) -> Option<OnlyGeneric> {
+pub fn only_generic(section: &Interface, ports: &[String]) -> Option<OnlyGeneric> {
     if section.mode == AttachMode::Generic {
         return None;
     }

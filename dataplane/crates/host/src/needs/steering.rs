@@ -8,7 +8,7 @@ use crate::sys::net::steering::{self, Astray, FlowRule, RuleKind};
 use crate::units::counted;
 
 /// One group of one side.
-pub(crate) struct Flow<'a> {
+pub struct Flow<'a> {
     pub group: SocketAddr,
     pub feed: &'a Feed,
     /// The core of its arbiter.
@@ -16,7 +16,7 @@ pub(crate) struct Flow<'a> {
 }
 
 /// The groups of an interface, in the order of the file.
-pub(crate) fn flows<'a>(config: &'a Config, interface: &Interface) -> Vec<Flow<'a>> {
+pub fn flows<'a>(config: &'a Config, interface: &Interface) -> Vec<Flow<'a>> {
     let mut flows = Vec::new();
     for feed in &config.feeds {
         for side in feed.sides.iter().filter(|side| side.interface.as_ref() == Some(&interface.name)) {
@@ -31,12 +31,12 @@ pub(crate) fn flows<'a>(config: &'a Config, interface: &Interface) -> Vec<Flow<'
 }
 
 /// The core that serves a queue.
-pub(crate) fn core_of(interface: &Interface, queue: u32) -> &str {
+pub fn core_of(interface: &Interface, queue: u32) -> &str {
     interface.cores.get(queue as usize % interface.cores.len().max(1)).map_or("", String::as_str)
 }
 
 /// A group with the queue that it should have.
-pub(crate) struct Placed<'a> {
+pub struct Placed<'a> {
     pub flow: Flow<'a>,
     pub queue: u32,
     /// Whether the arbiter's core serves this queue. If not, it serves no queue of the interface.
@@ -45,7 +45,7 @@ pub(crate) struct Placed<'a> {
 
 /// A queue for each address and port, in their order. A group gets the emptiest queue of its arbiter's core. The groups of a core
 /// without a queue then get the emptiest of all queues. Feeds can share a group on different VLANs: the first feed decides.
-pub(crate) fn place<'a>(config: &'a Config, interface: &Interface, queues: u32) -> Vec<Placed<'a>> {
+pub fn place<'a>(config: &'a Config, interface: &Interface, queues: u32) -> Vec<Placed<'a>> {
     let mut by_group = BTreeMap::new();
     for flow in flows(config, interface) {
         by_group.entry(flow.group).or_insert(Placed { flow, queue: 0, is_local: false });
@@ -68,13 +68,13 @@ pub(crate) fn place<'a>(config: &'a Config, interface: &Interface, queues: u32) 
 
 /// A reason why frames arrive on another core than that of their arbiter.
 #[derive(PartialEq, Eq, Debug)]
-pub(crate) struct Detour {
+pub struct Detour {
     pub seen: String,
     pub remedy: Remedy,
 }
 
 #[derive(PartialEq, Eq, Debug)]
-pub(crate) enum Remedy {
+pub enum Remedy {
     /// The commands of `sluice steer`.
     Steer,
     /// A text for the user.
@@ -82,7 +82,7 @@ pub(crate) enum Remedy {
 }
 
 /// The parts whose core serves no queue of the interface. A feed with one core may have that core for its arbiter alone.
-pub(crate) fn parts_without_queue(interface: &Interface, placed: &[Placed<'_>]) -> Option<Detour> {
+pub fn parts_without_queue(interface: &Interface, placed: &[Placed<'_>]) -> Option<Detour> {
     let remote = || placed.iter().filter(|one| !one.is_local && one.flow.feed.arbiter_cores().len() > 1);
     let Flow { feed, core, .. } = remote().next()?.flow;
     let (groups, cores) = (counted(remote().count() as u64, "group"), feed.arbiter_cores().len());
@@ -96,7 +96,7 @@ pub(crate) fn parts_without_queue(interface: &Interface, placed: &[Placed<'_>]) 
 }
 
 /// Every detour on an interface with `queues` sockets. `rules` is `None` if the driver has no rules.
-pub(crate) fn detours(
+pub fn detours(
     config: &Config,
     interface: &Interface,
     queues: u32,

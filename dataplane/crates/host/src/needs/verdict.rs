@@ -14,7 +14,7 @@ use crate::sys::process::privilege::Capability;
 const SPARE_BYTES: u64 = 512 << 20;
 
 /// The disk space that a store or the ledger archive asks for, in bytes, with its keys.
-pub(crate) struct DiskNeed<'a> {
+pub struct DiskNeed<'a> {
     /// The section, as in messages.
     pub section: String,
     pub directory: &'a Path,
@@ -29,7 +29,7 @@ pub(crate) struct DiskNeed<'a> {
 }
 
 /// The stores, then the ledger archive.
-pub(crate) fn disks(config: &Config) -> Vec<DiskNeed<'_>> {
+pub fn disks(config: &Config) -> Vec<DiskNeed<'_>> {
     let stores = config.stores.iter().map(|store| DiskNeed {
         section: format!("store \"{}\"", store.name),
         directory: &store.path,
@@ -56,7 +56,7 @@ pub(crate) fn disks(config: &Config) -> Vec<DiskNeed<'_>> {
 
 /// The bytes of a file system.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct DiskSpace {
+pub struct DiskSpace {
     pub free: u64,
     pub total: u64,
     /// The segments that the section already has.
@@ -64,7 +64,7 @@ pub(crate) struct DiskSpace {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Disk {
+pub enum Disk {
     Fits,
     /// Two segments and `free_min` need this many more bytes.
     Short {
@@ -76,7 +76,7 @@ pub(crate) enum Disk {
     },
 }
 
-pub(crate) fn disk(need: &DiskNeed<'_>, space: DiskSpace) -> Disk {
+pub fn disk(need: &DiskNeed<'_>, space: DiskSpace) -> Disk {
     let two = need.segment.saturating_mul(2);
     // A store that has run for long is at one of its limits. Retention then deletes old segments for the new ones.
     let deletable = match (need.free_min, need.keep) {
@@ -95,12 +95,12 @@ pub(crate) fn disk(need: &DiskNeed<'_>, space: DiskSpace) -> Disk {
 }
 
 /// The bytes that new rings lack; `None` if they fit. They replace the old ones, which have `own` bytes.
-pub(crate) fn rings_lack(needed: u64, free: u64, own: u64) -> Option<u64> {
+pub fn rings_lack(needed: u64, free: u64, own: u64) -> Option<u64> {
     needed.checked_sub(free.saturating_add(own)).filter(|missing| *missing > 0)
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Memory {
+pub enum Memory {
     Fits,
     /// It fits, but too little is left for the host, or for the program below a limit.
     Tight,
@@ -108,7 +108,7 @@ pub(crate) enum Memory {
 }
 
 /// `needed`: the bytes before the first packet.
-pub(crate) fn memory(needed: u64, available: u64) -> Memory {
+pub fn memory(needed: u64, available: u64) -> Memory {
     match available.checked_sub(needed) {
         None => Memory::Short,
         Some(0..SPARE_BYTES) => Memory::Tight,
@@ -118,7 +118,7 @@ pub(crate) fn memory(needed: u64, available: u64) -> Memory {
 
 /// The limits of a container or a unit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Deserialize, Serialize)]
-pub(crate) struct Quotas {
+pub struct Quotas {
     /// The memory that is left below its limit.
     pub free_bytes: Option<u64>,
     /// Its CPU time, in percent of one CPU.
@@ -150,13 +150,13 @@ impl Quotas {
 }
 
 /// The bytes that a process can lock. CAP_IPC_LOCK lifts the limit, and with CAP_SYS_RESOURCE `run` removes it.
-pub(crate) fn lockable(hard_limit: u64, capabilities: u64) -> u64 {
+pub fn lockable(hard_limit: u64, capabilities: u64) -> u64 {
     let lifts = [Capability::IpcLock, Capability::SysResource].iter().any(|one| capabilities >> *one as u32 & 1 == 1);
     if lifts { u64::MAX } else { hard_limit }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Locking {
+pub enum Locking {
     Fits,
     /// Only frames and blocks are locked, although `process.lock_memory` asks for more.
     RestCanSwap,
@@ -167,7 +167,7 @@ pub(crate) enum Locking {
 }
 
 /// `pinned`: the bytes of frames and blocks. `wanted`: all bytes that sluice locks.
-pub(crate) fn locking(config: &Config, pinned: u64, wanted: u64, lockable: u64) -> Locking {
+pub fn locking(config: &Config, pinned: u64, wanted: u64, lockable: u64) -> Locking {
     let has_sockets = config.interfaces.iter().any(|interface| interface.through == Through::AfXdp);
     match (pinned > lockable, has_sockets) {
         (true, true) => Locking::StartFails,
@@ -178,7 +178,7 @@ pub(crate) fn locking(config: &Config, pinned: u64, wanted: u64, lockable: u64) 
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Descriptors {
+pub enum Descriptors {
     Fit,
     /// At the limit, new connections are refused.
     FewerConnections,
@@ -187,7 +187,7 @@ pub(crate) enum Descriptors {
 }
 
 /// `needed`: the most descriptors, of which `connections` are for clients. `run` raises its soft limit to the hard one.
-pub(crate) fn descriptors(needed: u64, connections: u64, hard_limit: u64) -> Descriptors {
+pub fn descriptors(needed: u64, connections: u64, hard_limit: u64) -> Descriptors {
     match needed.saturating_sub(hard_limit) {
         0 => Descriptors::Fit,
         missing if missing <= connections => Descriptors::FewerConnections,
