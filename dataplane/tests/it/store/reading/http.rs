@@ -154,3 +154,31 @@ fn many_clients_get_complete_answers_with_few_descriptors() {
         }
     });
 }
+
+#[test]
+fn a_segment_that_begins_inside_a_packet_says_so_in_each_selection() {
+    let folder = tempfile::tempdir().unwrap();
+    let run = |line: &str| crate::support::command::sluice_line(folder.path(), line);
+    let config = "control.listen = '127.0.0.1:0'\ncore = [{ name = 'c' }]\n\
+        store = [{ name = 's', path = 'store', core = 'c', segment = '512KiB', block = '128KiB' }]\n\
+        [[feed]]\nname = 'f'\nprotocol = 'opra'\ncore = 'c'\nstore = 's'\n\
+        side = [{ name = 'A', source = 'file', file = 'opra.pcapng', core = 'c' }]";
+    fs::write(folder.path().join("site.toml"), config).unwrap();
+    assert!(run("feed generate --protocol opra --messages 300k --out opra.pcapng").status.success());
+    assert!(run("run site.toml").status.success());
+
+    let begins_empty = |segment: &&std::path::PathBuf| {
+        let mut answer = sluice::store::Answer::open(segment, &Default::default()).unwrap();
+        matches!(answer.step().unwrap(), Some(sluice::store::QueryResult::Record(first)) if first.body.is_empty())
+    };
+    let segments = sealed(&folder.path().join("store"));
+    let cut = segments.iter().find(begins_empty).expect("one of so many segments begins inside a packet");
+
+    for (segment, warns) in [(&segments[0], false), (cut, true)] {
+        let server = Server::start(segment, &[]);
+        for selection in ["", "&time=2024-03-15", "&stream=opra", "&sequence=1.."] {
+            let head = text(&server.curl(&format!("?format=pcap{selection}"), &["--head"]).2);
+            assert_eq!(head.contains("begins inside a packet"), warns, "{selection}: {head}");
+        }
+    }
+}
