@@ -15,9 +15,8 @@ use aya_ebpf::programs::XdpContext;
 use sluice_bpf_common::{
     CALL_RX_TIMESTAMP, GROUP_FRAGMENT, GROUP_REDIRECT, GROUPS_MAX, GroupKey, GroupKeyV6, METADATA_BYTES,
     METADATA_MAGIC, METADATA_NIC_TIME, NIC_DISTANCE_NS_MAX, QUEUES_DEFAULT, REASON_SLOTS, Reason, SHARED_COUNTERS,
-    SHARED_NIC_DISTANCE, SHARED_RECENT_UTC, SHARED_RELEASED, SHARED_TAI_AHEAD, SHARED_TAI_SCALES, SHARED_UTC_AHEAD,
-    STAMP_MONOTONIC, STAMP_NIC, STAMP_OFF, STAMP_SOFTWARE, TABLE_EMPTY, TABLE_SLOTS, counter_index, nearest_scale_ns,
-    table_slot,
+    SHARED_NIC_DISTANCE, SHARED_RECENT_UTC, SHARED_RELEASED, SHARED_TAI_SCALES, SHARED_UTC_AHEAD, STAMP_MONOTONIC,
+    STAMP_NIC, STAMP_OFF, STAMP_SOFTWARE, TABLE_EMPTY, TABLE_SLOTS, counter_index, nearest_scale_ns, table_slot,
 };
 
 #[map]
@@ -207,18 +206,12 @@ fn redirect(context: &XdpContext, queue: u32, stamp_by: u32) -> u32 {
     let stamping = stamp_by != STAMP_OFF;
     let nic_ns = if stamp_by == STAMP_NIC { nic_utc(nic_time(context)) } else { 0 };
     let (time_ns, whose) = match nic_ns {
-        0 if stamp_by == STAMP_MONOTONIC => {
-            // SAFETY: the helper takes no argument.
-            let monotonic_ns = unsafe { bpf_ktime_get_ns() };
-            if shared(SHARED_RELEASED) != 0 {
-                return pass(queue, Reason::NoSocket, stamp_by);
-            }
-            (monotonic_ns.wrapping_add(shared(SHARED_TAI_AHEAD)), 0)
-        }
-        // SAFETY: the helper takes no argument.
-        0 if stamping => (unsafe { bpf_ktime_get_tai_ns() }, 0),
+        0 if stamping => (host_utc(), 0),
         _ => (nic_ns, METADATA_NIC_TIME),
     };
+    if stamp_by == STAMP_MONOTONIC && shared(SHARED_RELEASED) != 0 {
+        return pass(queue, Reason::NoSocket, stamp_by);
+    }
     match SOCKETS.redirect(queue, 0) {
         Ok(action) => {
             if stamping && !stamp(context, queue | whose, time_ns) {
@@ -227,8 +220,27 @@ fn redirect(context: &XdpContext, queue: u32, stamp_by: u32) -> u32 {
             count(queue, Reason::Redirected, stamp_by);
             action
         }
-        Err(_) => pass(queue, Reason::NoSocket, stamp_by),
+        Err(_) => {
+            if stamp_by == STAMP_SOFTWARE {
+                require_linux_6_1();
+            }
+            pass(queue, Reason::NoSocket, stamp_by)
+        }
     }
+}
+
+/// An older kernel refuses a program that has this call anywhere. The loader then takes [`STAMP_MONOTONIC`].
+#[inline(always)]
+fn require_linux_6_1() {
+    // SAFETY: the helper takes no argument.
+    unsafe { bpf_ktime_get_tai_ns() };
+}
+
+/// No helper gives UTC. The TAI clock would not do: it jumps by 37 s when chrony or phc2sys sets its offset after a boot.
+#[inline(always)]
+fn host_utc() -> u64 {
+    // SAFETY: the helper takes no argument.
+    unsafe { bpf_ktime_get_ns() }.wrapping_add(shared(SHARED_UTC_AHEAD))
 }
 
 #[inline(always)]
@@ -240,8 +252,7 @@ fn shared(index: u32) -> u64 {
 /// A NIC's timestamp as UTC; 0 if there is none, or if it is too far from the host's clock.
 ///
 /// Each frame is judged alone, because the clock can change its scale at any moment: a driver sets it to UTC when it loads
-/// (`ice_ptp_init_owner`), and ptp4l steps it to TAI at its first lock. phc2sys sets the kernel's TAI offset at about the same
-/// time, so the host's time here comes from the monotonic clock.
+/// (`ice_ptp_init_owner`), and ptp4l steps it to TAI at its first lock.
 #[inline(always)]
 fn nic_utc(nic_ns: u64) -> u64 {
     let Some(recent) = SHARED.get_ptr_mut(SHARED_RECENT_UTC).filter(|_| nic_ns != 0) else { return 0 };
@@ -257,8 +268,7 @@ fn nic_utc(nic_ns: u64) -> u64 {
             return utc_ns;
         }
     }
-    // SAFETY: the helper takes no argument.
-    let host_ns = unsafe { bpf_ktime_get_ns() }.wrapping_add(shared(SHARED_UTC_AHEAD));
+    let host_ns = host_utc();
     if !is_same_tick {
         // SAFETY: an aligned word of the map.
         unsafe { recent.write_volatile(host_ns & !TICK_MASK | tick) };

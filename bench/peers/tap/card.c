@@ -163,7 +163,7 @@ static void receive(struct queue *queue, const struct record *record, const stru
 
 // Receives up to a burst. Returns false if it has stopped at a frame that waits for a buffer.
 static bool receive_burst(struct request *request, struct reply *reply) {
-    struct metadata metadata = {.tai_ns = clock_ns(CLOCK_TAI), .magic = METADATA_MAGIC};
+    struct metadata metadata = {.tai_ns = clock_ns(CLOCK_REALTIME), .magic = METADATA_MAGIC};
     for (int frames = 0; frames < BURST_MAX && request->offset < request->end;) {
         const struct record *record = (const struct record *)(records + request->offset);
         __builtin_prefetch(record->frame + 2048);

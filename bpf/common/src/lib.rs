@@ -11,12 +11,9 @@ pub const MAP_GROUPS_V6: &str = "GROUPS_V6";
 pub const MAP_SOCKETS: &str = "SOCKETS";
 /// Name of the per-CPU array of counters, indexed by [`counter_index`].
 pub const MAP_COUNTERS: &str = "COUNTERS";
-/// Name of the array of 64-bit words that user space maps. The program uses it only with [`STAMP_MONOTONIC`] and [`STAMP_NIC`].
+/// Name of the array of 64-bit words that user space maps.
 #[doc(hidden)]
 pub const MAP_SHARED: &str = "SHARED";
-/// Index in [`MAP_SHARED`] of TAI minus the monotonic clock, in ns.
-#[doc(hidden)]
-pub const SHARED_TAI_AHEAD: u32 = 0;
 /// Index in [`MAP_SHARED`] of a word that is not 0 once the sockets must get no more frames.
 #[doc(hidden)]
 pub const SHARED_RELEASED: u32 = 1;
@@ -44,12 +41,12 @@ pub const GLOBAL_TABLE: &str = "TABLE";
 pub const GLOBAL_FACTOR: &str = "FACTOR";
 /// No timestamps.
 pub const STAMP_OFF: u32 = 0;
-/// The kernel's clock, read by the program.
+/// The kernel's monotonic clock plus [`SHARED_UTC_AHEAD`].
 pub const STAMP_SOFTWARE: u32 = 1;
 /// The NIC's timestamp of the frame, or the kernel's clock if it has none within [`NIC_DISTANCE_NS_MAX`].
 /// The loader must have resolved [`CALL_RX_TIMESTAMP`].
 pub const STAMP_NIC: u32 = 2;
-/// For kernels before 6.1, which lack the TAI helper: the monotonic clock plus [`SHARED_TAI_AHEAD`].
+/// As [`STAMP_SOFTWARE`], for kernels before 6.1: the program uses [`SHARED_COUNTERS`] and [`SHARED_RELEASED`].
 #[doc(hidden)]
 pub const STAMP_MONOTONIC: u32 = 3;
 /// Placeholder for the kernel function `bpf_xdp_metadata_rx_timestamp`. Each kernel has another number for this function, and the
@@ -195,7 +192,7 @@ pub const METADATA_NIC_TIME: u32 = 1 << 31;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(C)]
 pub struct Metadata {
-    /// `bpf_ktime_get_tai_ns` when the program ran; with [`METADATA_NIC_TIME`] the time at which the frame reached the NIC, in UTC.
+    /// UTC, despite the name: when the program ran, or with [`METADATA_NIC_TIME`] when the frame reached the NIC.
     pub tai_ns: u64,
     /// Receive queue as the driver reported it, and [`METADATA_NIC_TIME`].
     pub queue: u32,

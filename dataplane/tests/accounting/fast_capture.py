@@ -87,7 +87,7 @@ class FastCapture:
         wait("the manifest is saved", lambda: manifest.stat().st_mtime_ns != before_ns)
 
     def _move_to(self, ns: int) -> None:
-        """Jump, and let the core read the new offset of its stamps. It does that if a second has passed."""
+        """Jump, and let the core read the clock, which moves the stamps too."""
         while (seconds := (ns - self._clock.now_ns()) // SECOND) > 0:
             self._clock.jump(min(seconds, JUMP_SECONDS_MAX))
             self._let_core_turn()

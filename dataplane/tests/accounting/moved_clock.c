@@ -10,7 +10,9 @@
 #include <stdarg.h>
 #include <stdatomic.h>
 #include <stdint.h>
+#include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/mman.h>
 #include <sys/syscall.h>
 #include <sys/timex.h>
@@ -44,12 +46,55 @@ __attribute__((constructor)) static void load(void) {
     real_syscall = dlsym(RTLD_NEXT, "syscall");
     const char *path = getenv("MOVED_CLOCK");
     int descriptor = path ? open(path, O_RDONLY) : -1;
-    void *page = mmap(NULL, sizeof *shared, PROT_READ, MAP_SHARED, descriptor, 0);
+    void *page = (void *)real_syscall(SYS_mmap, NULL, sizeof *shared, PROT_READ, MAP_SHARED, descriptor, 0L);
     if (page == MAP_FAILED) {
         abort();
     }
     close(descriptor);
     shared = page;
+}
+
+static int64_t nanoseconds(struct timespec time) {
+    return time.tv_sec * SECOND_NS + time.tv_nsec;
+}
+
+/* The XDP program adds one word of a map to the kernel's monotonic clock: SHARED_UTC_AHEAD in bpf/common. */
+enum { UTC_AHEAD = 2, MAPS_MAX = 64 };
+static _Atomic int64_t *_Atomic utc_ahead[MAPS_MAX];
+static _Atomic int maps;
+static _Atomic int64_t real_utc_ahead_ns;
+
+static int is_bpf_map(int descriptor) {
+    char path[64];
+    char target[64] = "";
+    snprintf(path, sizeof path, "/proc/self/fd/%d", descriptor);
+    return readlink(path, target, sizeof target - 1) > 0 && strcmp(target, "anon_inode:bpf-map") == 0;
+}
+
+/* Keeps such a map for this library, and gives the process other memory. Before Linux 6.1, it then lacks the XDP counters. */
+void *mmap(void *address, size_t bytes, int access, int flags, int descriptor, off_t offset) {
+    load();
+    void *mapped = (void *)real_syscall(SYS_mmap, address, bytes, (long)access, (long)flags, (long)descriptor, offset);
+    if (mapped == MAP_FAILED || descriptor < 0 || !is_bpf_map(descriptor)) {
+        return mapped;
+    }
+
+    struct timespec utc, monotonic;
+    real_clock_gettime(CLOCK_REALTIME, &utc);
+    real_clock_gettime(CLOCK_MONOTONIC, &monotonic);
+    real_utc_ahead_ns = nanoseconds(utc) - nanoseconds(monotonic);
+    utc_ahead[maps++ % MAPS_MAX] = (_Atomic int64_t *)mapped + UTC_AHEAD;
+    return mmap(NULL, bytes, access, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+}
+
+/* The words only rise, so a thread that has read the shifts before a jump cannot undo it. */
+static void shift_stamps(struct shifts now) {
+    for (int map = 0; map < MAPS_MAX && utc_ahead[map]; map++) {
+        int64_t ahead_ns = real_utc_ahead_ns + (now.origin_s + now.jumped_s) * SECOND_NS;
+        int64_t old_ns = *utc_ahead[map];
+        while (old_ns < ahead_ns && !atomic_compare_exchange_weak(utc_ahead[map], &old_ns, ahead_ns)) {
+        }
+    }
 }
 
 int clock_gettime(clockid_t clock, struct timespec *time) {
@@ -58,6 +103,7 @@ int clock_gettime(clockid_t clock, struct timespec *time) {
         return -1;
     }
     struct shifts now = atomic_load(shared);
+    shift_stamps(now);
     switch (clock) {
     case CLOCK_REALTIME:
     case CLOCK_REALTIME_COARSE:
@@ -73,17 +119,14 @@ int clock_gettime(clockid_t clock, struct timespec *time) {
     return 0;
 }
 
-/* The kernel stamps each frame in TAI, and the capture subtracts this offset. A smaller one gives later stamps. */
+/* Up to release 0.5.0, the kernel stamps each frame in TAI, and the capture subtracts this offset.
+ * A smaller one gives later stamps. */
 int adjtimex(struct timex *state) {
     load();
     int result = real_adjtimex(state);
     struct shifts now = atomic_load(shared);
     state->tai -= now.origin_s + now.jumped_s;
     return result;
-}
-
-static int64_t nanoseconds(struct timespec time) {
-    return time.tv_sec * SECOND_NS + time.tv_nsec;
 }
 
 /* Waits in slices until the shifted clock has passed the deadline, so that a jump also ends a wait. */

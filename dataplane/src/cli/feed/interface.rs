@@ -21,13 +21,13 @@ use crate::sys::xdp::frame_size::FrameRequest;
 use crate::sys::xdp::program as bpf;
 use crate::sys::xdp::program::{BpfError, Destination, KeptLinks, Reason, XdpMode, XdpProgram, XdpSettings};
 use crate::sys::xdp::socket::{XskQueue, XskSettings};
-use crate::units::{AreaId, NANOS_PER_MILLI, NANOS_PER_SECOND};
+use crate::units::{AreaId, NANOS_PER_MILLI};
 use crate::values;
 use crate::wire::packet::LinkType;
 
 /// Frames taken from each queue at a time, as in the examples of AF_XDP.
 const BATCH_FRAMES: usize = 64;
-/// Time between two checks for signals, the end, links and TAI − UTC.
+/// Time between two checks for signals, the end and links.
 const LOOK_NS: i64 = 50 * NANOS_PER_MILLI;
 /// Pause when no queue has a frame. A receive ring of 8,192 frames is full after 13 ms at 600,000 packets a second. This code takes so many
 /// by measurement.
@@ -217,7 +217,6 @@ fn read_af_xdp(
         let now_ns = clock::monotonic_ns();
         if now_ns >= look_at_ns {
             look_at_ns = now_ns + LOOK_NS;
-            rig.read_tai_offset();
             if watch.tend(now_ns) {
                 break;
             }
@@ -252,7 +251,6 @@ fn attach_failure(error: BpfError) -> Failure {
 struct Rig {
     program: XdpProgram,
     queues: Vec<XskQueue>,
-    tai_offset_ns: i64,
     received: u64,
     _filter: Option<ReceiveFilter>,
 }
@@ -283,18 +281,14 @@ impl Rig {
         }
         let filter = args.promiscuous.then(|| ReceiveFilter::set(interface.index, ReceiveMode::Promiscuous));
         let filter = filter.transpose().map_err(|error| host(&error))?;
-        Ok(Rig { program, queues, tai_offset_ns: 0, received: 0, _filter: filter })
-    }
-
-    fn read_tai_offset(&mut self) {
-        self.tai_offset_ns = i64::from(clock::tai_offset_seconds()) * NANOS_PER_SECOND;
+        Ok(Rig { program, queues, received: 0, _filter: filter })
     }
 
     /// Reads one batch of every queue, in the order of the timestamps. Returns the number of frames.
     fn round(&mut self, take: &mut dyn FnMut(LiveEvent<'_>) -> ControlFlow<()>) -> ControlFlow<(), usize> {
         let mut tokens = Vec::with_capacity(BATCH_FRAMES * self.queues.len());
         for queue in &mut self.queues {
-            queue.receive(BATCH_FRAMES, self.tai_offset_ns, |token| tokens.push(token));
+            queue.receive(BATCH_FRAMES, 0, |token| tokens.push(token));
         }
         tokens.sort_by_key(|token| token.capture_ns);
         let count = tokens.len();

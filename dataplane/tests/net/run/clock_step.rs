@@ -1,6 +1,6 @@
 //! The wall clock is set, forward and back, while the whole process runs: for this one process only, by a library
-//! (`wall_clock.c`) between it and the C library. What the kernel reads itself is not set: the stamps that the XDP program
-//! takes of frames, and files' times. (Debian's libfaketime does not do: it allocates at its first look at the clock, which
+//! (`wall_clock.c`) between it and the C library. The times of files are not set, because the kernel reads them
+//! itself. (Debian's libfaketime does not do: it allocates at its first look at the clock, which
 //! our allocator takes while it begins.)
 
 use std::os::unix::fs::FileExt;

@@ -235,7 +235,7 @@ fn run_captures_with_timestamps_as_on_linux_5_15() {
 }
 
 #[test]
-fn the_monotonic_clock_gives_the_same_timestamps_as_the_tai_clock() {
+fn the_program_for_old_kernels_has_exact_timestamps_and_counters() {
     netns::run(|| {
         let veth = Veth::new("v", 1, 1500);
         let inside = Interface::find(&veth.inside).expect("just made");
@@ -245,9 +245,9 @@ fn the_monotonic_clock_gives_the_same_timestamps_as_the_tai_clock() {
         program.insert_socket(0, queue.fd()).expect("a queue of the interface");
         let frame = Udp::to(GROUP, PORT, &[7; 40]).frame();
         for _ in 0..100 {
-            let before = clock::tai_ns();
+            let before = clock::utc_ns();
             let left = program.test_run(&frame, 0).expect("runs").frame;
-            let during = before..=clock::tai_ns();
+            let during = before..=clock::utc_ns();
             let time_ns = i64::from_ne_bytes(left[..8].try_into().expect("8 bytes"));
             assert!(during.contains(&time_ns), "{time_ns} in {during:?}");
         }

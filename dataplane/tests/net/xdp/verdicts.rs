@@ -276,19 +276,19 @@ fn a_frame_cut_inside_a_header_is_truncated_and_a_whole_header_is_enough() {
 }
 
 #[test]
-fn the_stamp_is_tai_and_names_the_queue() {
+fn the_stamp_is_utc_and_names_the_queue() {
     netns::run(|| {
         let mut bench = Bench::new(XdpSettings { stamp: true, ..XdpSettings::default() });
         let frame = wanted().frame();
         for queue in 0..QUEUES - 1 {
-            let before = clock::tai_ns();
+            let before = clock::utc_ns();
             let (action, left, _) = bench.run(&frame, queue);
-            let after = clock::tai_ns();
+            let after = clock::utc_ns();
             assert_eq!((action, left.len()), (XDP_REDIRECT, frame.len() + METADATA_BYTES));
             let word = |at: usize| u32::from_ne_bytes(left[at..at + 4].try_into().expect("4 bytes"));
-            let tai_ns = u64::from_ne_bytes(left[..8].try_into().expect("8 bytes")) as i64;
+            let utc_ns = u64::from_ne_bytes(left[..8].try_into().expect("8 bytes")) as i64;
             assert_eq!((word(8), word(12)), (queue, METADATA_MAGIC));
-            assert!((before..=after).contains(&tai_ns), "{before} <= {tai_ns} <= {after}");
+            assert!((before..=after).contains(&utc_ns), "{before} <= {utc_ns} <= {after}");
         }
     });
 }

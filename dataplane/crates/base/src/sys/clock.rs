@@ -99,21 +99,9 @@ pub fn discipline() -> std::io::Result<Discipline> {
 }
 
 /// TAI − UTC in whole seconds, from the kernel; 0 means unset. If a filter forbids adjtimex, it is the difference of the two
-/// clocks, which everybody may read, so timestamps stay right. [`discipline`] then reports the missing permission.
+/// clocks, which everybody may read. [`discipline`] then reports the missing permission.
 pub fn tai_offset_seconds() -> i32 {
     discipline().map_or_else(|_| tai_offset_by_the_clocks(), |discipline| discipline.tai_offset_s)
-}
-
-/// `CLOCK_TAI` − `CLOCK_MONOTONIC` in ns, exactly. It changes only when the clock or its TAI offset is set.
-#[cfg(feature = "capture")]
-pub(crate) fn tai_minus_monotonic_ns() -> i64 {
-    loop {
-        let tai_offset_s = tai_offset_seconds();
-        let ahead_ns = utc_minus_monotonic_ns();
-        if tai_offset_s == tai_offset_seconds() {
-            return ahead_ns + i64::from(tai_offset_s) * 1_000_000_000;
-        }
-    }
 }
 
 /// `CLOCK_REALTIME` − `CLOCK_MONOTONIC` in ns, exactly.

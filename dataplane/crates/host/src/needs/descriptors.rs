@@ -8,8 +8,8 @@ use crate::config::{self, Config, LedgerSource};
 const DESCRIPTORS_OF_NOTHING: u64 = 32;
 /// Of a core: its doorbell, and its io_uring or two for epoll.
 const DESCRIPTORS_OF_A_CORE: u64 = 3;
-/// Of an interface: program, link, maps, memberships, the filter.
-const DESCRIPTORS_OF_AN_INTERFACE: u64 = 12;
+/// Of an interface: program, link, maps, memberships, the filter, and two for the clock's thread.
+const DESCRIPTORS_OF_AN_INTERFACE: u64 = 14;
 /// Of a feed: the doorbell of its losses, its ring.
 const DESCRIPTORS_OF_A_FEED: u64 = 4;
 /// Of a store: its two locks, the segment that is written, the next, the one that is sealed, a directory that is listed.
@@ -108,13 +108,17 @@ pub fn connections(config: &Config) -> u64 {
 }
 
 /// The names of the process's own threads. A store's core adds at most four io workers. A mirror adds one when it has made its
-/// ring. Without io_uring each served ring adds one, and before Linux 6.1 each interface does.
+/// ring. Without io_uring each served ring adds one.
 pub fn threads(config: &Config) -> Vec<String> {
     let compressors = compressors(config);
     let config = &config.in_parts();
     let working = config.cores.iter().map(|core| core.name.as_str()).filter(|core| config::has_work(config, core));
     let mut threads: Vec<String> = ["main", "log", "control"].map(String::from).to_vec();
     threads.extend((!config.feeds.is_empty()).then(|| "report".to_string()));
+    let is_judged = |feed: &config::Feed| feed.hours.is_some() && feed.stores_live_messages();
+    threads.extend(config.feeds.iter().any(is_judged).then(|| "verdict of the last day".to_string()));
+    let stamped = config.interfaces.iter().filter(|interface| interface.through == config::Through::AfXdp);
+    threads.extend(stamped.map(|interface| format!("clock of interface {}", interface.name)));
     threads.extend(working.map(|core| format!("core {core}")));
     threads.extend(config.stores.iter().map(|store| format!("files of store {}", store.name)));
     threads.extend(config.stores.iter().map(|store| format!("manifest of store {}", store.name)));

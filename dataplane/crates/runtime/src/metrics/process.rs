@@ -38,7 +38,7 @@ const STEP: Metric = Metric::gauge("sluice_clock_last_step_seconds", &[], "Size 
 const TAI_OFFSET: Metric = Metric::gauge(
     "sluice_clock_tai_offset_seconds",
     &[],
-    "TAI - UTC that sluice uses: 37 since 2017, 0 if it was never set",
+    "The kernel's TAI - UTC: 37 since 2017, 0 if it was never set",
 );
 const TAI_KNOWN: Metric = Metric::gauge("sluice_clock_tai_offset_known", &[], "Whether the kernel knows TAI - UTC");
 const READABLE: Metric = Metric::gauge(
@@ -118,25 +118,17 @@ pub struct ClockView {
     pub last_step_ns: i64,
     /// Sum of the steps in both directions, ns.
     pub stepped_ns: u64,
-    /// TAI − UTC that sluice uses, s.
+    /// The kernel's TAI − UTC, s.
     pub tai_offset_s: i32,
     /// The kernel's state of the clock; `None` if the kernel refuses it.
     pub discipline: Option<Discipline>,
-}
-
-/// The state of TAI − UTC.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Tai {
-    Known,
-    Unset,
-    Refused,
 }
 
 struct ClockWatch {
     view: ClockView,
     steps: StepWatch,
     look_at: i64,
-    reported: Tai,
+    is_refused: bool,
 }
 
 struct Core {
@@ -147,7 +139,7 @@ struct Core {
 
 pub struct ProcessMetrics {
     started_utc_ns: i64,
-    /// Timestamps come from CLOCK_TAI, so changes of TAI − UTC are logged.
+    /// The process takes timestamps, so it logs that it cannot read the state of the clock.
     stamps: bool,
     cores: Vec<Core>,
     looked_ns: AtomicI64,
@@ -159,7 +151,7 @@ pub struct ProcessMetrics {
 pub type Vitals = ProcessMetrics;
 
 impl ProcessMetrics {
-    /// For a process that starts now, with these cores. `stamps`: its timestamps come from CLOCK_TAI.
+    /// For a process that starts now, with these cores. `stamps`: it takes timestamps.
     pub fn new(cores: impl IntoIterator<Item = String>, stamps: bool, log: LogReader) -> ProcessMetrics {
         let core = |name| Core { name, rounds: AtomicU64::new(0), age_ns: AtomicI64::new(0) };
         let vitals = ProcessMetrics {
@@ -171,7 +163,7 @@ impl ProcessMetrics {
                 view: ClockView::default(),
                 steps: StepWatch::default(),
                 look_at: i64::MIN,
-                reported: Tai::Known,
+                is_refused: false,
             }),
             log,
         };
@@ -227,31 +219,16 @@ impl ClockWatch {
                 "the wall clock was set: do not compare times from before and after"
             );
         }
-        if stamps {
-            self.tell_of_tai(discipline, tai_offset_s);
-        }
-    }
 
-    /// Logs a line when the state of TAI − UTC changes.
-    fn tell_of_tai(&mut self, discipline: io::Result<Discipline>, tai_offset_s: i32) {
-        let known = match &discipline {
-            Err(_) => Tai::Refused,
-            Ok(_) if tai_offset_s == 0 => Tai::Unset,
-            Ok(_) => Tai::Known,
-        };
-        if std::mem::replace(&mut self.reported, known) == known {
-            return;
-        }
-        match discipline {
-            Err(error) => crate::log::error!(
+        let was_refused = std::mem::replace(&mut self.is_refused, discipline.is_err());
+        if stamps
+            && !was_refused
+            && let Err(error) = discipline
+        {
+            crate::log::error!(
                 %error,
-                tai_offset_s,
-                "adjtimex is not allowed: sluice computes TAI - UTC from the two clocks, and cannot see whether they are synchronised; allow adjtimex and clock_adjtime in the system call filter"
-            ),
-            Ok(_) if known == Tai::Unset => crate::log::warn!(
-                "the kernel's TAI - UTC offset is 0, which means that it is not set: timestamps are right only while CLOCK_TAI equals UTC; let chrony (leapsectz) or ptp4l/phc2sys set it"
-            ),
-            Ok(_) => crate::log::info!(tai_offset_s, "the kernel's TAI - UTC offset is set"),
+                "adjtimex is not allowed: sluice cannot see whether the clock is synchronised; allow adjtimex and clock_adjtime in the system call filter"
+            );
         }
     }
 }
@@ -372,7 +349,7 @@ mod tests {
             watch.note(Ok(kept), 37, 0, true);
             watch.note(Ok(kept), 37, -2_000_000_000, true);
             watch.note(Err(io::Error::from_raw_os_error(1)), 37, 500_000_000, true);
-            assert_eq!(watch.reported, Tai::Refused);
+            assert!(watch.is_refused);
         }
         let view = vitals.clock();
         assert_eq!((view.steps, view.last_step_ns, view.stepped_ns), (2, 500_000_000, 2_500_000_000));

@@ -118,7 +118,7 @@ fn clock(clock: &ClockDay, text: &mut String) {
     let terms = &clock.terms;
     let offset = match clock.tai_offset_seconds {
         Some(offset) => format!("TAI - UTC {offset} s"),
-        None => "TAI - UTC NOT SET".into(),
+        None => "TAI - UTC not set".into(),
     };
     let share = |looks: i64| match (looks, terms.looks) {
         (_, 0) => "never checked".into(),

@@ -4,14 +4,9 @@ use std::os::fd::RawFd;
 use std::sync::{Arc, OnceLock};
 
 use crate::capture::queue_worker::FrameQueue;
-use crate::sys::clock;
 use crate::sys::net::interface::Interface;
 use crate::sys::xdp::frame::{FrameArea, FrameToken};
 use crate::sys::xdp::socket::{SocketLoan, XskQueue, XskSettings};
-use crate::units::NANOS_PER_SECOND;
-
-/// How often TAI − UTC is read. A leap second is announced a day before, and chrony sets the value once after its start.
-const TAI_OFFSET_EVERY_NS: i64 = NANOS_PER_SECOND;
 
 /// Facts about an open queue, for the control thread.
 #[derive(Clone, Copy, Debug)]
@@ -32,29 +27,18 @@ pub struct AfXdpQueue {
     settings: XskSettings,
     queue: Option<XskQueue>,
     facts: Arc<OnceLock<QueueFacts>>,
-    tai_offset_ns: i64,
-    tai_read_at: i64,
     last_losses: [u64; 4],
 }
 
 impl AfXdpQueue {
     /// A queue of `interface`, not open yet. Opening it sets `facts`.
     pub fn new(interface: Interface, settings: XskSettings, facts: Arc<OnceLock<QueueFacts>>) -> AfXdpQueue {
-        AfXdpQueue { interface, settings, queue: None, facts, tai_offset_ns: 0, tai_read_at: 0, last_losses: [0; 4] }
-    }
-
-    fn read_tai_offset(&mut self) {
-        let now = clock::monotonic_ns();
-        if now >= self.tai_read_at {
-            self.tai_read_at = now + TAI_OFFSET_EVERY_NS;
-            self.tai_offset_ns = i64::from(clock::tai_offset_seconds()) * NANOS_PER_SECOND;
-        }
+        AfXdpQueue { interface, settings, queue: None, facts, last_losses: [0; 4] }
     }
 }
 
 impl FrameQueue for AfXdpQueue {
     fn open(&mut self) -> Result<Vec<RawFd>, String> {
-        self.read_tai_offset();
         let queue = XskQueue::open(&self.interface, &self.settings).map_err(|error| error.to_string())?;
         let facts = QueueFacts {
             queue: queue.queue(),
@@ -75,7 +59,7 @@ impl FrameQueue for AfXdpQueue {
     #[inline]
     fn receive(&mut self, out: &mut Vec<FrameToken>, max: usize) -> usize {
         let queue = self.queue.as_mut().expect("open");
-        queue.receive(max, self.tai_offset_ns, |token| out.push(token))
+        queue.receive(max, 0, |token| out.push(token))
     }
 
     fn count_arrived(&mut self) -> Option<usize> {
@@ -83,7 +67,7 @@ impl FrameQueue for AfXdpQueue {
     }
 
     fn lend(&mut self, most: usize) -> Option<SocketLoan<'_>> {
-        self.queue.as_mut().expect("open").lend(most, self.tai_offset_ns)
+        self.queue.as_mut().expect("open").lend(most)
     }
 
     fn give_back(&mut self, frames: usize) {
@@ -103,7 +87,6 @@ impl FrameQueue for AfXdpQueue {
     }
 
     fn losses(&mut self) -> [u64; 4] {
-        self.read_tai_offset();
         let queue = self.queue.as_ref().expect("open");
         let counters = queue.counters();
         if let Ok(kernel) = queue.statistics() {

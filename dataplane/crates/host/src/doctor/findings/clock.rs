@@ -15,7 +15,7 @@ const DISCIPLINE: Rule = Rule {
 };
 const TAI: Rule = Rule {
     id: "clock.tai_offset",
-    why: "timestamps are TAI, stored times are UTC. If the offset is set later, stored times jump by 37 s",
+    why: "each stored block notes this offset. Software timestamps do not depend on it",
 };
 const LEAP: Rule =
     Rule { id: "clock.leap", why: "at a leap second the wall clock jumps, and stored blocks begin a new clock epoch" };
@@ -109,10 +109,7 @@ fn tai(report: &mut Report<'_>) {
         return;
     };
     match wall.tai_offset_s {
-        0 => {
-            let command = "add \"leapsectz right/UTC\" to chrony.conf and restart chrony; with PTP, phc2sys sets it";
-            report.warn(&TAI, "", "TAI - UTC is 0: it was never set", advice(command));
-        }
+        0 => report.ok(&TAI, "", "TAI - UTC is not set, and sluice does not need it"),
         offset => report.ok(&TAI, "", format!("TAI - UTC is {offset} s")),
     }
     if wall.leap {

@@ -150,7 +150,7 @@ pub enum AttachMode {
 #[cfg_attr(feature = "cli", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Stamp {
-    /// The XDP program reads the kernel's TAI clock.
+    /// The XDP program reads the host's clock.
     Software,
     /// The NIC's timestamp; the kernel's clock for a frame without one. Needs a driver that gives it to XDP programs.
     Hardware,
@@ -470,6 +470,11 @@ impl Feed {
 
     pub fn is_files(&self) -> bool {
         self.sides.iter().any(|side| side.source == SourceKind::File)
+    }
+
+    /// Whether its store has a last trading day to prove. Raw frames prove nothing.
+    pub fn stores_live_messages(&self) -> bool {
+        self.store.is_some() && self.record != Record::Raw && !self.is_files()
     }
 
     /// The value of `hold` that is used; `None`: no limit.

@@ -95,13 +95,13 @@ pub(super) struct MapSizes<'a> {
 
 pub(super) struct Loaded {
     pub(super) ebpf: Ebpf,
-    /// If the program reads the monotonic clock.
-    pub(super) shared: Option<SharedWords>,
+    /// The `STAMP_…` value that the kernel has accepted.
+    pub(super) stamp: u32,
     /// The kernel's reason against timestamps.
     pub(super) no_timestamps: Option<String>,
 }
 
-/// Loads the program with the first clock that the kernel accepts: TAI, the monotonic one, or none.
+/// Loads the program in the first variant that the kernel accepts: the usual one, that for old kernels, or one without timestamps.
 ///
 /// The switch is a constant for the verifier, which therefore does not check the disabled branches.
 pub(super) fn load_program(object: &[u8], sizes: MapSizes<'_>, settings: &XdpSettings) -> Result<Loaded, BpfError> {
@@ -110,11 +110,7 @@ pub(super) fn load_program(object: &[u8], sizes: MapSizes<'_>, settings: &XdpSet
     for stamp in [STAMP_SOFTWARE, STAMP_MONOTONIC].into_iter().filter(|_| settings.stamp) {
         let mut ebpf = load_maps(object, sizes, stamp)?;
         match xdp(&mut ebpf, name)?.load() {
-            Ok(()) if stamp == STAMP_SOFTWARE => return Ok(Loaded { ebpf, shared: None, no_timestamps: None }),
-            Ok(()) => {
-                let shared = share_words(&mut ebpf, sizes.queues)?;
-                return Ok(Loaded { ebpf, shared: Some(shared), no_timestamps: None });
-            }
+            Ok(()) => return Ok(Loaded { ebpf, stamp, no_timestamps: None }),
             Err(ProgramError::LoadError { io_error, verifier_log }) if is_verdict(&io_error) => {
                 no_timestamps = Some(format!("the kernel answers {}", refusal(&io_error, &verifier_log.to_string())));
             }
@@ -123,7 +119,7 @@ pub(super) fn load_program(object: &[u8], sizes: MapSizes<'_>, settings: &XdpSet
     }
     let mut ebpf = load_maps(object, sizes, STAMP_OFF)?;
     xdp(&mut ebpf, name)?.load().map_err(program_error)?;
-    Ok(Loaded { ebpf, shared: None, no_timestamps })
+    Ok(Loaded { ebpf, stamp: STAMP_OFF, no_timestamps })
 }
 
 /// Maps the shared words of a loaded program.

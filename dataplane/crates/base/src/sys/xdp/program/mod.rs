@@ -23,7 +23,7 @@ use std::os::fd::{AsFd, AsRawFd, FromRawFd, OwnedFd, RawFd};
 use aya::Ebpf;
 use aya::maps::{MapData, PerCpuArray, XskMap};
 use aya::programs::{TestRun, TestRunOptions, Xdp};
-use sluice_bpf_common::{MAP_COUNTERS, MAP_SOCKETS, STAMP_NIC, counter_index};
+use sluice_bpf_common::{MAP_COUNTERS, MAP_SOCKETS, STAMP_MONOTONIC, STAMP_NIC, STAMP_OFF, counter_index};
 pub use sluice_bpf_common::{METADATA_BYTES, METADATA_MAGIC, METADATA_NIC_TIME, Reason};
 
 pub(crate) use self::error::missing_capabilities;
@@ -180,10 +180,10 @@ pub struct XdpProgram {
     before_sockets: Vec<u64>,
     sockets: XskMap<MapData>,
     counters: PerCpuArray<MapData, u64>,
-    /// Only on kernels before 6.1.
+    /// `None` without timestamps.
     shared: Option<SharedWords>,
-    /// The same words with the NIC's timestamps. They hold no counters then.
-    nic_clock: Option<SharedWords>,
+    /// Only on kernels before 6.1: the shared words also have the counters, and release the sockets.
+    counts_in_shared: bool,
     inserted: Vec<bool>,
     no_timestamps: Option<String>,
     native_refusal: Option<String>,
@@ -211,13 +211,13 @@ impl XdpProgram {
         let queues = interface.rx_queues_max;
         // Before any map is taken out: the program holds its maps from here on.
         let sizes = MapSizes { queues, groups_v6: groups.v6.len(), table: &Table::new(&groups) };
-        let Loaded { mut ebpf, shared, no_timestamps } = match settings.nic_time {
-            true => Loaded { ebpf: load_maps(object, sizes, STAMP_NIC)?, shared: None, no_timestamps: None },
+        let Loaded { mut ebpf, stamp, no_timestamps } = match settings.nic_time {
+            true => Loaded { ebpf: load_maps(object, sizes, STAMP_NIC)?, stamp: STAMP_NIC, no_timestamps: None },
             false => load_program(object, sizes, &settings)?,
         };
         let bound =
             settings.nic_time.then(|| bound::load(object, &ebpf, program_name(&settings), interface)).transpose()?;
-        let nic_clock = settings.nic_time.then(|| maps::share_words(&mut ebpf, queues)).transpose()?;
+        let shared = (stamp != STAMP_OFF).then(|| maps::share_words(&mut ebpf, queues)).transpose()?;
         fill_groups(&mut ebpf, &groups)?;
         let sockets = XskMap::try_from(take(&mut ebpf, MAP_SOCKETS)?).map_err(map_error)?;
         let counters = PerCpuArray::try_from(take(&mut ebpf, MAP_COUNTERS)?).map_err(map_error)?;
@@ -232,7 +232,7 @@ impl XdpProgram {
             sockets,
             counters,
             shared,
-            nic_clock,
+            counts_in_shared: stamp == STAMP_MONOTONIC,
             inserted: vec![false; queues as usize],
             no_timestamps,
             native_refusal: None,
@@ -253,7 +253,7 @@ impl XdpProgram {
     /// measures at least one frame in each timer tick.
     #[doc(hidden)]
     pub fn take_nic_distance(&self) -> Option<ClockDistance> {
-        self.nic_clock.as_ref()?.take_nic_distance()
+        self.shared.as_ref()?.take_nic_distance()
     }
 
     /// Sends the queue's frames to `socket` (an AF_XDP socket of this interface and queue). Its fill
@@ -369,7 +369,7 @@ impl XdpProgram {
 
     fn counted(&self, queue: u32, reason: Reason) -> Result<u64, BpfError> {
         let index = counter_index(queue, reason);
-        match self.shared.as_ref().and_then(|shared| shared.counter(index)) {
+        match self.shared.as_ref().filter(|_| self.counts_in_shared).and_then(|shared| shared.counter(index)) {
             Some(count) => Ok(count),
             None => Ok(self.counters.get(&index, 0).map_err(map_error)?.iter().sum()),
         }

@@ -1,29 +1,31 @@
-//! The words that the XDP program shares with sluice, for a NIC's timestamps and on kernels before 6.1.
+//! The words that the XDP program shares with sluice.
 //!
-//! The old kernels lack `bpf_ktime_get_tai_ns`. The program reads the monotonic clock, and adds a word that a thread keeps current.
-//! Before 5.19, `kernel.unprivileged_bpf_disabled` also refuses each bpf(2) of a process that has dropped its capabilities
-//! (`SYSCALL_DEFINE3(bpf, …)` in kernel/bpf/syscall.c). So the words are mapped, and also hold the counters and the end.
+//! The program reads the monotonic clock, and adds its distance to UTC, which a thread keeps current.
+//! Before 5.19, `kernel.unprivileged_bpf_disabled` refuses each bpf(2) of a process that has dropped its capabilities
+//! (`SYSCALL_DEFINE3(bpf, …)` in kernel/bpf/syscall.c). So the words are mapped, and on old kernels also hold the counters and the end.
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use aya::maps::Map;
+use nix::sys::eventfd::{EfdFlags, EventFd};
+use nix::sys::time::TimeSpec;
+use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags, TimerSetTimeFlags};
 use sluice_bpf_common::{
-    NO_DISTANCE, REASON_SLOTS, SHARED_COUNTERS, SHARED_NIC_DISTANCE, SHARED_RELEASED, SHARED_TAI_AHEAD,
-    SHARED_TAI_SCALES, SHARED_UTC_AHEAD,
+    NO_DISTANCE, REASON_SLOTS, SHARED_COUNTERS, SHARED_NIC_DISTANCE, SHARED_RELEASED, SHARED_TAI_SCALES,
+    SHARED_UTC_AHEAD,
 };
 
-use crate::sys::clock;
 use crate::sys::net::nic_time::{ClockDistance, tai_scales_ns};
 use crate::sys::process::background;
+use crate::sys::{clock, wait};
 use crate::units::NANOS_PER_SECOND;
 
-/// Longest time until timestamps follow a step of the clock. Slewing moves both clocks alike (clock_gettime(2)).
+/// A step of the clock wakes the thread at once, and slewing moves both clocks alike (clock_gettime(2)). This is for other changes.
 const UPDATE_EVERY: Duration = Duration::from_millis(100);
 
 /// The size of the map for this many receive queues.
@@ -33,7 +35,7 @@ pub(super) fn word_count(queues: u32) -> u32 {
 
 pub(super) struct SharedWords {
     mapped: Arc<Mapped>,
-    stop: Sender<()>,
+    stop: Arc<EventFd>,
     /// `None` once it has ended.
     thread: Option<JoinHandle<()>>,
 }
@@ -48,17 +50,25 @@ impl SharedWords {
         let namespace_ns = namespace_ahead_ns().unwrap_or(0);
         let words = mapped.clone();
         let update = move || {
-            words.set(SHARED_TAI_AHEAD, clock::tai_minus_monotonic_ns() + namespace_ns);
             words.set(SHARED_UTC_AHEAD, clock::utc_minus_monotonic_ns() + namespace_ns);
             for (index, scale_ns) in (SHARED_TAI_SCALES..).zip(tai_scales_ns(clock::tai_offset_seconds())) {
                 words.set(index, scale_ns);
             }
         };
+        let steps = timer_for_steps()?;
         update();
         mapped.set(SHARED_NIC_DISTANCE, NO_DISTANCE);
-        let (stop, stopped) = channel();
+
+        let stop = Arc::new(EventFd::from_flags(EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK)?);
+        let stopped = stop.clone();
         let thread = background::spawn("sluice-clock", move || {
-            while stopped.recv_timeout(UPDATE_EVERY) == Err(RecvTimeoutError::Timeout) {
+            let events = [steps.as_fd().as_raw_fd(), stopped.as_raw_fd()];
+            while stopped.read().is_err() {
+                if wait::readable(&events, UPDATE_EVERY).is_err() {
+                    clock::sleep(UPDATE_EVERY);
+                }
+                // The read comes first, so that a step during the update wakes the thread again.
+                let _ = nix::unistd::read(&steps, &mut [0; size_of::<u64>()]);
                 update();
             }
         })?;
@@ -84,8 +94,19 @@ impl SharedWords {
 impl Drop for SharedWords {
     /// Waits for the thread. That of a trial can have capabilities, and a later start checks that none has.
     fn drop(&mut self) {
-        let _ = self.stop.send(());
+        let _ = self.stop.write(1);
         let _ = self.thread.take().map(JoinHandle::join);
+    }
+}
+
+/// A timer that never expires. It is readable after each step of the clock, and after a leap second (Linux, `timerfd_clock_was_set`).
+fn timer_for_steps() -> io::Result<TimerFd> {
+    let timer = TimerFd::new(ClockId::CLOCK_REALTIME, TimerFlags::TFD_CLOEXEC | TimerFlags::TFD_NONBLOCK)?;
+    let never = Expiration::OneShot(TimeSpec::new(i64::MAX / NANOS_PER_SECOND, 0));
+    match timer.set(never, TimerSetTimeFlags::TFD_TIMER_ABSTIME | TimerSetTimeFlags::TFD_TIMER_CANCEL_ON_SET) {
+        // After a step between both calls, the timer is set all the same (timerfd_create(2)).
+        Ok(()) | Err(nix::Error::ECANCELED) => Ok(timer),
+        Err(error) => Err(error.into()),
     }
 }
 

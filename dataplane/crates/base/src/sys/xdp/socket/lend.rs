@@ -100,7 +100,7 @@ impl XskQueue {
     /// `None` if there is none, or if the first one needs [`XskQueue::receive`].
     #[inline]
     #[doc(hidden)]
-    pub fn lend(&mut self, most: usize, tai_offset_ns: i64) -> Option<SocketLoan<'_>> {
+    pub fn lend(&mut self, most: usize) -> Option<SocketLoan<'_>> {
         if self.assembly.is_some() || !self.settings.stamped {
             return None;
         }
@@ -119,7 +119,7 @@ impl XskQueue {
         let (_, clock) = memory.take_stamp(first.offset, first.bytes)?;
         // SAFETY: `take_stamp` has found these 16 bytes in a frame that has come from the kernel, and has no token.
         let [_, usual] = unsafe { memory.base.add(first.offset as usize).cast::<[u64; 2]>().read_unaligned() };
-        let ahead_ns = if clock == CaptureClock::Nic { self.settings.nic_ahead_ns } else { tai_offset_ns };
+        let ahead_ns = if clock == CaptureClock::Nic { self.settings.nic_ahead_ns } else { 0 };
         Some(SocketLoan {
             staged,
             with_kernel,

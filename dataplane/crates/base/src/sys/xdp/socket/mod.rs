@@ -259,12 +259,12 @@ impl XskQueue {
         Ok(queue)
     }
 
-    /// Receives up to `max` packets, gives each token to `take`, and returns their number. `tai_offset_ns` is TAI − UTC.
+    /// Receives up to `max` packets, gives each token to `take`, and returns their number. Timestamps are UTC, so the second argument has no effect.
     ///
     /// Free frames go into the fill ring first, and the driver is woken if it asks for it. So the next calls
     /// also recover from an empty fill ring. Never blocks.
     #[inline]
-    pub fn receive(&mut self, max: usize, tai_offset_ns: i64, mut take: impl FnMut(FrameToken)) -> usize {
+    pub fn receive(&mut self, max: usize, _tai_offset_ns: i64, mut take: impl FnMut(FrameToken)) -> usize {
         self.keep_filled();
         self.lent = 0;
         self.staged[self.staged_from..self.staged_to].iter().take(max).for_each(|frame| self.memory.prefetch(frame));
@@ -274,7 +274,7 @@ impl XskQueue {
             if self.staged_from == self.staged_to && !self.stage(max - taken) {
                 break;
             }
-            if let usual @ 1.. = self.take_usual(max - taken, tai_offset_ns, &mut take) {
+            if let usual @ 1.. = self.take_usual(max - taken, &mut take) {
                 taken += usual;
                 continue;
             }
@@ -284,7 +284,7 @@ impl XskQueue {
             }
             let descriptor = self.staged[self.staged_from];
             self.staged_from += 1;
-            if let Some(token) = self.assemble(&descriptor, tai_offset_ns, &mut now) {
+            if let Some(token) = self.assemble(&descriptor, &mut now) {
                 take(token);
                 taken += 1;
             }
@@ -294,7 +294,7 @@ impl XskQueue {
 
     /// The hot path: takes staged packets while each has one buffer and a timestamp. Returns their number.
     #[inline(always)]
-    fn take_usual(&mut self, max: usize, tai_offset_ns: i64, take: &mut impl FnMut(FrameToken)) -> usize {
+    fn take_usual(&mut self, max: usize, take: &mut impl FnMut(FrameToken)) -> usize {
         let XskSettings { area, nic_ahead_ns, stamped, .. } = self.settings;
         if self.assembly.is_some() || !stamped {
             return 0;
@@ -310,7 +310,7 @@ impl XskQueue {
             *is_with_kernel = false;
             // `refill` reads it when the frame returns.
             prefetch(returning.wrapping_add(frame as usize));
-            let capture_ns = time_ns as i64 - if clock == CaptureClock::Nic { nic_ahead_ns } else { tai_offset_ns };
+            let capture_ns = time_ns as i64 - if clock == CaptureClock::Nic { nic_ahead_ns } else { 0 };
             let (offset, bytes) = (offset + METADATA_BYTES as u32, bytes - METADATA_BYTES as u32);
             take(FrameToken { area, cut: 0, frame, offset, bytes, capture_ns, clock: clock.into(), payload: [0; 2] });
             taken += 1;
@@ -459,14 +459,14 @@ impl XskQueue {
     }
 
     /// The general path, for any descriptor. Returns the token after the last buffer of a packet.
-    fn assemble(&mut self, descriptor: &FrameDesc, tai_offset_ns: i64, now: &mut Option<i64>) -> Option<FrameToken> {
+    fn assemble(&mut self, descriptor: &FrameDesc, now: &mut Option<i64>) -> Option<FrameToken> {
         let (is_first, is_last) = (self.assembly.is_none(), !descriptor.has_more_frames());
         let assembly = match (self.assembly.take(), self.claim(descriptor)) {
             (Some(assembly), buffer) => self.append(assembly, buffer),
             (None, None) => Assembly::Dropped,
             (None, Some(Buffer { frame, offset, bytes })) => {
                 // Only the first buffer has a timestamp.
-                let packet = self.packet(offset, bytes, tai_offset_ns, now);
+                let packet = self.packet(offset, bytes, now);
                 self.begin(frame, packet, is_last)
             }
         };
@@ -519,7 +519,7 @@ impl XskQueue {
     /// The packet in the frame at `offset`: the bytes after the timestamp, and the capture time. Without a timestamp the time comes
     /// from the clock, which is read at most once in a call of `receive`.
     #[inline(always)]
-    fn packet(&mut self, offset: u32, bytes: u32, tai_offset_ns: i64, now: &mut Option<i64>) -> Packet {
+    fn packet(&mut self, offset: u32, bytes: u32, now: &mut Option<i64>) -> Packet {
         let Some((time_ns, clock)) = self.memory.take_stamp(offset, bytes) else {
             self.counters.unstamped += u64::from(self.settings.stamped);
             let (capture_ns, clock) = (*now.get_or_insert_with(clock::utc_ns), CaptureClock::Recorder);
@@ -530,7 +530,7 @@ impl XskQueue {
         let (capture_ns, clock) = match (self.settings.stamped && time_ns < TIME_NS_END, clock) {
             (false, _) => (*now.get_or_insert_with(clock::utc_ns), CaptureClock::Recorder),
             (true, CaptureClock::Nic) => (time_ns as i64 - self.settings.nic_ahead_ns, clock),
-            (true, _) => (time_ns as i64 - tai_offset_ns, clock),
+            (true, _) => (time_ns as i64, clock),
         };
         Packet { offset, bytes, capture_ns, clock }
     }
