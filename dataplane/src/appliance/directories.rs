@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use crate::config::{Config, Finding, LedgerSource};
 use crate::sys::file;
 use crate::sys::process::privilege;
-use crate::sys::process::privilege::{Identity, Rights};
+use crate::sys::process::privilege::{Barrier, Identity, Rights};
 
 /// `User=` of sluice.service.
-const SERVICE_USER: &str = "sluice";
+pub(crate) const SERVICE_USER: &str = "sluice";
 
 /// A directory, and its key in the configuration.
 pub struct OutputDirectory {
@@ -165,6 +165,13 @@ impl Writer {
         if let Some(what) = read_only(nearest) {
             return Some(what);
         }
+        if let Writer::Judged(name, rights) = self
+            && let Err(barrier) = rights.may_run(nearest)
+            && !(there && barrier.path == nearest)
+        {
+            return Some(unreachable(&place.directory, name, &barrier));
+        }
+
         match self {
             Writer::Judged(name, rights) if there => {
                 let (owner, mode) = rights.may_write(&place.directory).err()?;
@@ -185,6 +192,19 @@ pub(super) fn read_only(directory: &Path) -> Option<String> {
     file::is_read_only(directory).then(|| {
         format!("{}: its file system is read-only: set another directory, or mount it for writing", directory.display())
     })
+}
+
+/// The message for a directory below one that a user may not enter.
+fn unreachable(directory: &Path, user: &str, barrier: &Barrier) -> String {
+    let owner = privilege::user_name(barrier.owner);
+    let who =
+        if user == "root" { "sluice gives up root's privileges, and then".into() } else { format!("user {user}") };
+    format!(
+        "{who} cannot reach {}, because {} belongs to user {owner} (mode {:o}): set user = \"{owner}\" in [process], or set another directory",
+        directory.display(),
+        barrier.path.display(),
+        barrier.mode
+    )
 }
 
 /// The message for a directory that a user may not write to.

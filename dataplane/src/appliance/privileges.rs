@@ -1,11 +1,17 @@
 //! The privileges of `sluice run`. It opens everything with privileges, and gives up all of them before it is ready
 //! (docs/decisions.md#privileges).
 
+use std::time::{Duration, Instant};
+
 use super::{directories, log};
 use crate::appliance::exit::Failure;
 use crate::config::Config;
 use crate::sys::process::privilege;
 use crate::sys::process::privilege::Identity;
+
+/// Each thread gives up its capabilities when it first runs. On a busy host, it can wait long for a CPU.
+const THREADS_START_MAX: Duration = Duration::from_secs(20);
+const LOOK_EVERY: Duration = Duration::from_millis(1);
 
 /// Changes to the user of the configuration, and keeps the capabilities that are needed to open everything. Call it before any thread
 /// starts.
@@ -51,17 +57,27 @@ pub fn give_up(config: &Config) -> Result<(), Failure> {
     privilege::renounce().map_err(|error| Failure::host(format!("giving up capabilities: {error}")))?;
     // The log's thread gives up its capabilities with its next line.
     log::flush();
-    let left = privilege::left().map_err(|error| Failure::host(format!("/proc/self/task: {error}")))?;
-    if let Some(thread) = left.first() {
-        return Err(Failure::host(format!(
-            "thread \"{}\" still has capabilities {:#x}: this is a bug; please report it",
-            thread.thread, thread.capabilities
-        )));
-    }
+    wait_for_other_threads()?;
+
     if privilege::is_root() {
         tracing::warn!("runs as root, without capabilities: set process.user, or User= in the unit");
     }
     writable(config)
+}
+
+fn wait_for_other_threads() -> Result<(), Failure> {
+    let began = Instant::now();
+    loop {
+        let left = privilege::left().map_err(|error| Failure::host(format!("/proc/self/task: {error}")))?;
+        let Some(thread) = left.first() else { return Ok(()) };
+        if began.elapsed() > THREADS_START_MAX {
+            return Err(Failure::host(format!(
+                "thread \"{}\" still has capabilities {:#x}: this is a bug; please report it",
+                thread.thread, thread.capabilities
+            )));
+        }
+        std::thread::sleep(LOOK_EVERY);
+    }
 }
 
 fn to_become(config: &Config) -> Result<Option<Identity>, Failure> {
@@ -80,12 +96,19 @@ fn to_become(config: &Config) -> Result<Option<Identity>, Failure> {
 }
 
 fn writable(config: &Config) -> Result<(), Failure> {
-    for place in directories::written(config).iter().filter(|place| place.directory.is_dir()) {
-        if let Err((owner, mode)) = privilege::may_write(&place.directory) {
-            let user = privilege::user_name(privilege::own().0);
-            let what = directories::words(&place.directory, &user, owner, mode);
-            return Err(Failure::host(format!("config {}: {what}", place.key)));
-        }
+    let user = || privilege::user_name(privilege::own().0);
+    for place in directories::written(config) {
+        let directory = &place.directory;
+        let what = match (directory.try_exists(), privilege::may_write(directory)) {
+            (Ok(false), _) | (_, Ok(())) => continue,
+            (Ok(true), Err((owner, mode))) => directories::words(directory, &user(), owner, mode),
+            (Err(error), _) => format!(
+                "user {} cannot reach {}: {error}: set another directory, or process.user",
+                user(),
+                directory.display()
+            ),
+        };
+        return Err(Failure::host(format!("config {}: {what}", place.key)));
     }
     Ok(())
 }

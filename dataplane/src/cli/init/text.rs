@@ -95,6 +95,12 @@ pub fn head(files: &[String], rate: &str, notes: &Notes) -> String {
     text.0
 }
 
+pub fn process(user: &str) -> String {
+    let mut text = Text("\n[process]\n".into());
+    text.key("user", &string(user), "\"sudo sluice run\" changes to this user, so the service can continue its store");
+    text.0
+}
+
 /// `storing` has an entry for each store, or none for the defaults.
 pub fn sections(plan: &Plan, host: &Host, storing: &[Storing]) -> String {
     let mut text = Text::default();

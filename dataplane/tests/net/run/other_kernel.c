@@ -2,6 +2,8 @@
  *
  * KERNEL_RELEASE   names a file that replaces /proc/sys/kernel/osrelease.
  * NO_MULTI_BUFFER  bind does not know XDP_USE_SG, as before Linux 6.6.
+ * TAI_OFFSET       adjtimex gives this offset, which the TAI clock lacks, as when the offset changes between both readings.
+ * SLOW_THREAD      the thread with this name begins late, as on a busy host.
  * DRIVER_SLEEPS    the driver asks to be woken, and only poll wakes it, as in Linux 5.10. It then prints a line.
  */
 #define _GNU_SOURCE
@@ -9,11 +11,14 @@
 #include <linux/fcntl.h>
 #include <linux/if_xdp.h>
 #include <linux/poll.h>
+#include <pthread.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
+#include <sys/prctl.h>
 #include <sys/socket.h>
 #include <sys/syscall.h>
+#include <sys/timex.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -26,6 +31,19 @@ static volatile __u32 *fill_flags;
 int open64(const char *path, int flags, mode_t mode) {
     const char *release = strcmp(path, "/proc/sys/kernel/osrelease") ? NULL : getenv("KERNEL_RELEASE");
     return syscall(SYS_openat, AT_FDCWD, release ? release : path, flags, mode);
+}
+
+int adjtimex(struct timex *state) {
+    int result = syscall(SYS_adjtimex, state);
+    if (getenv("TAI_OFFSET")) state->tai = atoi(getenv("TAI_OFFSET"));
+    return result;
+}
+
+/* Each new thread of Rust first names itself. */
+int pthread_setname_np(pthread_t thread, const char *name) {
+    if (!pthread_equal(thread, pthread_self())) return 0;
+    if (getenv("SLOW_THREAD") && strcmp(name, getenv("SLOW_THREAD")) == 0) sleep(3);
+    return prctl(PR_SET_NAME, name) ? errno : 0;
 }
 
 static void ask_for_wakeup(int fd) {

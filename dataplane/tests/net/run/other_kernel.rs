@@ -2,7 +2,9 @@
 
 use std::path::Path;
 
-use crate::appliance::{Config, Publisher, Run, emitted, workspace};
+use sluice::sys::clock;
+
+use crate::appliance::{Config, Publisher, Run, done, emitted, workspace};
 use crate::support::command::tied_in;
 use crate::support::netns::{self, Raw, Veth, command};
 use crate::support::wait::until;
@@ -59,6 +61,36 @@ fn a_driver_is_woken_where_a_receive_does_not_wake_it() {
         let veth = Veth::new("v", 1, 1500);
         let run = start(folder.path(), &veth, ("DRIVER_SLEEPS", "1"));
         until("the driver is woken", || run.log().contains("the driver is awake").then_some(()));
+        run.stop();
+    });
+}
+
+#[test]
+fn stored_times_do_not_depend_on_the_tai_offset() {
+    netns::run(|| {
+        let (folder, veth) = (workspace(), Veth::new("v", 1, 1500));
+        let run = start(folder.path(), &veth, ("TAI_OFFSET", "1000"));
+        let before_ns = clock::utc_ns();
+        Raw::sender(&veth.outside).send(&Publisher::new(7, 10).frame(1));
+        run.until("the frame is captured", |status| emitted(status) == 1);
+        let sent = before_ns..clock::utc_ns();
+        run.stop();
+
+        let rows = done(folder.path(), &["store", "query", "store", "--format", "jsonl"]);
+        let mut parsed = rows.lines().map(|line| serde_json::from_str::<serde_json::Value>(line).expect("JSON"));
+        let message = parsed.find(|row| row["kind"] == "message").expect("it is stored");
+        assert!(sent.contains(&message["capture_ns"].as_i64().expect("a time")), "{sent:?}: {rows}");
+    });
+}
+
+#[test]
+fn the_start_waits_for_a_late_thread_to_give_up_its_capabilities() {
+    netns::run(|| {
+        let (folder, veth) = (workspace(), Veth::new("v", 1, 1500));
+        let config = Config { sides: vec![&veth.inside], store: "on_seal = ['true']", ..Config::default() };
+        let library = library(folder.path());
+        let run = Run::start_in(folder.path(), &config, &[("LD_PRELOAD", &library), ("SLOW_THREAD", "store-handover")]);
+        run.until("it runs", |status| status["health"]["stage"] == "running");
         run.stop();
     });
 }

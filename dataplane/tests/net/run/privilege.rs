@@ -360,3 +360,20 @@ fn sighup_reloads_certificate_tokens_and_log_level() {
         run.stop();
     });
 }
+
+#[test]
+fn root_does_not_start_with_a_store_below_the_closed_directory_of_another_user() {
+    netns::run(|| {
+        let (folder, veth) = (workspace(), Veth::new("a", 1, 1500));
+        let state = folder.path().join("state");
+        command("install", &format!("-d -o nobody -m 700 {}", state.display()));
+        let config = Config { sides: vec![&veth.inside], ..Config::default() }.write(&state);
+
+        for arguments in [&["check", "--here", config][..], &["run", config, "--for", "1s"]] {
+            let ended = output(&state, arguments);
+            let said = String::from_utf8_lossy(&[ended.stdout, ended.stderr].concat()).into_owned();
+            assert!(!ended.status.success() && said.contains("set user = \"nobody\" in [process]"), "{said}");
+            assert!(!state.join("store").exists(), "no folder of root stays behind");
+        }
+    });
+}
