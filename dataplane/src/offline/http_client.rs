@@ -164,9 +164,12 @@ async fn until_stop<T>(step: impl Future<Output = reqwest::Result<T>>) -> Result
 fn causes(error: &dyn Error) -> String {
     let texts = Vec::from_iter(std::iter::successors(Some(error), |&error| error.source()).map(ToString::to_string));
     let text = texts.join(": ");
-    match text.contains("UnknownIssuer") {
-        true => format!("{text}; give the certificate of its authority with --ca"),
-        false => text,
+    if text.contains("UnknownIssuer") {
+        format!("{text}; give the certificate of its authority with --ca")
+    } else if text.contains("BadSignature") {
+        format!("{text}; if its certificate was renewed, give the new one with --ca")
+    } else {
+        text
     }
 }
 

@@ -159,7 +159,10 @@ impl Parse for TimeZone {
             ));
         }
         TimeZone::get(name).ok().filter(|zone| !zone.is_unknown()).ok_or_else(|| {
-            format!("this host does not know the time zone {name:?}: correct the name, or install the package tzdata")
+            format!(
+                "this host does not know the time zone {name:?}: correct the name, or install the package tzdata \
+                 (for an old name such as \"US/Eastern\", also tzdata-legacy if your distribution has it)"
+            )
         })
     }
 }

@@ -126,7 +126,7 @@ mod with {
             Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
                 "the server answers without TLS: write ws:// instead of wss://".into()
             }
-            Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
+            Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
                 "no trusted authority has signed the server's certificate: name its authority (--ca, upstream_ca)"
                     .into()
             }

@@ -35,6 +35,8 @@ const SILENT_SHOWN: usize = 5;
 struct StoreFacts {
     facts: Facts,
     warnings: Vec<String>,
+    /// A warning, for example about a time zone that this host lacks.
+    unreadable_hours: Option<String>,
     /// By the groups and the beginning of a capture period.
     configs: HashMap<(String, i64), ChannelConfig>,
     streams: HashMap<String, Stream>,
@@ -196,7 +198,10 @@ impl StoreFacts {
             self.kept_imports = spans.filter(|times| times.to_ns < kept_from).map(Into::into).collect();
         }
         self.facts.now_ns = clock::utc_ns();
-        Judge::new(std::mem::take(&mut self.facts), question)
+
+        // The judge fails only for a lack of hours.
+        let judge = Judge::new(std::mem::take(&mut self.facts), question);
+        judge.map_err(|error| self.unreadable_hours.clone().map_or(error, StoreError::Unsupported))
     }
 
     fn warn_of_open_ends(&mut self, judge: &mut Judge<'_>) {
@@ -210,6 +215,7 @@ impl StoreFacts {
     fn into_report(mut self, mut judge: Judge<'_>) -> Report {
         self.add_asked(judge.asked(), &mut judge.facts);
         let mut report = judge.report();
+        report.warnings.extend(self.unreadable_hours);
         report.warnings.extend(self.warnings);
         report.warnings.extend(silence_warnings(&report, &self.notes));
         report
@@ -228,7 +234,7 @@ impl StoreFacts {
             Evidence::Hours(id) if self.facts.hours.contains_key(&id) => {}
             Evidence::Hours(id) => match serde_json::from_str(key) {
                 Ok(hours) => _ = self.facts.hours.insert(id, hours),
-                Err(error) => self.warnings.push(format!("the store's trading hours are left out: {error}")),
+                Err(error) => self.unreadable_hours = Some(format!("the store's trading hours are left out: {error}")),
             },
             Evidence::Groups => {
                 let (key, groups) = key.rsplit_once('\t').unwrap_or_default();
