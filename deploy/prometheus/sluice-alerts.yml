@@ -20,7 +20,7 @@ groups:
           description: >-
             /metrics has not answered for a minute. If the process has ended, nothing is captured, stored or sent.
             First run "journalctl -u sluice": it shows the reason. systemd does not restart after a configuration
-            error (exit code 2), or after 30 starts in 10 minutes.
+            error (exit code 2).
           runbook: /usr/share/doc/sluice/docs/troubleshoot.md#restart
 
       # Covers every reason for "unhealthy" in /healthz. If a more special alert fires too, begin with that one.
@@ -498,18 +498,6 @@ groups:
             its system call filter, or ProtectClock=, blocks adjtimex.
           runbook: /usr/share/doc/sluice/docs/troubleshoot.md#clock-step
 
-      # Only captures take timestamps from CLOCK_TAI.
-      - alert: SluiceTaiOffsetUnset
-        expr: sluice_clock_tai_offset_known == 0 and on (instance) count by (instance) (sluice_capture_link_up) > 0
-        for: 1m
-        labels: {severity: warning}
-        annotations:
-          summary: "TAI - UTC is not set on {{ $labels.instance }}"
-          description: >-
-            Timestamps are right now. But if a program sets the offset while sluice runs, stored times are wrong for
-            up to two seconds. First configure chrony or ptp4l to set it, outside of trading hours.
-          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#clock-step
-
       - alert: SluiceNicClockFar
         expr: abs(sluice_capture_nic_clock_distance_seconds) > 0.005
         labels: {severity: warning}
@@ -560,6 +548,18 @@ groups:
 
   - name: sluice-store
     rules:
+      # Adapt the 12 hours so that your nightly repair has ended by then. After a close at 16:00, this fires from 04:00 on.
+      - alert: SluiceDayIncomplete
+        expr: last_over_time(sluice_store_last_day_age_seconds{verdict=~"incomplete|not_proved|unknown"}[1m]) > 12 * 3600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "the last trading day of store {{ $labels.store }} on {{ $labels.instance }} is not proved complete"
+          description: >-
+            The verdict of {{ $labels.day }} is "{{ $labels.verdict }}", so queries of that day can lack messages. First
+            run "sluice stat": it names the cause and the command for a repair. With two hosts, also check the nightly job.
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#incomplete-day
+
       - alert: SluiceStoreFull
         expr: sluice_store_full == 1
         labels: {severity: critical}

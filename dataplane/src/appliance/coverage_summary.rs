@@ -66,6 +66,11 @@ impl<'a> Summary<'a> {
         self.causes.iter_mut().for_each(|cause| cause.next_step = cause.next_step.replace(REPAIR, other_source));
     }
 
+    /// Each cause with its total, the worst one first.
+    pub fn totals(&self) -> impl Iterator<Item = String> {
+        self.causes.iter().map(|cause| format!("{}: {}", cause.name, cause.total))
+    }
+
     /// Whether the store knows nothing of the asked time.
     pub fn is_empty(&self) -> bool {
         self.report.channels.is_empty() && self.causes.is_empty()

@@ -13,8 +13,8 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, Sender, bounded};
 use serde_json::{Value, json};
 
-use crate::appliance::coverage_summary::Summary;
 use crate::appliance::exit::Failure;
+use crate::appliance::report_verdicts::LiveStores;
 use crate::appliance::time_limit::TimeLimit;
 use crate::capture::nic_clocks::NicClocks;
 use crate::capture::quality::clock_errors::ClockErrors;
@@ -24,16 +24,13 @@ use crate::capture::status::CaptureStatus;
 use crate::config::{Config, Feed, Stamp};
 use crate::metrics::process::ProcessMetrics;
 use crate::metrics::table::{Metric, Sample, Source, Sources};
-use crate::store::coverage;
 use crate::sys::durable::{AtomicFile, Durability};
 use crate::sys::{clock, file, modes};
-use crate::units::NANOS_PER_SECOND;
 
 /// How often the thread checks the date, and the first message of each feed.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// How often the day's files are written. A power failure loses this much of the report.
 const WRITE_EVERY_NS: i64 = 60_000_000_000;
-const DAY_NS: i64 = 86_400 * NANOS_PER_SECOND;
 /// The prefix of the files' names.
 const PREFIX: &str = "quality-";
 
@@ -61,54 +58,6 @@ struct ReportArchive {
     _lock: file::Lock,
 }
 
-/// The stores of live feeds. The times of capture files are not those of the day.
-#[derive(Default)]
-struct LiveStores {
-    stores: Vec<LiveStore>,
-    day_begins_ns: i64,
-}
-
-struct LiveStore {
-    name: String,
-    path: PathBuf,
-}
-
-impl LiveStores {
-    fn of(config: &Config) -> LiveStores {
-        let live = config.stores.iter().filter_map(|store| {
-            let mut feeds =
-                config.feeds.iter().filter(|feed| !feed.is_files() && feed.store.as_ref() == Some(&store.name));
-            feeds.next().map(|_| LiveStore { name: store.name.clone(), path: store.path.clone() })
-        });
-        LiveStores {
-            stores: live.collect(),
-            day_begins_ns: i64::from(config.report.day_begins.seconds) * NANOS_PER_SECOND,
-        }
-    }
-
-    /// Reads files, so the caller holds no lock.
-    fn coverage(&self, day: Day) -> Vec<DayCoverage> {
-        let from = day.0 * DAY_NS + self.day_begins_ns;
-        let times = Some((from, from + DAY_NS - 1));
-        let of_store = |LiveStore { name, path }: &LiveStore| {
-            let (complete, lines) = match coverage::read(path, times) {
-                Ok(report) => (report.complete, Summary::new(&report, times).lines()),
-                Err(error) => (false, vec![format!("The coverage is unknown: {error}")]),
-            };
-            DayCoverage { store: name.clone(), complete, lines }
-        };
-        self.stores.iter().map(of_store).collect()
-    }
-
-    /// The coverage while a disk does not answer.
-    fn unknown(&self) -> Vec<DayCoverage> {
-        let line = "The coverage is unknown: the disk did not answer in time. Run \"sluice store coverage\".";
-        let of_store =
-            |store: &LiveStore| DayCoverage { store: store.name.clone(), complete: false, lines: vec![line.into()] };
-        self.stores.iter().map(of_store).collect()
-    }
-}
-
 /// The state that the thread, `/report` and the end of the process share.
 struct Shared {
     capture: Arc<CaptureStatus>,
@@ -121,8 +70,6 @@ struct Shared {
     losses: Mutex<LossRecorder>,
     archive: Option<ReportArchive>,
     stores: LiveStores,
-    /// The last day's report while it is not complete. Later packets can prove its end, or a loss.
-    yesterday: Mutex<Option<(Day, FullReport)>>,
     writes: AtomicU64,
     failures: AtomicU64,
     /// Time of the last write, monotonic ns, and whether the last try failed.
@@ -192,7 +139,6 @@ impl Reporter {
             losses: Mutex::default(),
             archive,
             stores,
-            yesterday: Mutex::default(),
             writes: AtomicU64::new(0),
             failures: AtomicU64::new(0),
             written_ns: Mutex::new((clock::monotonic_ns(), false)),
@@ -253,6 +199,7 @@ impl Shared {
                 self.roll();
             } else if now >= write_at {
                 self.write(PartEnd::Running);
+                self.revise_yesterday();
             } else {
                 continue;
             }
@@ -335,16 +282,22 @@ impl Shared {
         tracing::info!(day = %old, next = %recorder.day(), "the day is over: its data-quality report is complete");
         drop(recorder);
         self.take_up();
-        self.put_ended(old, report);
+        if self.archive.is_some() {
+            self.put(&FullReport { coverage: self.stores.coverage(old), ..report });
+        }
     }
 
-    /// Writes the report of a day that is over, with the coverage of now.
-    fn put_ended(&self, day: Day, mut report: FullReport) {
-        report.coverage = self.stores.coverage(day);
-        self.put(&report);
-        let can_change = report.coverage.iter().any(|store| !store.complete);
-        *self.yesterday.lock().expect("another thread panicked while it held this lock") =
-            can_change.then_some((day, report));
+    /// Updates the verdicts in yesterday's files. A trading day can end after its report, and the nightly job repairs it still later.
+    fn revise_yesterday(&self) {
+        let Some(archive) = &self.archive else { return };
+        let today = self.recorder.lock().expect("another thread panicked while it held this lock").day();
+        let day = Day(today.0 - 1);
+
+        let Ok(bytes) = std::fs::read(file_of(&archive.directory, day, "json")) else { return };
+        let Ok(mut report) = serde_json::from_slice::<FullReport>(&bytes) else { return };
+        if self.stores.revise(day, &mut report.coverage) {
+            self.put(&report);
+        }
     }
 
     /// Reads the files that earlier processes wrote of the day. Renames files that cannot be read.
@@ -367,10 +320,6 @@ impl Shared {
     fn write(&self, end: PartEnd) {
         if self.archive.is_some() {
             self.put(&self.report(end, |day| self.stores.coverage(day)));
-            let yesterday = self.yesterday.lock().expect("another thread panicked while it held this lock").take();
-            if let Some((day, report)) = yesterday {
-                self.put_ended(day, report);
-            }
         }
     }
 

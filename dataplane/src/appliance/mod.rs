@@ -5,6 +5,7 @@
 mod channel_keys;
 pub(crate) mod coverage_summary;
 pub mod daily_report;
+pub(crate) mod day_watch;
 pub(crate) mod delivery;
 pub mod directories;
 pub mod exit;
@@ -19,6 +20,7 @@ pub mod panic;
 pub mod preflight;
 pub mod privileges;
 pub mod reload;
+pub(crate) mod report_verdicts;
 pub mod resources;
 pub(crate) mod run_end;
 mod time_limit;

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use super::{Exit, Failure, Outcome, stat};
 use crate::appliance::daily_report;
+use crate::appliance::report_verdicts::LiveStores;
 use crate::capture::quality::Day;
 use crate::capture::quality::lost_here::FullReport;
 use crate::config;
@@ -21,7 +22,8 @@ pub struct Args {
     /// The address of the control server, instead of the one in the configuration.
     #[arg(long, value_name = "ADDRESS", conflicts_with = "day", value_parser = values::socket)]
     pub control: Option<SocketAddr>,
-    /// An earlier day, from its file in `report.dir` (as 2026-11-30). Without it: today.
+    /// An earlier day, from its file in `report.dir` (as 2026-11-30), with the stores' present verdicts of that trading day.
+    /// Without it: today.
     #[arg(long, value_name = "DAY", value_parser = day)]
     pub day: Option<Day>,
     /// The directory of the reports, instead of the one in the configuration.
@@ -46,8 +48,16 @@ pub fn run(args: Args) -> Outcome {
             of_appliance(args.control.unwrap_or(listen))?
         }
     };
-    let report: FullReport =
+    let mut report: FullReport =
         serde_json::from_str(&text).map_err(|error| Failure::usage(format!("{from}: not a report: {error}")))?;
+
+    match (args.day, &config) {
+        (Some(day), Some(config)) => _ = LiveStores::of(config).revise(day, &mut report.coverage),
+        (Some(_), None) if !report.coverage.is_empty() => {
+            eprintln!("sluice: the verdicts are those that were saved: give the configuration to ask the stores now");
+        }
+        _ => {}
+    }
     print!("{}", if args.json { report.json() } else { report.text() });
     Ok(Exit::Done)
 }

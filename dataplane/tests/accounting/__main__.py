@@ -18,6 +18,7 @@ import seeded
 import table
 from day_questions import Score
 from feeds import VARIANTS
+from morning import MORNING_FEEDS, play_mornings
 from nightly import play_nightly
 from planted import PLANTS
 from trial import NAMES, THEMES, Event, Faults, choose, describe, play, shrink
@@ -138,6 +139,7 @@ def _seeds(pool: Executor, arguments: argparse.Namespace) -> bool:
     of_venues = pool.map(partial(play_venue, arguments.keep), plays)
     live = default_pairs() if is_default else []
     of_hosts = pool.map(partial(play_pair, arguments.keep), live)
+    mornings = pool.map(partial(play_mornings, arguments.keep), MORNING_FEEDS if is_default else ())
     protocols = table.protocols() if is_default else []
     lines = pool.map(partial(table.line, arguments.keep), protocols)
     feeds = [*protocols, *VARIANTS] if is_default else []
@@ -155,6 +157,7 @@ def _seeds(pool: Executor, arguments: argparse.Namespace) -> bool:
     parts = (
         _venues(plays, of_venues, prints_all=False),
         _jobs("--two-hosts", live, of_hosts),
+        _jobs("--mornings", MORNING_FEEDS, mornings),
         _table(lines, prints_all=False),
         _jobs("--nightly", feeds, nights),
     )
@@ -184,6 +187,7 @@ def _passes() -> bool:
         help="only let two live captures repair each other: as in the default run, or in the cases like '*:crash'",
     )
     only.add_argument("--nightly", nargs="*", metavar="FEED", help="only play the nightly job from files")
+    only.add_argument("--mornings", nargs="*", metavar="FEED", help="only watch the verdict of the last trading day")
     arguments = seeded.parse(parser, _event)
     with ProcessPoolExecutor(arguments.jobs) as pool:
         if plays := arguments.venues:
@@ -194,6 +198,9 @@ def _passes() -> bool:
         if arguments.nightly is not None:
             feeds = arguments.nightly or [*table.protocols(), *VARIANTS]
             return _jobs("--nightly", feeds, pool.map(partial(play_nightly, arguments.keep), feeds))
+        if arguments.mornings is not None:
+            feeds = arguments.mornings or MORNING_FEEDS
+            return _jobs("--mornings", feeds, pool.map(partial(play_mornings, arguments.keep), feeds))
         if arguments.table:
             return _table(pool.map(partial(table.line, arguments.keep), table.protocols()), prints_all=True)
         return _planted(pool) if arguments.planted else _seeds(pool, arguments)

@@ -178,7 +178,9 @@ class Questions:
         venue = self._week.venue
         now_ns = time.time_ns()
         settings = Settings(venue.name, cores=1, rotates=False, uploads=False, store=STORE)
-        settings = replace(settings, day_begins=clock(now_ns - 2 * HOUR))
+        # The report must not end during the test. Near midnight, it then judges an imported day too.
+        is_near_midnight = any(now_ns + shift not in self._week.dates[-1] for shift in (-HOUR, HOUR))
+        settings = replace(settings, day_begins=clock(now_ns - 2 * HOUR) if is_near_midnight else "00:00")
         # Without hours, the marks prove nothing across midnight.
         if self._random.random() < 0.7 or now_ns + HOUR not in self._week.dates[-1]:
             settings = replace(settings, hours=_live_hours(self._week, now_ns))
@@ -186,5 +188,5 @@ class Questions:
         # The hours are longer than the live day. Only a session id and an end mark can prove the rest.
         has_marks = venue.names_sessions and END in venue.controls
         has_all = all(packet.sides for packet in self._week.packets if packet.day == self._week.live_day)
-        is_good = has_all and has_marks and bool(settings.hours)
+        is_good = has_all and has_marks and bool(settings.hours) and not is_near_midnight
         yield from figures.of_report(self._truth, report, is_good=is_good)

@@ -91,6 +91,9 @@ def pairs() -> list[Pair]:
 class Site:
     """One host with its capture and its server. A thread can be in only one network, so each step enters it."""
 
+    # With this time of the day, the capture saves a daily report.
+    DAY_BEGINS: str | None = None
+
     def __init__(self, name: str, address: str, store: Store, arriving: list[Packet]) -> None:
         self.name = name
         self.address = address
@@ -101,7 +104,7 @@ class Site:
 
         scenario = store.scenario
         settings = fast_settings(scenario.feed.venue.name, tuple(store.channels), scenario.hours())
-        settings = replace(settings, nap=NAP)
+        settings = replace(settings, nap=NAP, day_begins=self.DAY_BEGINS)
         if scenario.incidents[0].has_retention:
             settings = replace(settings, retains_all=False, retain_seconds=RETAIN_HOURS * HOUR // SECOND)
         self._arriving = arriving

@@ -31,7 +31,7 @@ async function until(what, look) {
 
 // Runs in the page: reading a key that the status does not have is an error. Only the jobs and a store's search are optional.
 function strictStatus() {
-  const optional = /^status(\.(then|appliance|capture|stores|ring|ledger|process)|\.stores\.\d+\.search)$/;
+  const optional = /^status(\.(then|appliance|capture|stores|ring|ledger|process|last_days)|\.stores\.\d+\.search)$/;
   const strict = (value, place) => (value === null || typeof value !== "object" ? value : new Proxy(value, {
     get(target, key) {
       if (typeof key === "symbol") return target[key];
@@ -404,6 +404,10 @@ async function timeLine(browser) {
   await page.fill("[name=time]", "2024-03-15T13:30..13:40");
   await page.click("form button");
   await verdict(/^Complete: 5 channels/);
+  await page.fill("[name=time]", "");
+  await page.fill("[name=day]", "2024-03-15");
+  await page.click("form button");
+  await verdict(/^Incomplete.*trading day 2024-03-15/);
   await readable(page);
   assert.deepEqual(wrong, []);
   await context.close();

@@ -87,12 +87,17 @@ tests:
       - {series: 'sluice_clock_steps_total{instance="SluiceClockStepped"}', values: '0x39 5x40'}
       - {series: 'sluice_clock_synchronized{instance="SluiceClockNotKept"}', values: '0x80'}
       - {series: 'sluice_clock_readable{instance="SluiceClockUnreadable"}', values: '0x80'}
-      - {series: 'sluice_clock_tai_offset_known{instance="SluiceTaiOffsetUnset"}', values: '0x80'}
-      - {series: 'sluice_capture_link_up{instance="SluiceTaiOffsetUnset"}', values: '1x80'}
       - {series: 'sluice_capture_nic_clock_distance_seconds{instance="SluiceNicClockFar"}', values: '0x39 -0.4x40'}
       - {series: 'sluice_capture_nic_clock_distance_seconds{instance="a NIC beside a host with NTP"}', values: '0.002x80'}
       - {series: 'sluice_capture_unstamped_frames_total{instance="SluiceUnstamped"}', values: '0x39 5x40'}
       # Store
+      - {series: 'sluice_store_last_day_age_seconds{instance="SluiceDayIncomplete",verdict="incomplete"}', values: '43000+15x80'}
+      - {series: 'sluice_store_last_day_age_seconds{instance="SluiceDayIncomplete without a proof",verdict="not_proved"}', values: '43000+15x80'}
+      - {series: 'sluice_store_last_day_age_seconds{instance="SluiceDayIncomplete without a disk",verdict="unknown"}', values: '43000+15x80'}
+      - {series: 'sluice_store_last_day_age_seconds{instance="the nightly job has just begun",verdict="incomplete"}', values: '33300+15x80'}
+      - {series: 'sluice_store_last_day_age_seconds{instance="a clean day",verdict="complete"}', values: '50000+15x80'}
+      - {series: 'sluice_store_last_day_age_seconds{instance="a day without its end mark yet",verdict="not_over"}', values: '50000+15x80'}
+      - {series: 'sluice_store_last_day_age_seconds{instance="a new store",verdict="before_store"}', values: '50000+15x80'}
       - {series: 'sluice_store_full{instance="SluiceStoreFull"}', values: '1x80'}
       - {series: 'sluice_store_free_bytes{instance="SluiceStoreFillsUp"}', values: '4x80'}
       - {series: 'sluice_store_total_bytes{instance="SluiceStoreFillsUp"}', values: '100x80'}

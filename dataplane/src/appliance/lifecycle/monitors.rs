@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use super::nic_drops::NicDrops;
 use crate::appliance::daily_report::Reporter;
+use crate::appliance::day_watch::DayWatch;
 use crate::appliance::exit::Failure;
 use crate::appliance::interface::{HostInterface, filters};
 use crate::appliance::log;
@@ -33,7 +34,7 @@ pub struct Monitors {
     pub reporter: Option<Reporter>,
 }
 
-/// Adds the process metrics, the captured links and, with feeds, the daily report.
+/// Adds the process metrics, the captured links and, with feeds, the daily report and the verdict of the last day.
 pub fn watch(
     config: &Config,
     pulses: &[LoopCounter],
@@ -71,6 +72,7 @@ pub fn watch(
     let reporter = reporter.transpose()?;
     if let Some(reporter) = &reporter {
         sources.add(reporter.source());
+        sources.add(DayWatch::start(config)?);
     }
     let nic_drops = Mutex::new(NicDrops::new(vitals.started_utc_ns()));
     Ok(Monitors { vitals, links, nic_clocks, nic_drops, reporter })

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use crate::appliance::daily_report;
+use crate::appliance::{daily_report, day_watch};
 use crate::metrics::table::{Kind, Metric};
 use crate::{capture, ledger, ring, store};
 
@@ -15,7 +15,7 @@ pub fn table() -> Vec<(&'static str, Vec<Metric>)> {
         ("Process", crate::metrics::process::metrics()),
         ("Health", crate::metrics::health::metrics()),
         ("Capture", capture),
-        ("Store", store::plan::metrics()),
+        ("Store", [store::plan::metrics(), vec![day_watch::AGE]].concat()),
         ("Report", daily_report::metrics()),
         ("Ring", ring::replication::metrics::metrics()),
         ("Ledger", ledger::metrics::metrics()),

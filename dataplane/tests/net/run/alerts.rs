@@ -22,10 +22,9 @@ const SITE: (&str, u16) = ("capture, ring and ledger", 9480);
 const FAR: (&str, u16) = ("mirror and relay", 9481);
 const NIGHT: (&str, u16) = ("closed", 9482);
 /// These describe the test's host, so they get the values of a well-kept one. The time of `promtool` begins at 0.
-const OF_THE_HOST: [(&str, f64); 7] = [
+const OF_THE_HOST: [(&str, f64); 6] = [
     ("sluice_process_start_time_seconds", 0.0),
     ("sluice_clock_synchronized", 1.0),
-    ("sluice_clock_tai_offset_known", 1.0),
     ("sluice_clock_readable", 1.0),
     ("sluice_clock_steps_total", 0.0),
     ("sluice_core_round_age_seconds", 0.0),

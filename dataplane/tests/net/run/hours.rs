@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use serde_json::Value;
 use sluice::sys::clock;
 
-use crate::appliance::{Config, Publisher, Run, emitted, workspace};
+use crate::appliance::{Config, Publisher, Run, done, emitted, output, workspace};
+use crate::support::command::{text, tied_in};
 use crate::support::netns::{self, Raw, Veth};
 
 /// The keys of a feed that starts quickly.
@@ -21,11 +21,11 @@ pub(super) fn closed() -> String {
     format!("hours = {{ zone = 'UTC', open = ['{day} 09:00-10:00'] }}")
 }
 
-/// Stops the capture. Returns whether its report calls the day complete, and the lines that say why.
-fn coverage(folder: &Path, run: Run) -> (bool, String) {
-    let name = format!("reports/quality-{}.json", run.stop()["report"]["day"].as_str().expect("a day"));
-    let report: Value = serde_json::from_slice(&std::fs::read(folder.join(name)).expect("a report")).expect("JSON");
-    (report["coverage"][0]["complete"] == true, report["coverage"][0]["lines"].to_string())
+/// Returns whether the 24 hours around this one are complete, and the lines that say why.
+fn coverage(folder: &Path, hour: i64) -> (bool, String) {
+    let time = format!("{}..{}", (hour - 12) * 3_600, (hour + 12) * 3_600 - 1);
+    let judged = output(folder, &["store", "coverage", "store", "--time", &time, "--check"]);
+    (judged.status.success(), text(&judged.stdout))
 }
 
 #[test]
@@ -33,15 +33,15 @@ fn a_stop_outside_the_hours_leaves_the_day_complete_but_a_loss_does_not() {
     netns::run(|| {
         let (folder, veth, now) = (workspace(), Veth::new("a", 1, 1500), hours_since_1970());
         let hour = |ahead: i64| format!("{:02}:00", (now + ahead) % 24);
-        let control = format!("[report]\ndir = 'reports'\nday_begins = '{}'", hour(12));
         let sender = Raw::sender(&veth.outside);
         let day_after = |hours: &str, frames: &[Vec<u8>]| {
             let feed = &format!("{SMALL}\n{hours}");
-            let config = Config { sides: vec![&veth.inside], feed, control: &control, ..Config::default() };
+            let config = Config { sides: vec![&veth.inside], feed, ..Config::default() };
             let run = Run::start(folder.path(), &config);
             frames.iter().for_each(|frame| sender.send(frame));
             run.until("all messages", |status| emitted(status) == frames.len() as u64);
-            coverage(folder.path(), run)
+            run.stop();
+            coverage(folder.path(), now)
         };
         let expect = |(complete, lines): (bool, String), expected: bool, part: &str| {
             assert!(complete == expected && lines.contains(part), "{complete}, {part}: {lines}");
@@ -59,5 +59,32 @@ fn a_stop_outside_the_hours_leaves_the_day_complete_but_a_loss_does_not() {
         expect(day_after("", &[]), false, "sluice was not running");
         publisher.frame(500);
         expect(day_after(&closed(), &[publisher.frame(1)]), false, "1 range in 1 channel, 500 messages");
+    });
+}
+
+#[test]
+fn without_hours_stat_says_how_to_get_the_verdict_of_a_day() {
+    netns::run(|| {
+        let (folder, veth) = (workspace(), Veth::new("a", 1, 1500));
+        let run = Run::start(folder.path(), &Config { sides: vec![&veth.inside], feed: SMALL, ..Config::default() });
+
+        let said = done(folder.path(), &["stat"]);
+        assert!(said.contains("no verdict (to get one, add [feed.hours]"), "{said}");
+        assert_eq!(run.stop()["last_days"][0]["verdict"], "no_hours");
+    });
+}
+
+#[test]
+fn a_host_without_the_zone_of_a_store_says_so_for_the_last_day() {
+    netns::run(|| {
+        let (folder, veth) = (workspace(), Veth::new("a", 1, 1500));
+        let feed = &format!("{SMALL}\n{}", closed().replace("UTC", "America/Chicago"));
+        let run = Run::start(folder.path(), &Config { sides: vec![&veth.inside], feed, ..Config::default() });
+        run.until("the store has its hours", |status| status["last_days"][0]["verdict"] == "before_store");
+        run.stop();
+
+        let mut command = tied_in(folder.path(), &["./store", "--day", "last"]);
+        let said = text(&command.env("TZDIR", "/usr/share/zoneinfo/Europe").output().expect("it runs").stderr);
+        assert!(said.contains("does not know the time zone \"America/Chicago\""), "{said}");
     });
 }

@@ -12,6 +12,9 @@ pub mod health_sign;
 #[doc(hidden)]
 pub mod history;
 pub mod http;
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub mod last_day;
 pub mod loop_counter;
 #[doc(hidden)]
 pub mod loss;

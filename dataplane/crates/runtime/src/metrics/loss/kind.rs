@@ -99,7 +99,7 @@ macro_rules! kinds {
 kinds! {
     FeedGap "feed_gap": Feed, Recent, None, Some("message"), "lost on every side", [
         "probably the network or the venue, because this host counted no drops",
-        "send the groups and times of the gaps to the network team",
+        "fill the store with \"sluice store repair\", and send the gaps to the network team",
         "lost-on-every-side",
     ];
     RingMissed "ring_missed": Feed, Recent, None, Some("message"), "missed by the ring's readers: raise hold", [
@@ -114,7 +114,7 @@ kinds! {
     ];
     NotRunning "not_running": Feed, Past, None, Some("message"), "not captured while sluice was stopped", [
         "a restart during the session",
-        "take the messages from the store of another host, and restart only outside the session",
+        "fill the store from another host with \"sluice store repair\", and restart only outside the session",
         "restart",
     ];
     RunNotContinued "run_not_continued": Feed, Past, None, None, "an unknown number of messages is missing", [

@@ -2,6 +2,7 @@
 //!
 //! `/status` has them as `overview`. The status page, `stat` and `top` only show them, so all three say the same.
 
+mod day;
 mod disk;
 mod followers;
 mod gaps;
@@ -102,6 +103,7 @@ pub(crate) fn of(status: &Value, losses: &[Dated], now_ns: i64) -> Value {
         groups::answer(status),
         followers::answer(status, losses, now_ns),
         disk::answer(status),
+        day::answer(status),
         losses::earlier(losses, now_ns),
     ];
     let answers: Vec<Answer> = answers.into_iter().flatten().collect();
@@ -134,12 +136,13 @@ fn reason(reason: &Value) -> Row {
     Row::new(level, word(&reason["reason"]), word(&reason["what"]), "")
 }
 
-/// A loss, a silent group and the worst other statement, the worst first. The first two can last all day, so they must hide nothing.
+/// A loss, a silent group, an incomplete day and the worst other statement, the worst first.
+/// The first three can last all day, so they must hide nothing.
 fn verdict(answers: &[Answer], reasons: &[Row]) -> (Level, String) {
     let statement = |answer: &Answer| (answer.level, answer.verdict.clone());
     let worst_first = |(level, _): &(Level, String)| std::cmp::Reverse(*level);
-    let topics = [losses::TOPIC, groups::TOPIC];
-    let [loss, silent] = topics.map(|topic| answers.iter().find(|answer| answer.topic == topic).map(statement));
+    let topics = [losses::TOPIC, groups::TOPIC, day::TOPIC];
+    let [loss, silent, day] = topics.map(|topic| answers.iter().find(|answer| answer.topic == topic).map(statement));
     let silent = silent.filter(|(level, _)| *level > Level::Good);
     let reasons =
         reasons.iter().filter(|reason| silent.is_none() || reason.subject != HealthReason::GroupSilent.label());
@@ -149,7 +152,7 @@ fn verdict(answers: &[Answer], reasons: &[Row]) -> (Level, String) {
     // During a loss, the worst health reason usually repeats it.
     let other = other.filter(|_| !matches!(loss, Some((Level::Bad, _))));
     let mut said: Vec<_> =
-        [loss, silent, other].into_iter().flatten().filter(|(level, _)| *level > Level::Good).collect();
+        [loss, silent, other, day].into_iter().flatten().filter(|(level, _)| *level > Level::Good).collect();
     said.sort_by_key(worst_first);
     match said.first() {
         None if answers.iter().any(|answer| answer.topic == losses::EARLIER) => {

@@ -14,7 +14,7 @@
   const STREAMS_MAX = 1000;
   // From so many streams or groups on there is a filter.
   const FILTER_FROM = 9;
-  const TOPICS = ["losses", "groups", "sides", "followers", "disk", "earlier"];
+  const TOPICS = ["losses", "groups", "sides", "followers", "disk", "day", "earlier"];
 
   // The last samples for the topology: their time, process, and the count of each node.
   const history = [];
@@ -127,13 +127,16 @@
   }
 
   // A card has its rows, or without rows its answer. It is left out if the verdict or the table of groups says the same.
-  function answers(overview) {
+  function answers({ overview, last_days: lastDays }) {
+    const isDayProved = list(lastDays).every(({ verdict }) => verdict === "complete" || verdict === "closed");
     for (const topic of TOPICS) {
       const found = list(overview.answers).find((answer) => answer.topic === topic);
       const rows = list(found?.rows);
       const isShown = found && (rows.length || topic === "followers" || (topic === "losses" && overview.level !== "good"));
-      const items = rows.map((row) => answerRow(topic === "earlier" ? { ...row, level: "none" } : row, topic === "losses" && rows.length === 1));
-      at(topic).dataset.level = rows.length && topic !== "earlier" ? found.level : "none";
+      // Only a proved day is green.
+      const isNeutral = (level) => topic === "earlier" || (topic === "day" && level === "good" && !isDayProved);
+      const items = rows.map((row) => answerRow(isNeutral(row.level) ? { ...row, level: "none" } : row, topic === "losses" && rows.length === 1));
+      at(topic).dataset.level = rows.length && !isNeutral(found.level) ? found.level : "none";
       section(topic, isShown ? [
         make("h2", {}, found.question), rows.length ? make("ul", { class: "rows" }, ...items) : make("p", {}, found.answer),
       ] : []);
@@ -417,7 +420,7 @@
 
   function show(status, rates) {
     summary(status);
-    answers(status.overview);
+    answers(status);
     gaps(list(status.overview.gaps));
     charts(status, rates);
     groups(status);

@@ -36,6 +36,7 @@ function searchBox(values, search) {
     field("stream", "Stream", "its name, or a part of it"),
     field("sequence", "Sequence numbers", "e.g. 5..900"),
     field("time", "Capture times (UTC)", "e.g. 2024-03-15T13:30..13:31"),
+    field("day", "Trading day", "e.g. 2024-03-15, or last"),
     field("table", "Table", "e.g. trade", { list: "tables" }),
     field("symbol", "Symbol", "e.g. AAPL"),
     field("limit", "Rows", "100 if empty", { type: "number", min: 1, max: 1000 }),

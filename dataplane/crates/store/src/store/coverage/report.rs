@@ -27,6 +27,9 @@ pub struct Report {
     /// The question is for this UTC date, and the date cuts through a session.
     #[serde(skip)]
     pub cut_date: Option<Day>,
+    /// The earliest time with a packet or a running capture, also outside the asked time.
+    #[serde(skip)]
+    pub known_from_ns: i64,
     /// False for [`State::NotProved`], and if records can be missing behind the last one.
     pub end_proved: bool,
     /// Lines for the user that do not change the verdict.
@@ -52,6 +55,9 @@ pub struct DayRange {
     pub date: Day,
     /// `None` if the day has no session.
     pub times_ns: Option<(i64, i64)>,
+    /// The end of its trading hours, if it has any.
+    #[serde(skip)]
+    pub close_ns: Option<i64>,
     /// The earliest start and the latest end that this day can have. The exact times depend on the runs of the days
     /// before and after it. A restore does not know those runs yet, so it fetches this whole range.
     #[serde(skip)]

@@ -67,11 +67,12 @@
     return node;
   }
 
-  // The time line of the searched time.
-  async function showCoverage(time, options) {
+  // The time line of the searched time or day.
+  async function showCoverage(asked, options) {
+    const question = new URLSearchParams([...asked].filter(([name]) => name === "time" || name === "day"));
     let content;
     try {
-      const answer = await fetch(`coverage?${new URLSearchParams(time ? { time } : {})}`, options);
+      const answer = await fetch(`coverage?${question}`, options);
       if (!answer.ok) throw new Error((await answer.text()).trim());
       content = timeLine(await answer.json(), link);
     } catch (error) {
@@ -150,7 +151,7 @@
         at("access").hidden = false;
         return tell("Enter a token of this server, then search again.", true);
       }
-      showCoverage(asked.get("time"), { signal, cache: "no-store", headers });
+      showCoverage(asked, { signal, cache: "no-store", headers });
       if (at("store").hidden) describeStore(headers);
       if (!answer.ok) {
         tell((await answer.text()).trim(), true);

@@ -163,7 +163,8 @@ impl<'a> Judge<'a> {
         }
         spans.sort_by_key(Span::times);
         warnings.extend(skipped_text(&verdicts));
-        let report = Report { spans, warnings, day, cut_date, ..Report::default() };
+        let report =
+            Report { spans, warnings, day, cut_date, known_from_ns: timeline.extent.from_ns, ..Report::default() };
         overall_verdict::join(verdicts, report, asked, has_open_end)
     }
 }

@@ -110,10 +110,16 @@ impl ChannelDay {
         }
     }
 
+    fn close_ns(&self) -> Option<i64> {
+        let Basis::Hours(hours) = &self.basis else { return None };
+        Some(hours.trading_times().hull()?.to_ns)
+    }
+
     pub(super) fn report(&self) -> DayRange {
         DayRange {
             date: self.date,
             times_ns: self.records().map(Into::into),
+            close_ns: self.close_ns(),
             widest_ns: self.widest.into(),
             between_days_ns: self.between_days.into(),
         }
@@ -165,6 +171,7 @@ pub(super) fn assign(
     let with_proof =
         cases.iter().zip(&days).filter(|(case, day)| case.needs_proof && !matches!(day.basis, Basis::NoSession));
     let between_days = with_proof.map(|(_, day)| day.between_days).fold(widest, TimeRange::hull);
+    let close_ns = days.iter().filter_map(ChannelDay::close_ns).max();
     let has_known_day = days.iter().any(|day| !day.needs_hours());
     for (case, mut day) in cases.iter_mut().zip(days) {
         if !case.needs_proof && day.needs_hours() && has_known_day {
@@ -178,6 +185,7 @@ pub(super) fn assign(
         DayRange {
             date: newest,
             times_ns: records.map(Into::into),
+            close_ns,
             widest_ns: widest.into(),
             between_days_ns: between_days.into(),
         },

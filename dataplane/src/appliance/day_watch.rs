@@ -1,0 +1,190 @@
+//! Asks each live store for the verdict of its last trading day, once a minute, and shows it in the status and as a gauge.
+//!
+//! Never does: decide what is complete, change the health, or let a request or the stop wait for a disk.
+
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::coverage_summary::Summary;
+use super::exit::Failure;
+use crate::config::{self, Config};
+use crate::metrics::last_day::{LastDay, Verdict};
+use crate::metrics::table::{Metric, Sample, Source};
+use crate::store::coverage::{self, AskedDay, Cause, NOT_OVER, Question, Report, Span, State};
+use crate::sys::clock;
+use crate::sys::process::background;
+use crate::units::NANOS_PER_SECOND;
+
+pub(crate) const AGE: Metric = Metric::gauge(
+    "sluice_store_last_day_age_seconds",
+    &["store", "day", "verdict"],
+    "Time since the close of the store's last trading day. The label verdict says whether that day is complete",
+);
+
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_EVERY_NS: i64 = 60 * NANOS_PER_SECOND;
+/// A store has its trading hours only after its writer has begun. So for this long, a failed check is repeated at each look.
+const START_NS: i64 = 30 * NANOS_PER_SECOND;
+/// If a check takes longer, the earlier verdicts no longer count.
+const CHECK_NS_MAX: i64 = 600 * NANOS_PER_SECOND;
+
+pub(super) struct DayWatch {
+    /// The path of each store in `Findings::days`.
+    paths: Vec<PathBuf>,
+    /// Monotonic.
+    started_ns: i64,
+    findings: Mutex<Findings>,
+}
+
+#[derive(Clone)]
+struct Findings {
+    days: Vec<LastDay>,
+    /// The monotonic time at which the present check began.
+    busy_since_ns: Option<i64>,
+}
+
+impl DayWatch {
+    /// The thread ends by itself after the last reference.
+    pub fn start(config: &Config) -> Result<Arc<DayWatch>, Failure> {
+        let stores = config.stores.iter().filter_map(|store| Some((store.path.clone(), unchecked(config, store)?)));
+        let (paths, days): (_, Vec<LastDay>) = stores.unzip();
+        let has_work = days.iter().any(|day| day.verdict == Verdict::Pending);
+        let findings = Mutex::new(Findings { days, busy_since_ns: None });
+        let watch = Arc::new(DayWatch { paths, started_ns: clock::monotonic_ns(), findings });
+
+        if has_work {
+            let weak = Arc::downgrade(&watch);
+            background::spawn("sluice-verdict", move || run(&weak))
+                .map_err(|error| Failure::host(format!("thread for the last day's verdict: {error}")))?;
+        }
+        Ok(watch)
+    }
+
+    fn findings(&self) -> std::sync::MutexGuard<'_, Findings> {
+        self.findings.lock().expect("no thread panics while it holds this lock")
+    }
+
+    /// Judges each store, and returns the monotonic time of the next check.
+    fn check(&self, now_ns: i64) -> i64 {
+        self.findings().busy_since_ns = Some(now_ns);
+        let mut days = self.findings().days.clone();
+        let question = Question { day: Some(AskedDay::Last), ..Question::default() };
+        let mut pause_ns = CHECK_EVERY_NS;
+
+        for (day, path) in days.iter_mut().zip(&self.paths).filter(|(day, _)| day.verdict != Verdict::NoHours) {
+            match coverage::answer(path, &question) {
+                Ok(report) => set_verdict(day, &report),
+                Err(_) if now_ns - self.started_ns < START_NS => pause_ns = 0,
+                Err(error) => set_unknown(day, error.to_string()),
+            }
+        }
+
+        *self.findings() = Findings { days, busy_since_ns: None };
+        clock::monotonic_ns() + pause_ns
+    }
+
+    fn days(&self) -> Vec<LastDay> {
+        let Findings { mut days, busy_since_ns } = self.findings().clone();
+        if busy_since_ns.is_some_and(|since_ns| clock::monotonic_ns() - since_ns > CHECK_NS_MAX) {
+            for day in days.iter_mut().filter(|day| day.verdict != Verdict::NoHours) {
+                set_unknown(day, "a store's disk does not answer".into());
+            }
+        }
+        days
+    }
+}
+
+fn run(watch: &Weak<DayWatch>) {
+    let mut check_at_ns = i64::MIN;
+    loop {
+        clock::sleep(LOOK_EVERY);
+        let Some(watch) = watch.upgrade() else { return };
+        let now_ns = clock::monotonic_ns();
+        if now_ns >= check_at_ns {
+            check_at_ns = watch.check(now_ns);
+        }
+    }
+}
+
+/// `None` for a store of capture files or of raw frames, which has no last day to prove.
+fn unchecked(config: &Config, store: &config::Store) -> Option<LastDay> {
+    let own = config.feeds.iter().filter(|feed| feed.store.as_ref() == Some(&store.name));
+    let feeds = Vec::from_iter(own.filter(|feed| feed.stores_live_messages()));
+    if feeds.is_empty() {
+        return None;
+    }
+
+    let has_hours = feeds.iter().all(|feed| feed.hours.is_some());
+    Some(LastDay {
+        store: store.name.clone(),
+        path: std::path::absolute(&store.path).as_ref().unwrap_or(&store.path).display().to_string(),
+        verdict: if has_hours { Verdict::Pending } else { Verdict::NoHours },
+        day: None,
+        close_ns: None,
+        causes: Vec::new(),
+    })
+}
+
+fn set_verdict(last: &mut LastDay, report: &Report) {
+    // Feeds can have different hours. The day of the earliest one with a fault counts.
+    let faulty = report.channels.iter().filter(|channel| channel.spans.iter().any(is_fault));
+    let day = faulty
+        .filter_map(|channel| channel.day.as_ref())
+        .filter(|day| day.close_ns.is_some())
+        .min_by_key(|day| day.close_ns)
+        .or(report.day.as_ref());
+
+    last.verdict = verdict_of(report);
+    last.day = day.map(|day| day.date.to_string());
+    last.close_ns = day.and_then(|day| day.close_ns);
+    last.causes = Summary::new(report, None).totals().collect();
+}
+
+/// The last known day stays, so its age keeps growing until the alert fires.
+fn set_unknown(last: &mut LastDay, cause: String) {
+    last.verdict = Verdict::Unknown;
+    last.causes = vec![cause];
+}
+
+fn verdict_of(report: &Report) -> Verdict {
+    let close_ns = report.day.as_ref().and_then(|day| day.close_ns);
+    let has_cause = |cause| report.all_spans().any(|span| span.cause == cause);
+    // A store whose oldest files are lost only seems to be new.
+    let is_before_store =
+        close_ns.is_some_and(|close_ns| close_ns <= report.known_from_ns) && !has_cause(Cause::Damaged);
+
+    match report.state {
+        State::Complete if report.is_closed => Verdict::Closed,
+        State::Complete => Verdict::Complete,
+        _ if has_cause(Cause::Pruned) && !report.all_spans().any(is_fault) => Verdict::Pruned,
+        _ if is_before_store => Verdict::BeforeStore,
+        _ if report.all_spans().any(|span| span.detail == NOT_OVER) => Verdict::NotOver,
+        State::NotProved => Verdict::NotProved,
+        State::Incomplete => Verdict::Incomplete,
+    }
+}
+
+fn is_fault(span: &Span) -> bool {
+    span.cause.state() != State::Complete && span.cause != Cause::Pruned
+}
+
+impl Source for DayWatch {
+    fn samples(&self, out: &mut Vec<Sample>) {
+        for LastDay { store, verdict, day, close_ns, .. } in self.days() {
+            let age_ns = match close_ns {
+                Some(close_ns) => clock::utc_ns().saturating_sub(close_ns),
+                None => clock::monotonic_ns() - self.started_ns,
+            };
+            let verdict = json!(verdict);
+            let labels = [&store, day.as_deref().unwrap_or(""), verdict.as_str().expect("a word")];
+            out.push(AGE.sample(&labels, (age_ns.max(0) / NANOS_PER_SECOND) as f64));
+        }
+    }
+
+    fn status(&self) -> (&'static str, Value) {
+        ("last_days", json!(self.days()))
+    }
+}
