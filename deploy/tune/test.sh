@@ -201,6 +201,7 @@ expect_code 2 "--steer without an interface"
 echo 17 >"$nic/usecs"
 run undo
 expect_code 0 "undo"
+tail -n 1 "$work/systemctl.log" | grep -qx -- '--no-block try-restart irqbalance.service'
 expect_line 'left      eth1 rx-usecs: is 17, and not the 8 that was set'
 echo 50 >"$nic/usecs"
 # Choices come back without their brackets: the fake files do not mark them as the kernel does.

@@ -21,6 +21,7 @@ mod clocks;
 mod document;
 mod fit;
 mod judged;
+mod manual;
 mod process;
 mod root;
 
@@ -152,7 +153,9 @@ fn inside(folder: &Path) -> Result<(), String> {
                 Ok(())
             }
             None => {
-                tarball_way(folder, &document, &mut checks).and_then(|()| package_way(folder, &document, &mut checks))
+                manual::follow_guides(folder, &document, &mut checks)?;
+                tarball_way(folder, &document, &mut checks)?;
+                package_way(folder, &document, &mut checks)
             }
         }
     });

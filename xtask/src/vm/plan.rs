@@ -47,7 +47,7 @@ const COMMAND: Trial = trial("`sluice feed gaps --interface`", |service, _| situ
 const STOPPED: Trial = trial("the process stops until its rings are full", |service, _| situations::stopped(service));
 
 /// Further trials on the newest kernel.
-const SITUATIONS: [(Driver, Trial); 17] = [
+const SITUATIONS: [(Driver, Trial); 19] = [
     (Igb, PARTS),
     (Igb, JUDGED),
     (Igb, trial("`idle`: `nap`, and `spin` with `busy_poll`", |service, _| situations::idle_modes(service))),
@@ -57,6 +57,8 @@ const SITUATIONS: [(Driver, Trial); 17] = [
     (Igb, trial("the NIC filters a VLAN or a group", |service, _| situations::filters(service))),
     (Igb, trial("settings that the driver cannot serve", |service, _| situations::refusals(service))),
     (Igb, trial("after `sluice-tune apply`", |service, _| situations::tuned(service))),
+    (Igb, trial("`sluice-tune` restarts beside irqbalance", |service, _| situations::tune_restart(service))),
+    (Igb, trial("the TAI offset and the clock are set", |service, _| situations::clock_is_set(service))),
     (Igb, COMMAND),
     (Igb, trial("`ethtool -L` adds queues", |service, _| situations::more_queues(service))),
     (Igb, trial("an RSS table with one of four queues, which then changes", |service, _| queues::table(service))),

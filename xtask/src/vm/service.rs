@@ -9,7 +9,7 @@ use super::traffic::{self, Exchange, Frame, Messages};
 use crate::shell;
 
 pub const CONFIG: &str = "/etc/sluice/sluice.toml";
-const STORE: &str = "/var/lib/sluice/main";
+pub const STORE: &str = "/var/lib/sluice/main";
 const READ_LOG: &str =
     "journalctl --sync; journalctl --unit=sluice --output=cat --since=@$(cut -c -17 /run/configured)";
 

@@ -1,6 +1,6 @@
 //! Further situations of an operator's day, each on one driver. Each returns its result in a few words.
 
-use super::service::{CONFIG, RING, Service, Setup, ZERO_COPY};
+use super::service::{CONFIG, RING, STORE, Service, Setup, ZERO_COPY};
 use super::traffic::{self, Exchange, Frame};
 use super::trials::{contains, require};
 
@@ -157,6 +157,54 @@ pub fn tuned(service: &mut Service<'_>) -> Result<String, String> {
     let result = service.guest.until(&format!("sluice-tune show {what}")).and_then(|_| complete(service, 1_500));
     service.guest.run("sluice-tune undo")?;
     result
+}
+
+/// The guest has no irqbalance, so a program that only sleeps has its name and its unit.
+pub fn tune_restart(service: &mut Service<'_>) -> Result<String, String> {
+    service.configure(Setup::default())?;
+    let [nic, _] = service.driver.nics();
+    service.guest.run(&format!(
+        "cp /usr/bin/sleep /usr/local/bin/irqbalance
+         printf '[Service]\\nExecStart=/usr/local/bin/irqbalance 1h\\n' >/run/systemd/system/irqbalance.service
+         echo 'ARGS=--interface {nic} --cores 1' >/etc/sluice/tune.env
+         systemctl daemon-reload; systemctl start irqbalance; systemctl start sluice-tune"
+    ))?;
+
+    // systemd would kill a blocked stop after 90 s.
+    service.guest.run("timeout 80 systemctl restart sluice-tune")?;
+    service.guest.until("grep -z BANNED_CPULIST=1 /proc/$(systemctl show --value -p MainPID irqbalance)/environ")?;
+    service.guest.run("systemctl stop sluice-tune; systemctl stop irqbalance")?;
+    Ok("the restart ends, and irqbalance avoids the cores again".into())
+}
+
+/// chrony does both at its first synchronisation after a boot.
+pub fn clock_is_set(service: &mut Service<'_>) -> Result<String, String> {
+    // adjtimex(2) on x86-64, with ADJ_TAI in `modes` and the offset in `constant`.
+    let set_tai = |seconds: u32| {
+        format!("perl -e '$state = pack(q(L x44 q x152), 0x80, {seconds}); syscall(159, $state) >= 0 or die'")
+    };
+    service.start(Setup::default())?;
+    service.guest.run("date --set='+1 hour'; date +%s >/run/before")?;
+
+    // The process cannot see the offset that the kernel has while the frames arrive.
+    let frames = service.exchange.some(1_500);
+    service.expect(&frames)?;
+    service.guest.run(&format!("sleep 1; systemctl kill --signal=STOP sluice; {}", set_tai(37)))?;
+    service.play([&frames, &frames])?;
+    service
+        .guest
+        .run(&format!("sleep 2; date +%s >/run/after; {}; systemctl kill --signal=CONT sluice", set_tai(0)))?;
+    service.received()?;
+
+    let messages = service.finish()?;
+    let query =
+        format!("sluice store query {STORE} --time $(</run/before)..$(</run/after) 2>/dev/null | grep -c ,message,");
+    let on_time = service.guest.attempt(&query)?.1;
+    require(
+        on_time.trim() == messages.to_string(),
+        format!("{} of {messages} messages have the right time", on_time.trim()),
+    )?;
+    Ok("the timestamps follow the clock, and not the offset".into())
 }
 
 /// A command that opens its own sockets, without the service.

@@ -51,7 +51,6 @@ pub fn keeps_the_attachment(root: &Root) -> Result<(), String> {
          exit 1",
     )?;
     same_link(root, &first, "a crash")?;
-    // The message of ExecStartPre= if an XDP program is still attached.
     root.shell("! journalctl --unit=sluice | grep 'XDP program [0-9]* is already attached'")?;
     root.shell("systemctl stop sluice")?;
     if program()?.is_some() {

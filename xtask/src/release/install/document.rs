@@ -1,4 +1,4 @@
-//! The commands in a document: the code blocks marked `sh`, by section.
+//! The commands in a document: the code blocks marked `sh` or `console`, by section.
 
 use std::path::Path;
 
@@ -26,15 +26,19 @@ impl Document {
 }
 
 fn blocks(text: &str) -> Vec<(String, String)> {
-    let (mut blocks, mut heading, mut fence) = (Vec::new(), String::new(), None::<(bool, String)>);
+    let (mut blocks, mut heading, mut fence) = (Vec::new(), String::new(), None::<(&str, String)>);
     for line in text.lines() {
         match (&mut fence, line.strip_prefix("```")) {
-            (None, Some(language)) => fence = Some((language.trim() == "sh", String::new())),
-            (Some((wanted, commands)), Some(_)) => {
-                if *wanted {
+            (None, Some(language)) => fence = Some((language.trim(), String::new())),
+            (Some((language, commands)), Some(_)) => {
+                if matches!(*language, "sh" | "console") {
                     blocks.push((heading.clone(), std::mem::take(commands)));
                 }
                 fence = None;
+            }
+            // The other lines of such a block are output.
+            (Some(("console", commands)), None) => {
+                commands.extend(line.strip_prefix("$ ").or(line.strip_prefix("> ")).map(|typed| format!("{typed}\n")));
             }
             (Some((_, commands)), None) => {
                 commands.push_str(line);

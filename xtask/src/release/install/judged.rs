@@ -136,7 +136,7 @@ fn prepare(root: &Root, Situation { jobs, keys, drop_in, prepare, .. }: &Situati
         "{CLEAN}
          tokens() {{ echo 0123456789abcdef0123 >$1; chmod 640 $1; }}
          printf '%s\\n' '{CORE}{jobs}{keys}' | install -m 640 -g sluice /dev/stdin {CONFIG}
-         printf '%s\\n' '[Unit]' StartLimitIntervalSec=0 '[Service]' Restart=no '{drop_in}' >{DROP_IN}
+         printf '%s\\n' '[Service]' Restart=no '{drop_in}' >{DROP_IN}
          systemctl daemon-reload
          {prepare}"
     ))

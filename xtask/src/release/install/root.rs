@@ -9,7 +9,7 @@ use crate::release::debian;
 use crate::{shell, tools};
 
 /// The folder in which commands start. It contains the package and the tarball.
-const WORK: &str = "/var/tmp";
+pub const WORK: &str = "/var/tmp";
 
 /// With this variable, systemctl changes only files, and ignores what needs a running systemd.
 const OFFLINE: &str = "SYSTEMD_OFFLINE=1";

@@ -31,7 +31,7 @@ leave_site() {
     mv $SITE/former-config $CONFIG
 }
 
-# Removes what the case before has left. The starts of all cases together would reach the unit's limit.
+# Removes what the case before has left.
 begin() {
     rm -rf /var/lib/sluice /data /dev/shm/* $DROP_INS /etc/sluice/*.key /etc/sluice/*token* /run/case
     mkdir -p $DROP_INS /run/case
