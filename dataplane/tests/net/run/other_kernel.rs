@@ -87,7 +87,7 @@ fn stored_times_do_not_depend_on_the_tai_offset() {
 fn the_start_waits_for_a_late_thread_to_give_up_its_capabilities() {
     netns::run(|| {
         let (folder, veth) = (workspace(), Veth::new("v", 1, 1500));
-        let config = Config { sides: vec![&veth.inside], store: "on_seal = ['true']", ..Config::default() };
+        let config = Config { sides: vec![&veth.inside], store: "on_seal = ['/bin/true']", ..Config::default() };
         let library = library(folder.path());
         let run = Run::start_in(folder.path(), &config, &[("LD_PRELOAD", &library), ("SLOW_THREAD", "store-handover")]);
         run.until("it runs", |status| status["health"]["stage"] == "running");

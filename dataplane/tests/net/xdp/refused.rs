@@ -36,11 +36,14 @@ fn sluice_with(object: &[u8], folder: &Path) -> PathBuf {
     let mut program = std::fs::read(env!("CARGO_BIN_EXE_sluice")).expect("readable");
     // `skip_until` is optimised also in a debug build. A comparison at each byte of the program takes seconds.
     let mut rest = &program[..];
-    while !rest.starts_with(&OBJECT[1..]) {
-        assert!(rest.skip_until(OBJECT[0]).expect("in memory") > 0, "the program lacks the object");
+    let mut places = Vec::new();
+    while rest.skip_until(OBJECT[0]).expect("in memory") > 0 {
+        places.extend(rest.starts_with(&OBJECT[1..]).then(|| program.len() - rest.len() - 1));
     }
-    let at = program.len() - rest.len() - 1;
-    program[at..at + OBJECT.len()].copy_from_slice(object);
+
+    // Each crate that loads the object can have its own copy.
+    assert!(!places.is_empty(), "the program lacks the object");
+    places.into_iter().for_each(|at| program[at..at + OBJECT.len()].copy_from_slice(object));
     let path = folder.join("sluice");
     std::fs::write(&path, program).expect("writable");
     std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).expect("ours");
