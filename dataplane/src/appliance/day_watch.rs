@@ -2,7 +2,7 @@
 //!
 //! Never does: decide what is complete, change the health, or let a request or the stop wait for a disk.
 
-use std::path::PathBuf;
+use std::path::Path;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -13,10 +13,12 @@ use super::exit::Failure;
 use crate::config::{self, Config};
 use crate::metrics::last_day::{LastDay, Verdict};
 use crate::metrics::table::{Metric, Sample, Source};
+use crate::store::StoreError;
 use crate::store::coverage::{self, AskedDay, Cause, NOT_OVER, Question, Report, Span, State};
 use crate::sys::clock;
 use crate::sys::process::background;
 use crate::units::NANOS_PER_SECOND;
+use crate::values::day::Day;
 
 pub(crate) const AGE: Metric = Metric::gauge(
     "sluice_store_last_day_age_seconds",
@@ -30,10 +32,12 @@ const CHECK_EVERY_NS: i64 = 60 * NANOS_PER_SECOND;
 const START_NS: i64 = 30 * NANOS_PER_SECOND;
 /// If a check takes longer, the earlier verdicts no longer count.
 const CHECK_NS_MAX: i64 = 600 * NANOS_PER_SECOND;
+/// More than the holidays of the Lunar New Year, with their weekends.
+const CLOSED_DAYS_MAX: i64 = 14;
 
 pub(super) struct DayWatch {
-    /// The path of each store in `Findings::days`.
-    paths: Vec<PathBuf>,
+    /// In the order of `Findings::days`.
+    stores: Vec<config::Store>,
     /// Monotonic.
     started_ns: i64,
     findings: Mutex<Findings>,
@@ -49,11 +53,11 @@ struct Findings {
 impl DayWatch {
     /// The thread ends by itself after the last reference.
     pub fn start(config: &Config) -> Result<Arc<DayWatch>, Failure> {
-        let stores = config.stores.iter().filter_map(|store| Some((store.path.clone(), unchecked(config, store)?)));
-        let (paths, days): (_, Vec<LastDay>) = stores.unzip();
+        let stores = config.stores.iter().filter_map(|store| Some((store.clone(), unchecked(config, store)?)));
+        let (stores, days): (_, Vec<LastDay>) = stores.unzip();
         let has_work = days.iter().any(|day| day.verdict == Verdict::Pending);
         let findings = Mutex::new(Findings { days, busy_since_ns: None });
-        let watch = Arc::new(DayWatch { paths, started_ns: clock::monotonic_ns(), findings });
+        let watch = Arc::new(DayWatch { stores, started_ns: clock::monotonic_ns(), findings });
 
         if has_work {
             let weak = Arc::downgrade(&watch);
@@ -71,12 +75,11 @@ impl DayWatch {
     fn check(&self, now_ns: i64) -> i64 {
         self.findings().busy_since_ns = Some(now_ns);
         let mut days = self.findings().days.clone();
-        let question = Question { day: Some(AskedDay::Last), ..Question::default() };
         let mut pause_ns = CHECK_EVERY_NS;
 
-        for (day, path) in days.iter_mut().zip(&self.paths).filter(|(day, _)| day.verdict != Verdict::NoHours) {
-            match coverage::answer(path, &question) {
-                Ok(report) => set_verdict(day, &report),
+        for (day, store) in days.iter_mut().zip(&self.stores).filter(|(day, _)| day.verdict != Verdict::NoHours) {
+            match judge_last_open_day(&store.path) {
+                Ok(report) => set_verdict(day, &report, store),
                 Err(_) if now_ns - self.started_ns < START_NS => pause_ns = 0,
                 Err(error) => set_unknown(day, error.to_string()),
             }
@@ -128,7 +131,22 @@ fn unchecked(config: &Config, store: &config::Store) -> Option<LastDay> {
     })
 }
 
-fn set_verdict(last: &mut LastDay, report: &Report) {
+/// `--day last` can be a holiday, which must not hide the day before it.
+fn judge_last_open_day(path: &Path) -> Result<Report, StoreError> {
+    let judge = |day| coverage::answer(path, &Question { day: Some(day), ..Question::default() });
+    let last = judge(AskedDay::Last)?;
+    let Some(holiday) = last.day.as_ref().filter(|day| day.close_ns.is_none()) else { return Ok(last) };
+
+    for days_before in 1..=CLOSED_DAYS_MAX {
+        let earlier = judge(AskedDay::Date(Day(holiday.date.0 - days_before)))?;
+        if earlier.day.as_ref().is_some_and(|day| day.close_ns.is_some()) {
+            return Ok(earlier);
+        }
+    }
+    Ok(last)
+}
+
+fn set_verdict(last: &mut LastDay, report: &Report, store: &config::Store) {
     // Feeds can have different hours. The day of the earliest one with a fault counts.
     let faulty = report.channels.iter().filter(|channel| channel.spans.iter().any(is_fault));
     let day = faulty
@@ -137,10 +155,13 @@ fn set_verdict(last: &mut LastDay, report: &Report) {
         .min_by_key(|day| day.close_ns)
         .or(report.day.as_ref());
 
-    last.verdict = verdict_of(report);
+    last.verdict = verdict_of(report, store);
     last.day = day.map(|day| day.date.to_string());
     last.close_ns = day.and_then(|day| day.close_ns);
     last.causes = Summary::new(report, None).totals().collect();
+    if last.verdict == Verdict::NotOver && report.state != State::Incomplete {
+        last.causes.clear();
+    }
 }
 
 /// The last known day stays, so its age keeps growing until the alert fires.
@@ -149,17 +170,22 @@ fn set_unknown(last: &mut LastDay, cause: String) {
     last.causes = vec![cause];
 }
 
-fn verdict_of(report: &Report) -> Verdict {
+fn verdict_of(report: &Report, store: &config::Store) -> Verdict {
     let close_ns = report.day.as_ref().and_then(|day| day.close_ns);
     let has_cause = |cause| report.all_spans().any(|span| span.cause == cause);
     // A store whose oldest files are lost only seems to be new.
-    let is_before_store =
-        close_ns.is_some_and(|close_ns| close_ns <= report.known_from_ns) && !has_cause(Cause::Damaged);
+    let is_before_store = close_ns.is_some_and(|close_ns| close_ns <= report.known_from_ns)
+        && !has_cause(Cause::Damaged)
+        && !has_cause(Cause::Pruned);
+    // The judge also takes it for pruning if a user deletes the oldest files.
+    let has_retention = store.retain.0 > 0 || store.free_min.0 > 0 || !store.retain_age.0.is_zero();
 
     match report.state {
         State::Complete if report.is_closed => Verdict::Closed,
         State::Complete => Verdict::Complete,
-        _ if has_cause(Cause::Pruned) && !report.all_spans().any(is_fault) => Verdict::Pruned,
+        _ if has_retention && has_cause(Cause::Pruned) && report.all_spans().all(can_follow_from_pruning) => {
+            Verdict::Pruned
+        }
         _ if is_before_store => Verdict::BeforeStore,
         _ if report.all_spans().any(|span| span.detail == NOT_OVER) => Verdict::NotOver,
         State::NotProved => Verdict::NotProved,
@@ -169,6 +195,15 @@ fn verdict_of(report: &Report) -> Verdict {
 
 fn is_fault(span: &Span) -> bool {
     span.cause.state() != State::Complete && span.cause != Cause::Pruned
+}
+
+/// Retention can delete the start of a run, all of its trading hours, or the packet that proves a pause.
+fn can_follow_from_pruning(span: &Span) -> bool {
+    match span.cause {
+        Cause::NotProved | Cause::LateStart => true,
+        Cause::EndMissing => span.stream.is_none(),
+        _ => !is_fault(span),
+    }
 }
 
 impl Source for DayWatch {

@@ -167,7 +167,7 @@ fn causes(error: &dyn Error) -> String {
     if text.contains("UnknownIssuer") {
         format!("{text}; give the certificate of its authority with --ca")
     } else if text.contains("BadSignature") {
-        format!("{text}; if its certificate was renewed, give the new one with --ca")
+        format!("{text}; if a certificate was renewed, the server and --ca must both have the new one")
     } else {
         text
     }

@@ -18,11 +18,13 @@ from schedules import FRIDAY, MONDAY, TUESDAY, WEDNESDAY
 from trial import FAILURES, Faults
 from two_hosts import Site
 from venues import SECOND
-from week import MINUTE
+from week import HOUR, MINUTE
 
 # Both lines are dead after the close, so only the missing end mark shows the loss.
 EVENING = Incident("lines-evening", Cause.LINES, ((TUESDAY, "16:30"), (TUESDAY, "23:00")))
 MORNING_FEEDS = ("moldudp64",)
+# With this first pause, a wait in vain moves the clock by less than half an hour.
+PAUSE_SECONDS = 0.1
 GAUGE = re.compile(r"^sluice_store_last_day_age_seconds{(.*)} (\S+)$", re.MULTILINE)
 
 
@@ -36,7 +38,7 @@ class Mornings:
     """A host that loses Tuesday's evening, and one that has it."""
 
     def __init__(self, feed: str, cleanup: ExitStack, keep: Path | None) -> None:
-        scenario = Scenario(FEEDS[feed], EVENING.days, [EVENING])
+        scenario = Scenario(FEEDS[feed], (MONDAY, TUESDAY), [EVENING])
         self._feed = scenario.feed
 
         def store(name: str) -> Store:
@@ -50,6 +52,7 @@ class Mornings:
 
         self._site = ReportingSite("victim", "", store("victim"), list(filter(scenario.reaches_victim, scenario.sent)))
         self._host = self._site.store.host
+        self._now_ns = 0
 
     def play(self) -> Iterator[Breach]:
         """Look at each place that shows the verdict, at each of its stages."""
@@ -63,8 +66,8 @@ class Mornings:
         yield from self._reports(TUESDAY, is_complete=False)
 
         # A restart clears the counters, but not the verdict.
-        self._site.stop()
-        self._site.start()
+        hours = self._site.store.scenario.hours()
+        self._site.restart_with(hours=hours._replace(closed=(str(self._feed.date(WEDNESDAY)),)))
         yield from self._look((WEDNESDAY, "02:00"), TUESDAY, "incomplete")
         self._host.run("stat", "sluice.toml", "--check")
 
@@ -72,21 +75,30 @@ class Mornings:
         yield from self._look((WEDNESDAY, "02:04"), TUESDAY, "complete")
         yield from self._reports(TUESDAY, is_complete=True)
 
+        # Wednesday is a holiday now. Then retention takes Tuesday's trading hours, and leaves its repaired evening.
+        yield from self._look((WEDNESDAY, "17:00"), TUESDAY, "complete")
+        self._site.restart_with(retains_all=False, retain_seconds=23 * HOUR // SECOND)
+        yield from self._look((WEDNESDAY, "17:30"), TUESDAY, "pruned")
+
+        # Without retention, nobody has asked for that.
+        self._site.restart_with(retains_all=True)
+        yield from self._look((WEDNESDAY, "17:40"), TUESDAY, "incomplete")
+
     def _look(self, moment: tuple[int, str], day: int, verdict: str) -> Iterator[Breach]:
         date = str(self._feed.date(day))
-        now_ns = self._feed.at(*moment)
-        # A check that ran during the first step is older than a minute after the second.
-        self._site.play_until(now_ns - 2 * MINUTE)
-        self._site.play_until(now_ns)
+        self._now_ns = max(self._now_ns, self._feed.at(*moment))
 
         def has_verdict() -> bool:
+            # The store is judged once in a minute of its clock.
+            self._now_ns += MINUTE
+            self._site.play_until(self._now_ns)
             days = json.loads(get(PORT, "/status")[1]).get("last_days", ())
             return [(last["day"], last["verdict"]) for last in days] == [(date, verdict)]
 
-        wait(f"the status calls {date} {verdict}", has_verdict)
+        wait(f"the status calls {date} {verdict}", has_verdict, PAUSE_SECONDS)
 
         ((labels, age),) = GAUGE.findall(get(PORT, "/metrics")[1].decode())
-        is_age_right = abs(float(age) * SECOND - (now_ns - self._feed.at(day, CLOSE))) < 3 * MINUTE
+        is_age_right = abs(float(age) * SECOND - (self._now_ns - self._feed.at(day, CLOSE))) < 3 * MINUTE
         if f'verdict="{verdict}"' not in labels or not is_age_right:
             yield "the gauge differs from the status", f"{moment}: {labels} {age}"
 

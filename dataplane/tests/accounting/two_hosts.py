@@ -14,7 +14,7 @@ from contextlib import ExitStack
 from dataclasses import replace
 from enum import Enum, auto
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from answer import Breach
 from capture import STORE
@@ -142,6 +142,12 @@ class Site:
         self._capture.start()
         self._server = serve(self.store.host, STORE)
 
+    def restart_with(self, **changes: Any) -> None:  # noqa: ANN401
+        """Restart with other settings."""
+        self.stop()
+        self._capture.settings = replace(self._capture.settings, **changes)
+        self.start()
+
     def replace_disk(self) -> None:
         """Delete the store."""
         shutil.rmtree(self.store.host.folder / STORE)
@@ -149,10 +155,8 @@ class Site:
 
     def add_channel(self) -> None:
         """Restart with the feed's last channel at the top of the configuration."""
-        self.stop()
         self.store.channels = (self.store.scenario.channels[-1], *self.store.channels)
-        self._capture.settings = replace(self._capture.settings, channels=tuple(self.store.channels))
-        self.start()
+        self.restart_with(channels=tuple(self.store.channels))
 
 
 class Step(Enum):

@@ -10,6 +10,7 @@ mod plan;
 mod storing;
 mod text;
 mod traffic;
+mod user;
 
 use std::fs::File;
 use std::io::{ErrorKind, Write};
@@ -20,7 +21,6 @@ use self::notes::Notes;
 use self::plan::Plan;
 use self::traffic::Traffic;
 use super::{Exit, Failure, Outcome};
-use crate::appliance::directories::{self, SERVICE_USER};
 use crate::appliance::explain::rate;
 use crate::appliance::output::{self, clean};
 use crate::appliance::preflight;
@@ -28,7 +28,6 @@ use crate::cli::input_flags::NamedGroups;
 use crate::offline::inputs::is_pipe;
 use crate::offline::protocol::nothing::{Nothing, quoted};
 use crate::offline::protocol::{self, Transport};
-use crate::sys::process::privilege;
 use crate::units::counted;
 use crate::{config, values};
 
@@ -81,7 +80,7 @@ pub(super) fn run(args: Args) -> Outcome {
     let plan = Plan::new(channels, &host, traffic.peak_rate, store, &mut notes)?;
     let draft = parse(&text::sections(&plan, &host, &[]))?;
     let rate = text::rate(&rate::limits(&draft));
-    let process = if suits_service_user(&draft) { text::process(SERVICE_USER) } else { String::new() };
+    let process = user::choose(&draft).as_deref().map(text::process).unwrap_or_default();
     let storing = storing::choose(draft, &plan, &host, traffic.peak_bytes, &mut notes);
     let text = text::head(&files, &rate, &notes) + &process + &text::sections(&plan, &host, &storing);
     let warnings = check(&text, &plan)?;
@@ -97,11 +96,6 @@ pub(super) fn run(args: Args) -> Outcome {
         None => eprint!("Save this text as site.toml, or use --out. {}", next_commands(&plan, "site.toml")),
     }
     Ok(if traffic.is_complete { Exit::Done } else { Exit::Damage })
-}
-
-/// Whether this host has the user of the service, and that user can write the stores.
-fn suits_service_user(config: &config::Config) -> bool {
-    privilege::identity(SERVICE_USER, None).is_ok_and(|user| directories::look(config, Some(&user)).denied.is_empty())
 }
 
 fn check_paths(files: &[String], out: Option<&Path>) -> Result<(), Failure> {

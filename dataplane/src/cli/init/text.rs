@@ -97,7 +97,7 @@ pub fn head(files: &[String], rate: &str, notes: &Notes) -> String {
 
 pub fn process(user: &str) -> String {
     let mut text = Text("\n[process]\n".into());
-    text.key("user", &string(user), "\"sudo sluice run\" changes to this user, so the service can continue its store");
+    text.key("user", &string(user), "\"sudo sluice run\" changes to this user, who then owns the store");
     text.0
 }
 

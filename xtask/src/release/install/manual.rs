@@ -12,6 +12,9 @@ use crate::shell;
 
 const ZONE: &str = "/usr/share/zoneinfo/America/New_York";
 
+/// Some hosts let a container lock only 8 MiB, whatever its unit says.
+const MAY_LOCK: &str = "[Service]\nCapabilityBoundingSet=CAP_IPC_LOCK\nAmbientCapabilities=CAP_IPC_LOCK\n";
+
 /// Plays the first packets of the sample's feed on line A, while `sudo sluice run` captures.
 const FIRST_CAPTURE: &str = "
 sluice feed generate --protocol tops --messages 100 --out few.pcapng
@@ -27,6 +30,12 @@ const NIGHTLY_JOB: &str = "
 eventually 'journalctl --unit=sluice-serve@iex-tp | grep serving'
 systemctl start sluice-repair@iex-tp || journalctl --unit=sluice-repair@iex-tp
 test $(systemctl show --property=ExecMainStatus --value sluice-repair@iex-tp) = 1";
+
+/// The job has a new certificate, and the server still has the old one.
+const HALF_RENEWED: &str = "
+cp serve.crt /etc/sluice
+systemctl start sluice-repair@iex-tp || true
+eventually 'journalctl --unit=sluice-repair@iex-tp | grep renewed'";
 
 /// needrestart evaluates the file as Perl, and matches each key of `override_rc` with the name of a unit.
 const NOTHING_RESTARTS: &str = r#"
@@ -45,6 +54,7 @@ pub fn follow_guides(folder: &Path, install: &Document, checks: &mut Checks) -> 
     root.program("/usr/local/bin/sudo", "#!/bin/sh\nexec \"$@\"\n")?;
     shell::write(&root.path("/etc/hosts"), "127.0.0.1 localhost ny1 ny2\n")?;
     shell::quiet(shell::command("install").args(["-D", "-m644", ZONE]).arg(root.path(ZONE)))?;
+    shell::write(&root.path("/etc/systemd/system/sluice.service.d/container.conf"), MAY_LOCK)?;
     let _booted = Booted::start(&mut root)?;
     let on_this_host = |block: &str| {
         shell::quiet(shell::command("sh").current_dir(root.path(WORK)).args(["-euc", &block.replace("sudo ", "")]))
@@ -69,6 +79,8 @@ pub fn follow_guides(folder: &Path, install: &Document, checks: &mut Checks) -> 
     on_this_host(two_hosts.blocks("Serve each store")?[0])?;
     checks.hold("the steps of two-hosts.md", root.shell(two_hosts.blocks("Run it every night")?[0]))?;
     checks.hold("the nightly job reaches its source", root.shell(NIGHTLY_JOB))?;
+    on_this_host(two_hosts.blocks("Serve each store")?[0])?;
+    checks.hold("the job names a renewed certificate", root.shell(HALF_RENEWED))?;
 
     follow(&root, install, &["Removing"], checks)?;
     checks.hold("the removal stops and disables each unit", root.shell(NOTHING_RUNS))?;

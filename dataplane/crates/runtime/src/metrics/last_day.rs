@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
     Complete,
-    /// A holiday.
+    /// The market has been closed for weeks.
     Closed,
     /// The market has closed, but the feed's end mark can still arrive.
     NotOver,
@@ -15,7 +15,7 @@ pub enum Verdict {
     Incomplete,
     /// The store began after the day's close.
     BeforeStore,
-    /// Retention has deleted some of the day, and the rest lacks nothing.
+    /// Retention has deleted some of the day, and the rest shows no loss.
     Pruned,
     /// A feed of the store has no trading hours.
     NoHours,

@@ -34,6 +34,7 @@ fn row(last: &LastDay) -> Row {
     match last.verdict {
         Verdict::Complete => calm(&format!("{date} is complete"), ""),
         Verdict::Closed => calm(&format!("{date} was no trading day"), ""),
+        Verdict::NotOver if !causes.is_empty() => calm(&format!("{date} is not over, but lacks messages"), &causes),
         Verdict::NotOver => calm(&format!("{date} is not over"), "the feed's end mark can still arrive"),
         Verdict::BeforeStore => calm(&format!("{date} was not captured"), "the store began after its close"),
         Verdict::Pruned => calm(&format!("{date} is pruned"), "check the archive, or raise the limits of retention"),

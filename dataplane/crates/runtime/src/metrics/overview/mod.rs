@@ -97,13 +97,19 @@ impl Answer {
 
 /// The overview of a status at the time `now_ns` (UTC).
 pub(crate) fn of(status: &Value, losses: &[Dated], now_ns: i64) -> Value {
+    let day = day::answer(status);
+    let mut lost = losses::answer(losses, now_ns);
+    if lost.level == Level::Good && day.as_ref().is_some_and(|day| day.level > Level::Good) {
+        lost.answer = "No loss was counted today, but see the last trading day.".into();
+    }
+
     let answers = [
-        Some(losses::answer(losses, now_ns)),
+        Some(lost),
         sides::answer(status),
         groups::answer(status),
         followers::answer(status, losses, now_ns),
         disk::answer(status),
-        day::answer(status),
+        day,
         losses::earlier(losses, now_ns),
     ];
     let answers: Vec<Answer> = answers.into_iter().flatten().collect();

@@ -55,7 +55,7 @@ pub struct DayRange {
     pub date: Day,
     /// `None` if the day has no session.
     pub times_ns: Option<(i64, i64)>,
-    /// The end of its trading hours, if it has any.
+    /// The end of its trading hours. `None` without hours, and on a holiday.
     #[serde(skip)]
     pub close_ns: Option<i64>,
     /// The earliest start and the latest end that this day can have. The exact times depend on the runs of the days

@@ -144,6 +144,7 @@
     at("coverage").hidden = true;
     at("files").replaceChildren();
     at("rows").replaceChildren();
+    if (asked.has("time") && asked.has("day")) return tell("Fill in either the capture times or the trading day.", true);
     try {
       const query = new URLSearchParams([...selection, ["format", "jsonl"], ["numbers", "text"], ["limit", limit], ["fields", !isTable]]);
       const answer = await fetch(`records?${query}`, { signal, cache: "no-store", headers });

@@ -112,7 +112,7 @@ impl ChannelDay {
 
     fn close_ns(&self) -> Option<i64> {
         let Basis::Hours(hours) = &self.basis else { return None };
-        Some(hours.trading_times().hull()?.to_ns)
+        Some(hours.open.hull()?.to_ns)
     }
 
     pub(super) fn report(&self) -> DayRange {
