@@ -75,12 +75,14 @@ class Mornings:
         yield from self._look((WEDNESDAY, "02:04"), TUESDAY, "complete")
         yield from self._reports(TUESDAY, is_complete=True)
 
-        # Wednesday is a holiday now. Then retention takes Tuesday's trading hours, and leaves its repaired evening.
+        # Wednesday is a holiday now.
         yield from self._look((WEDNESDAY, "17:00"), TUESDAY, "complete")
+
+        # Only the repaired evening stays. That is a loss, unless the store has a limit of retention.
+        for segment in sorted((self._host.folder / STORE).glob("*.tri"))[:-1]:
+            segment.unlink()
         self._site.restart_with(retains_all=False, retain_seconds=23 * HOUR // SECOND)
         yield from self._look((WEDNESDAY, "17:30"), TUESDAY, "pruned")
-
-        # Without retention, nobody has asked for that.
         self._site.restart_with(retains_all=True)
         yield from self._look((WEDNESDAY, "17:40"), TUESDAY, "incomplete")
 

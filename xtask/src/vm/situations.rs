@@ -172,7 +172,7 @@ pub fn tune_restart(service: &mut Service<'_>) -> Result<String, String> {
 
     // systemd would kill a blocked stop after 90 s.
     service.guest.run("timeout 80 systemctl restart sluice-tune")?;
-    service.guest.until("grep -z BANNED_CPULIST=1 /proc/$(systemctl show --value -p MainPID irqbalance)/environ")?;
+    service.guest.until("grep -qz BANNED_CPULIST=1 /proc/$(systemctl show --value -p MainPID irqbalance)/environ")?;
     service.guest.run("systemctl stop sluice-tune; systemctl stop irqbalance")?;
     Ok("the restart ends, and irqbalance avoids the cores again".into())
 }
