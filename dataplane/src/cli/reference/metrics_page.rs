@@ -101,6 +101,8 @@ mod tests {
         "version",
         "window",
         "destination",
+        "day",
+        "verdict",
     ];
 
     #[test]

@@ -98,9 +98,10 @@ fn a_tuned_host_has_no_findings() {
 #[test]
 fn every_rule_finds_something_somewhere() {
     let all: Vec<(String, Level)> = HOSTS.iter().flat_map(|name| levels(&files(name))).collect();
-    // The first only informs; the others are tried below.
+    // The first two only inform; the others are tried below.
     let elsewhere = [
         "kernel.capabilities",
+        "clock.tai_offset",
         "frame.gro",
         "kernel.af_xdp",
         "kernel.version",

@@ -142,6 +142,7 @@ fn the_metrics_endpoint_matches_the_table() {
             "sluice_capture_group_",
             "sluice_capture_side_weak",
             "sluice_capture_nic_clock_",
+            "sluice_store_last_day_",
         ];
         let expected = table.iter().filter(|metric| !live.iter().any(|prefix| metric.name.starts_with(prefix)));
         // Only real ledgers have a close time. The tests of a history check it.
