@@ -1,16 +1,18 @@
 //! The privileges of `sluice run`. It opens everything with privileges, and gives up all of them before it is ready
 //! (docs/decisions.md#privileges).
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::{directories, log};
 use crate::appliance::exit::Failure;
 use crate::config::Config;
+use crate::sys::clock;
 use crate::sys::process::privilege;
 use crate::sys::process::privilege::Identity;
+use crate::units::NANOS_PER_SECOND;
 
 /// Each thread gives up its capabilities when it first runs. On a busy host, it can wait long for a CPU.
-const THREADS_START_MAX: Duration = Duration::from_secs(20);
+const THREADS_START_NS_MAX: i64 = 20 * NANOS_PER_SECOND;
 const LOOK_EVERY: Duration = Duration::from_millis(1);
 
 /// Changes to the user of the configuration, and keeps the capabilities that are needed to open everything. Call it before any thread
@@ -66,17 +68,17 @@ pub fn give_up(config: &Config) -> Result<(), Failure> {
 }
 
 fn wait_for_other_threads() -> Result<(), Failure> {
-    let began = Instant::now();
+    let began_ns = clock::monotonic_ns();
     loop {
         let left = privilege::left().map_err(|error| Failure::host(format!("/proc/self/task: {error}")))?;
         let Some(thread) = left.first() else { return Ok(()) };
-        if began.elapsed() > THREADS_START_MAX {
+        if clock::monotonic_ns() - began_ns > THREADS_START_NS_MAX {
             return Err(Failure::host(format!(
                 "thread \"{}\" still has capabilities {:#x}: this is a bug; please report it",
                 thread.thread, thread.capabilities
             )));
         }
-        std::thread::sleep(LOOK_EVERY);
+        clock::sleep(LOOK_EVERY);
     }
 }
 

@@ -373,6 +373,8 @@ fn a_full_disk_under_load_loses_only_the_reported_messages_and_all_jobs_continue
         let verified = crate::appliance::output(directory, &["store", "verify", "store"]);
         assert_eq!(verified.status.code(), Some(3), "the store lacks records");
         done(directory, &["ledger", "export", "ledgers", "--out", "dump"]);
+        // Retention keeps two seconds of ledgers, so on a busy host it can pass that one before the stop.
+        let durable = durable.max(report["ledger"]["oldest"].as_u64().expect("a sequence"));
         let kept = directory.join(format!("dump/ledger-{durable}.xdr"));
         assert!(kept.exists(), "ledger {durable} was durable");
     });

@@ -376,7 +376,7 @@ fn root_does_not_start_with_a_store_below_the_closed_directory_of_another_user()
             assert!(!state.join("store").exists(), "no folder of root stays behind");
         }
 
-        done(&state, &["feed", "generate", "--messages", "100", "--out", "day.pcapng"]);
+        done(&state, &["feed", "generate", "--protocol", "tops", "--messages", "100", "--out", "day.pcapng"]);
         let written = done(&state, &["init", "day.pcapng", "--interface", &veth.inside, "--store", "store"]);
         assert!(written.contains("[process]\nuser = \"nobody\""), "{written}");
     });

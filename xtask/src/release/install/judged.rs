@@ -167,7 +167,7 @@ fn by_hand(root: &Root) -> Result<(), String> {
     prepare(root, &ledgers("", "data_dir = \"/var/lib/sluice/judged\"", Works))?;
     root.shell("systemctl start sluice; systemctl stop sluice")?;
     let [check, doctor, own_check, own_doctor] = answers(root, "--as caller")?;
-    [check, doctor].iter().try_for_each(|answer| answer.is(Some("run sluice as user sluice")))?;
+    [check, doctor].iter().try_for_each(|answer| answer.is(Some("set user = \"sluice\"")))?;
     [own_check, own_doctor].iter().try_for_each(|answer| answer.is(None))?;
     root.shell(&format!(
         "status=0; sluice run {CONFIG} --for 1s || status=$?; test $status = 4
