@@ -33,7 +33,7 @@ pub mod process_lock;
 pub mod random;
 #[cfg(feature = "ring")]
 pub mod shared_memory;
-#[cfg(feature = "ledger")]
+#[cfg(any(feature = "capture", feature = "ledger"))]
 pub mod wait;
 pub mod xdp;
 
