@@ -298,6 +298,13 @@ async function manyStreams(browser) {
   report.streams[8].groups = ["239.7.7.7:5000", null];
   await page.fill("#filter", "239.7.7.7");
   await rows(1);
+  // The feed with a fault is first. Its sides keep their configured order, although the second one is worse.
+  const sides = status.overview.answers.find(({ topic }) => topic === "sides");
+  status.capture.feeds = [["deep", "A", "B"], ["tops", "main", "backup"]].map(([feed, ...names]) => ({ ...status.capture.feeds[0], feed, sides: names }));
+  sides.rows = ["tops side backup", "deep side A", "deep side B", "tops side main"].map((subject, at) => ({ ...sides.rows[0], subject, level: at ? "good" : "warn" }));
+  await until("the sides are in order", async () => {
+    assert.deepEqual(await page.locator("#sides li > strong").allTextContents(), ["tops side main", "tops side backup", "deep side A", "deep side B"]);
+  });
   assert.deepEqual(wrong, []);
   await context.close();
   console.log("ok 100 streams");

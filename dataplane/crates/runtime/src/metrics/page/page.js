@@ -126,12 +126,21 @@
     return make("li", { "data-level": level }, ...facts, advice.length ? make("dl", {}, ...advice) : "");
   }
 
+  // The status has the worst row first. The feeds keep that order, but the sides of a feed stay in their configured order: A, then B.
+  function inSideOrder(rows, feeds) {
+    const subjects = feeds.map(({ feed, sides }) => list(sides).map((side) => `${feed} side ${side}`));
+    const ofSameFeed = ({ subject }) => subjects.find((own) => own.includes(subject)) ?? [subject];
+    const order = rows.flatMap(ofSameFeed);
+    return [...rows].sort((a, b) => order.indexOf(a.subject) - order.indexOf(b.subject));
+  }
+
   // A card has its rows, or without rows its answer. It is left out if the verdict or the table of groups says the same.
-  function answers({ overview, last_days: lastDays }) {
+  function answers(status) {
+    const { overview, last_days: lastDays } = status;
     const isDayProved = list(lastDays).every(({ verdict }) => verdict === "complete" || verdict === "closed");
     for (const topic of TOPICS) {
       const found = list(overview.answers).find((answer) => answer.topic === topic);
-      const rows = list(found?.rows);
+      const rows = topic === "sides" ? inSideOrder(list(found?.rows), feedsOf(status)) : list(found?.rows);
       const isShown = found && (rows.length || topic === "followers" || (topic === "losses" && overview.level !== "good"));
       // Only a proved day is green.
       const isNeutral = (level) => topic === "earlier" || (topic === "day" && level === "good" && !isDayProved);
