@@ -446,13 +446,18 @@ async function manySpans(browser) {
   const causes = ["damaged", "lost_on_this_host", "not_running", "lost_on_all_sides", "import_not_ended", "pruned", "silent"];
   const span = (cause, from, to) => ({ cause, from_ns: from * 1e9, to_ns: to * 1e9, stream: markup, first: 1, last: null, messages: null, detail: markup });
   const channels = Array.from({ length: 100 }, (_, at) => ({ channel: `${markup}${at}`, groups: markup, spans: [span("complete", 0, 2e4)] }));
+  // A channel with groups, one whose groups are unknown, and one without a stream.
+  const groups = "A=239.1.1.1:30001 B=239.1.1.2:30001";
+  [{ groups }, { groups: "" }, { groups, channel: groups }].forEach((names, at) => Object.assign(channels[at], names));
   channels[77].spans = Array.from({ length: 2e4 }, (_, at) => span(at % 2 ? "complete" : causes[Math.floor(at / 3000)], at, at + 1));
   const totals = causes.map((cause) => ({ cause, name: cause, total: "many", next_step: "none" }));
   const json = { state: "incomplete", complete: false, end_proved: true, verdict: "Incomplete", times_ns: [0, 2e13], warnings: [markup], spans: [], channels, causes: totals };
   const { context, page, wrong } = await open(browser, 360, "dark");
   await page.route((to) => to.pathname === "/coverage", (route) => route.fulfill({ json }));
   await page.goto(`${url}?limit=1`);
-  assert.equal(await page.textContent("#coverage .name"), `${markup}77`);
+  assert.equal(await page.textContent("#coverage .session"), `${markup}77`);
+  const names = await page.$$eval("#coverage .name", (all) => all.slice(0, 4).map((node) => [...node.childNodes].map((child) => child.textContent)));
+  assert.deepEqual(names, [[markup, `${markup}77`], [groups, `${markup}0`], [`${markup}1`], [groups]]);
   await page.locator("#coverage").screenshot({ path: path.join(shots, "page-coverage-phone.png") });
   await page.click("#coverage summary");
   await page.waitForSelector("text=and 19900 more ranges");

@@ -64,9 +64,11 @@ function timeLine(report, link) {
 
   function channelRow({ channel, groups, spans, named }) {
     const words = make("span", { class: named[0] < COMPLETE ? "words fault" : "words" }, named.map((rank) => states[rank].name).join(", "));
-    const name = make("span", { class: "name" }, channel);
+    // Operators know a channel by its groups. A store can lack them, and a channel without a stream has no other name.
+    const session = groups && groups !== channel ? [make("span", { class: "session dim" }, channel)] : [];
+    const name = make("span", { class: "name" }, groups || channel, ...session);
     const row = make("details", {}, make("summary", { class: "lane" }, name, bar(paint([...commonCells], spans)), words));
-    row.addEventListener("toggle", () => row.append(make("p", { class: "dim" }, groups), ...spanTable([...report.spans, ...spans])), { once: true });
+    row.addEventListener("toggle", () => row.append(...spanTable([...report.spans, ...spans])), { once: true });
     return row;
   }
 
