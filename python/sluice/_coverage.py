@@ -111,7 +111,7 @@ def coverage(
 ) -> Coverage:
     """Judge a store or captures, as `sluice PATH` does. The other arguments are those of `Store.coverage`.
 
-    path: a store, a capture, several captures of one feed, or their folder.
+    path: a store, a capture, several captures of one feed, or their folder with its subfolders.
     protocol: for captures, as `--protocol`. None finds it out.
 
     Captures need the program `sluice`, in this Python environment or in PATH.

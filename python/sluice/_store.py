@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import itertools
 import os
 import threading
 from collections.abc import Iterable, Iterator
@@ -148,6 +149,13 @@ class Query:
         ]
 
 
+def _has_capture_name(path: str) -> bool:
+    """Whether a file, or one of the first files below a folder, is named like a capture."""
+    below = (name for _, _, names in os.walk(path) for name in names)
+    names = [os.path.basename(path)] if os.path.isfile(path) else itertools.islice(below, 1000)
+    return any(".pcap" in name for name in names)
+
+
 class Store:
     """A store: the folder that a capture writes, or one `.tri` file."""
 
@@ -161,11 +169,13 @@ class Store:
         except (OSError, ValueError) as error:
             if not os.path.exists(self._path) and os.strerror(errno.ENOENT) in str(error):
                 raise FileNotFoundError(str(error)) from None
-            if not (os.path.isfile(self._path) and ".pcap" in os.path.basename(self._path)):
+            is_no_store = os.path.isfile(self._path) or isinstance(error, FileNotFoundError)
+            if not (is_no_store and _has_capture_name(self._path)):
                 raise
             command = f"sluice feed arbitrate {self._shown} --out DIR"
             advice = f'"{command}" makes a store of it, and sluice.coverage(path) checks it'
-            raise type(error)(f"{self._shown} is a capture: {advice}") from error
+            kind = "a folder of captures" if os.path.isdir(self._path) else "a capture"
+            raise type(error)(f"{self._shown} is {kind}: {advice}") from error
         self._times = reading.times
         self._streams = [
             Stream(key, messages, *(sequences or (None, None)))

@@ -39,6 +39,18 @@ class Verdicts(Case):
         self.store = self.folder / "a"
         run("feed", "arbitrate", self.capture, "--out", self.store)
 
+    def test_a_folder_of_captures_can_have_subfolders(self) -> None:
+        vendor = self.folder / "vendor"
+        (vendor / "20240315").mkdir(parents=True)
+        (vendor / "20240315/a.pcap").symlink_to(self.capture)
+        self.assertEqual(sluice.coverage(vendor).missing, sluice.coverage(self.capture).missing)
+
+        # A store beside the dates is neither read nor taken for the whole folder.
+        self.store.rename(vendor / "own")
+        self.assertEqual(sluice.coverage(vendor).missing, sluice.coverage(self.capture).missing)
+        with self.assertRaisesRegex(FileNotFoundError, "is a folder of captures: .*feed arbitrate"):
+            sluice.store(vendor)
+
     def test_each_question_has_the_answer_of_the_command(self) -> None:
         hours = self.folder / "hours.toml"
         hours.write_text("[feed.hours]\nzone = 'UTC'\nopen = ['Mon-Fri 13:30-13:00']")

@@ -3,25 +3,26 @@
 //! Never does: decide what is complete. The command, the store's page and the daily report show these words.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, UNIX_EPOCH};
 
 use serde::Serialize;
 
-use crate::metrics::refused::Refused;
-use crate::store::coverage::{Cause, HOW_TO_GIVE_HOURS, NEEDS_HOURS, NOT_OVER, Report, Span, State};
+use super::coverage_advice::{self, REPAIR, Subject};
+use super::coverage_times::{is_known, range_text};
+use crate::store::coverage::{Cause, NO_CAPTURE, Report, Span, State};
 use crate::units::counted;
 
 /// Most spans of one cause, and most warnings, in the text. With these, a bad day of 100 channels fits on a screen.
 const LINES_MAX: usize = 5;
 /// Most complete channels that get a line each.
 const CHANNELS_MAX: usize = 8;
-const REPAIR: &str = "\"sluice store repair STORE SOURCE\" adds the messages from another host or a capture";
 
 /// A report with its totals.
 #[derive(Serialize)]
 pub(crate) struct Summary<'a> {
     #[serde(flatten)]
     report: &'a Report,
+    #[serde(skip)]
+    subject: Subject,
     verdict: String,
     /// The part of the asked time that is proved, or that the spans cover.
     times_ns: Option<(i64, i64)>,
@@ -42,6 +43,10 @@ struct CauseTotal<'a> {
 
 impl<'a> Summary<'a> {
     pub fn new(report: &'a Report, asked: Option<(i64, i64)>) -> Summary<'a> {
+        Summary::about(Subject::Store, report, asked)
+    }
+
+    pub fn about(subject: Subject, report: &'a Report, asked: Option<(i64, i64)>) -> Summary<'a> {
         let of_channels =
             report.channels.iter().flat_map(|channel| channel.spans.iter().map(|span| (Some(&*channel.channel), span)));
         let all = report.spans.iter().map(|span| (None, span)).chain(of_channels);
@@ -53,8 +58,9 @@ impl<'a> Summary<'a> {
         for (channel, span) in all.filter(|(_, span)| span.cause != Cause::Complete) {
             by_cause.entry(span.cause).or_default().push((channel, span));
         }
-        let causes = by_cause.into_iter().map(|(cause, spans)| CauseTotal::new(cause, spans, report)).collect();
-        let mut summary = Summary { report, verdict: String::new(), times_ns, causes };
+        let causes =
+            by_cause.into_iter().map(|(cause, spans)| CauseTotal::new(cause, spans, report, subject)).collect();
+        let mut summary = Summary { report, subject, verdict: String::new(), times_ns, causes };
         summary.verdict = summary.verdict();
         summary
     }
@@ -111,8 +117,8 @@ impl<'a> Summary<'a> {
         let mut lines = Vec::from_iter(self.report.proved_ns.map(cut));
         for CauseTotal { name, total, next_step, spans, .. } in &self.causes {
             lines.push(format!("{name}: {total}"));
-            lines.extend(spans.iter().take(LINES_MAX).map(|(channel, span)| span_line(*channel, span)));
-            lines.extend(more_line(spans.len(), "more range"));
+            lines.extend(spans.iter().take(LINES_MAX).map(|(channel, span)| span_line(*channel, span, name)));
+            lines.extend(self.more_line(spans.len(), "more range"));
             lines.push(format!("  next: {next_step}"));
         }
         lines.extend(self.complete_lines());
@@ -123,7 +129,13 @@ impl<'a> Summary<'a> {
 
     pub fn warning_lines(&self) -> impl Iterator<Item = String> {
         let lines = self.report.warnings.iter().take(LINES_MAX).map(|warning| format!("warning: {warning}"));
-        lines.chain(more_line(self.report.warnings.len(), "more warning"))
+        lines.chain(self.more_line(self.report.warnings.len(), "more warning"))
+    }
+
+    fn more_line(&self, count: usize, unit: &str) -> Option<String> {
+        let more = count.checked_sub(LINES_MAX).filter(|more| *more > 0)?;
+        let how = if self.subject == Subject::Store { "\"sluice store coverage --json\"" } else { "--json" };
+        Some(format!("  and {}: {how} lists all", counted(more as u64, unit)))
     }
 
     /// The channels that lack nothing.
@@ -149,7 +161,12 @@ impl<'a> Summary<'a> {
 
 impl<'a> CauseTotal<'a> {
     /// The spans of one channel are next to each other.
-    fn new(cause: Cause, mut spans: Vec<(Option<&'a str>, &'a Span)>, report: &Report) -> CauseTotal<'a> {
+    fn new(
+        cause: Cause,
+        mut spans: Vec<(Option<&'a str>, &'a Span)>,
+        report: &Report,
+        subject: Subject,
+    ) -> CauseTotal<'a> {
         let mut total = counted(spans.len() as u64, "range");
         if spans.iter().all(|(channel, _)| channel.is_some()) {
             total += &format!(" in {}", counted(spans.chunk_by(|a, b| a.0 == b.0).count() as u64, "channel"));
@@ -159,14 +176,17 @@ impl<'a> CauseTotal<'a> {
             total += &format!(", {bound}{}", counted(messages, "message"));
         }
         spans.sort_by_key(|(_, span)| span.from_ns);
-        let details = Vec::from_iter(spans.iter().map(|(_, span)| span.detail.as_str()));
-        let mut next_step = next_step(cause, &details, report.day.is_some());
+        let own = Vec::from_iter(spans.iter().map(|(_, span)| *span));
+        let mut next_step = coverage_advice::next_step(cause, &own, report, subject);
         if let Some(date) = report.cut_date.filter(|_| cause.state() != State::Complete) {
             next_step = format!(
                 "this UTC date cuts through a session: check the trading day with --day {date}. If that fails too: {next_step}"
             );
         }
-        CauseTotal { cause, name: cause.text(), total, next_step, spans }
+
+        // Another program has written the captures.
+        let name = if (subject, cause) == (Subject::Captures, Cause::NotRunning) { NO_CAPTURE } else { cause.text() };
+        CauseTotal { cause, name, total, next_step, spans }
     }
 }
 
@@ -188,58 +208,12 @@ pub(crate) fn state_text(state: State, has_harm: bool) -> &'static str {
     }
 }
 
-/// `details` are those of the cause's spans. `is_day`: the question is for a trading day.
-fn next_step(cause: Cause, details: &[&str], is_day: bool) -> String {
-    let if_closed = match is_day {
-        true => "if the feed was closed then, add that time to closed in [feed.hours]",
-        false => "if the feed was closed then, check a trading day with --day, or give its hours with --time",
-    };
-    let is_refusal = |detail: &&str| Refused::ALL.iter().any(|refused| detail.ends_with(refused.text()));
-    match cause {
-        Cause::Complete => String::new(),
-        Cause::Damaged => {
-            "\"sluice store verify\" names the files. Restore lost segments from a copy, or import them again".into()
-        }
-        Cause::LostOnThisHost => format!("check the disk's space and speed, or a recorded ring's size. {REPAIR}"),
-        Cause::NotRunning => format!("{if_closed}. Otherwise {REPAIR}"),
-        Cause::LostOnAllSides => format!("check the network and the NIC's drops. {REPAIR}"),
-        Cause::LateStart => format!("{REPAIR}. To check only the trading hours, give them with --time"),
-        Cause::EndMissing if !details.iter().any(|detail| detail.ends_with("end mark")) => {
-            format!("{if_closed}. Otherwise {REPAIR}")
-        }
-        Cause::EndMissing => format!(
-            "{REPAIR}. If this venue never sends an end mark, as Cboe One, describe its protocol without end and end_message: \
-             see \"Describe your own feed\" in feeds.md"
-        ),
-        Cause::NotProved if details.contains(&NEEDS_HOURS) => HOW_TO_GIVE_HOURS.into(),
-        Cause::NotProved if details.iter().all(|detail| *detail == NOT_OVER) => {
-            "messages can still arrive until the time shown, so check again then. If the market has closed, the feed's end mark \
-             has not arrived: run \"sluice stat\" on the capture host".into()
-        }
-        Cause::NotProved => format!("{if_closed}. Otherwise check the lines: {REPAIR}"),
-        Cause::ImportNotEnded => "run the same import again. It adds only what is missing".into(),
-        Cause::Pruned => {
-            "\"sluice store restore\" fetches this range from the archive. To keep more, raise retain or retain_age"
-                .into()
-        }
-        Cause::Silent if details.iter().any(is_refusal) => {
-            "look at the unplaced packets with \"sluice store export --unplaced\". For other ranges, check the joins"
-                .into()
-        }
-        Cause::Silent => "the exchange may have sent nothing. If it has sent, check the groups and their joins".into(),
-    }
-}
-
 fn lacks(spans: &[Span]) -> bool {
     spans.iter().any(|span| span.cause.is_incomplete())
 }
 
 fn is_proved(spans: &[Span]) -> bool {
     spans.iter().all(|span| span.cause.state() == State::Complete)
-}
-
-fn is_known(ns: i64) -> bool {
-    (0..i64::MAX).contains(&ns)
 }
 
 /// The earliest and the latest known time of the spans, within the asked time.
@@ -249,34 +223,15 @@ fn times_of<'a>(spans: impl Iterator<Item = &'a Span>, asked: Option<(i64, i64)>
     ends.filter(|ns| is_known(*ns)).map(|ns| (ns, ns)).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)))
 }
 
-/// Two times as `--time` takes them. An unknown end is left out.
-pub(crate) fn range_text((from, to): (i64, i64)) -> String {
-    let text = |ns: i64| {
-        let time = is_known(ns).then(|| UNIX_EPOCH + Duration::from_nanos(ns as u64));
-        time.map_or(String::new(), |time| humantime::format_rfc3339_millis(time).to_string().replace('Z', ""))
-    };
-    let (from, to) = (text(from), text(to));
-    match to.split_once('T') {
-        Some((day, time)) if from.starts_with(day) => format!("{from}..{time}"),
-        None if from.is_empty() => "at any time".into(),
-        _ => format!("{from}..{to}"),
-    }
-}
-
-fn span_line(channel: Option<&str>, span: &Span) -> String {
+fn span_line(channel: Option<&str>, span: &Span, cause: &str) -> String {
     let name = span.stream.as_deref().or(channel).unwrap_or("all channels");
     let mut line = format!("  {}  {name}", range_text((span.from_ns, span.to_ns)));
     if span.first.or(span.last).is_some() {
         let [first, last] = [span.first, span.last].map(|end| end.map_or(String::new(), |end| end.to_string()));
         line += &format!("  {first}..{last}");
     }
-    if !span.detail.is_empty() {
+    if !span.detail.is_empty() && span.detail != cause {
         line += &format!("  {}", span.detail);
     }
     line
-}
-
-fn more_line(count: usize, unit: &str) -> Option<String> {
-    let more = count.checked_sub(LINES_MAX).filter(|more| *more > 0)?;
-    Some(format!("  and {}: \"sluice store coverage --json\" lists all", counted(more as u64, unit)))
 }

@@ -3,7 +3,9 @@
 //! Never does: read a frame or a record.
 
 mod channel_keys;
+pub(crate) mod coverage_advice;
 pub(crate) mod coverage_summary;
+pub(crate) mod coverage_times;
 pub mod daily_report;
 pub(crate) mod day_watch;
 pub(crate) mod delivery;

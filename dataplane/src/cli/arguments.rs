@@ -4,17 +4,26 @@ use std::error::Error as _;
 use std::ffi::OsString;
 use std::net::AddrParseError;
 use std::num::{ParseFloatError, ParseIntError};
+use std::path::Path;
+use std::sync::OnceLock;
 
 use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{Arg, Command, CommandFactory, Error, FromArgMatches};
+use clap::parser::ValueSource;
+use clap::{Arg, ArgMatches, Command, CommandFactory, Error, FromArgMatches};
 
 use super::{Program, help, next_step};
+use crate::offline::folder::common_folder;
+use crate::offline::path_kind::Kind;
+use crate::units::quoted;
 use crate::values;
 use crate::wire::url_secrets::without_secrets;
 
 /// Characters into which word processors and web pages change `--`.
 const TYPOGRAPHIC: [char; 3] = ['\u{2013}', '\u{2014}', '\u{2212}'];
+
+/// The arguments of the command that runs, for [`typed`].
+static MATCHES: OnceLock<ArgMatches> = OnceLock::new();
 
 /// Parses the arguments of this process. Ends it with a message when they are wrong.
 pub(super) fn parse(version: &'static str) -> Program {
@@ -52,7 +61,24 @@ pub(super) fn parsed(given: &[OsString], version: &'static str) -> Result<Progra
     }
     let mut command = in_any_case(help::command().version(version));
     let matches = command.try_get_matches_from_mut(given)?;
-    Program::from_arg_matches(&matches).map_err(|error| error.format(&mut command))
+    let program = Program::from_arg_matches(&matches).map_err(|error| error.format(&mut command))?;
+    MATCHES.get_or_init(|| matches);
+    Ok(program)
+}
+
+/// These flags of the running command as the user has typed them, to repeat them in a suggested command. Each has a space before it.
+/// `fields` are their names in the command's `Args`.
+pub(super) fn typed(fields: &[&str]) -> String {
+    let innermost = std::iter::successors(MATCHES.get(), |matches| Some(matches.subcommand()?.1)).last();
+    let Some(matches) = innermost else { return String::new() };
+
+    let mut flags = String::new();
+    for field in fields.iter().filter(|field| matches.value_source(field) == Some(ValueSource::CommandLine)) {
+        for value in matches.get_raw(field).into_iter().flatten() {
+            flags += &format!(" --{} {}", field.replace('_', "-"), quoted(&value.to_string_lossy()));
+        }
+    }
+    flags
 }
 
 /// Gives each long flag its two dashes. Also adds them to a word that is not a flag, so that the error names it and the nearest flag.
@@ -155,7 +181,8 @@ fn text_of(error: &Error, kind: ContextKind) -> Option<&str> {
 
 /// Adds advice to an error that has none.
 fn with_example(given: &[OsString], mut error: Error) -> Error {
-    let tip = example(&error).map(String::from).or_else(|| full_command(&error)).or_else(|| other_flag(given, &error));
+    let tip = example(&error).map(String::from).or_else(|| full_command(&error));
+    let tip = tip.or_else(|| their_folder(given, &error)).or_else(|| other_flag(given, &error));
     if let Some(tip) = tip {
         // A name that only looks similar would lead away from the advice.
         error.remove(ContextKind::SuggestedArg);
@@ -179,6 +206,23 @@ fn example(error: &Error) -> Option<&'static str> {
         true => "write an address and a port, such as 239.255.0.1:7401",
         false => "write an address, such as 10.0.0.5",
     })
+}
+
+/// The next step for more captures than the command takes, as a pattern of the shell gives them.
+fn their_folder(given: &[OsString], error: &Error) -> Option<String> {
+    let surplus = text_of(error, ContextKind::InvalidArg).filter(|_| error.kind() == ErrorKind::UnknownArgument)?;
+    if Kind::of(Path::new(surplus)) != Some(Kind::Capture) {
+        return None;
+    }
+
+    // The pattern's first files were accepted, and all of them stand in a row.
+    let is_capture = |word: &&OsString| Kind::of(Path::new(word)) == Some(Kind::Capture);
+    let (before, after) = given.split_at(given.iter().position(|word| word == surplus)?);
+    let after = after.iter().take_while(|word| Path::new(word).exists());
+    let paths = Vec::from_iter(before.iter().rev().take_while(is_capture).chain(after));
+
+    let folder = common_folder(&paths).map(|folder| format!(": {}", quoted(&folder.to_string_lossy())));
+    Some(format!("to read several captures as one, give their folder{}", folder.unwrap_or_default()))
 }
 
 /// The next step for a flag that this command does not have.

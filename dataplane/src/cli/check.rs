@@ -16,7 +16,7 @@ use crate::appliance::{explain, output};
 use crate::config::{self, Config, Finding};
 use crate::metrics::fields::counted;
 use crate::needs::Links;
-use crate::offline::path_kind;
+use crate::offline::{folder, path_kind};
 
 /// Arguments of `sluice check`.
 #[derive(clap::Args, Debug)]
@@ -59,7 +59,8 @@ pub(super) fn run_flags(Flags { args, start: given }: Flags) -> Outcome {
     let path = from_stdin(args.config.unwrap_or_default());
     let start = start_flag::start(given, &path)?;
     let loaded = start.load(&path);
-    if loaded.is_err() && !args.json {
+    // A directory such as `.` often has a capture somewhere, but the user has only forgotten the file's name.
+    if loaded.is_err() && !args.json && !folder::has_captures(&path) {
         path_kind::refuse_others(&path, "a configuration", &[path_kind::Kind::Directory])?;
     }
     let config = match loaded {

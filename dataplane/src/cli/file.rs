@@ -6,7 +6,8 @@ use std::path::Path;
 use clap::CommandFactory;
 
 use super::Program;
-use crate::offline::path_kind::{has_capture_name, has_captures, is_segment};
+use crate::offline::folder::{has_capture_name, has_captures};
+use crate::offline::own_files::is_segment;
 use crate::values::is_archive_url;
 
 /// Puts the command before a path: `store coverage` for a store, `check` for a configuration, and `feed gaps` for all else.

@@ -31,7 +31,7 @@ pub struct TrailerArg {
 /// `--pair` and `--resent`.
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct NamedGroups {
-    /// The groups of line A and line B of one channel: 224.0.31.1:14310,224.0.32.1:15310. Give it once for each channel.
+    /// The groups of side A and side B of one channel: 224.0.31.1:14310,224.0.32.1:15310. Give it once for each channel.
     ///
     /// Without it, the contents of the packets show which groups belong together.
     #[arg(long, value_name = "GROUP_A,GROUP_B", value_parser = pair)]

@@ -63,16 +63,16 @@ enum Noun {
     Doctor(doctor::Flags),
     /// Print the ethtool commands that send each group to a receive queue on the core of its arbiter. Changes nothing.
     Steer(steer::Args),
-    /// Show the counters of a running process.
+    /// Show whether a running process is healthy, and what it has received and lost.
     Stat(stat::Flags),
     /// Print the data-quality report of a day, for each feed.
     Report(report::Args),
-    /// Watch a running process in this terminal: rates, counters, lines, stores, rings, ledgers, health.
+    /// Watch a running process in this terminal: rates, counters, sides, stores, rings, ledgers, health.
     Top(top::Args),
     /// Check, merge, decode and play captures of data feeds.
     #[command(subcommand)]
     Feed(feed::Command),
-    /// Show, search, verify, export and prune a store, and write its tables.
+    /// Show, search, verify, repair, export and prune a store, and write its tables.
     #[command(subcommand)]
     Store(store::Command),
     /// Serve, mirror, show and test shared-memory rings.

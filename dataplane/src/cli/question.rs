@@ -22,7 +22,8 @@ pub(crate) struct DayArgs {
     /// Take the trading hours from the [feed.hours] of this file, and not from the store.
     ///
     /// Each channel uses the hours of the feed that lists its group. If the file contains only one feed, all channels use its hours.
-    /// The file needs no other setting.
+    /// The file needs no other setting. Its `quiet` counts as --quiet-group does. A folder, or several captures, must have each other
+    /// channel that the file lists for their feed.
     #[arg(long, value_name = "SITE.toml", value_parser = site_hours)]
     pub hours: Option<SiteHours>,
 }
@@ -42,8 +43,8 @@ pub(crate) struct QuestionArgs {
     /// Leave a channel out of the verdict, such as a retired one. Give its name or one of its groups. You can repeat this flag.
     #[arg(long, value_name = "NAME")]
     without: Vec<String>,
-    /// Do not report the silence of this group, for example a snapshot group that rarely sends. Its gaps still count as losses. You can
-    /// repeat this flag.
+    /// Ask no proof of this group's silence, its restarts or its end. Use it for a group that rarely sends, or that counts from 1 in each
+    /// loop, as snapshot groups do. Its gaps still count as losses. You can repeat this flag.
     #[arg(long, value_name = "ADDRESS:PORT", value_parser = values::socket)]
     quiet_group: Vec<SocketAddr>,
 }

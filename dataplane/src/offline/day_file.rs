@@ -232,7 +232,7 @@ pub(crate) fn store(path: &Path, out: &Path, zstd: i32) -> Result<Stored, Failur
     }
     let mut settings = SyncSettings::default();
     // The disk works during the import. Otherwise the seal of a segment would wait for all its bytes.
-    if !super::path_kind::is_segment(out) {
+    if !super::own_files::is_segment(out) {
         settings.sync = SyncPolicy::Interval(SYNC_EVERY_NS);
     }
     if zstd > 0 {

@@ -2,27 +2,38 @@
 //!
 //! After an error, damage or a signal, all packets read before still count. [`Inputs`] reports what is missing.
 
-use std::collections::HashSet;
+use std::cell::OnceCell;
+use std::cmp::Reverse;
+use std::collections::{BinaryHeap, HashSet};
+use std::net::SocketAddr;
 
 pub use super::capture_file::is_pipe;
 use super::capture_file::{CaptureFile, FileDamage, has_cpus, print_damage};
+use super::file_clock::{self, FileClock, OtherClock};
+use super::folder::CaptureList;
+use super::protocol::Transport;
 use super::segments::{self, PROGRESS_PACKETS};
 use super::{Exit, Failure};
 use crate::appliance::import_inputs::ImportInputs;
 use crate::capture::source::file::cursor::{Cursor, Skipped};
-use crate::capture::source::file::{FilePacket, SourceError};
+use crate::capture::source::file::{FilePacket, FileSource, SourceError};
 use crate::capture::source::times::WrongTimes;
 use crate::config::Trailer;
 use crate::feed::recognise::Sample;
-use crate::sys::process::stop;
+use crate::sys::process::{privilege, stop};
 use crate::units::NANOS_PER_SECOND;
 use crate::wire::packet;
 use crate::wire::packet::trailer::TrailerFaults;
 
 /// Most files that are open at the same time. A later file waits until another one ends.
-const OPEN_MAX: usize = 64;
-/// The first frames of a pipe, which show its protocol.
-const PIPED_FRAMES: u64 = 1_000;
+/// OPRA has 192 groups, and a recorder's next file can begin before the last one has ended.
+const OPEN_MAX: usize = 512;
+/// Most open files that get a thread to read ahead. Each thread has 2 MiB of buffers.
+const THREADS_MAX: usize = 64;
+/// The first frames of a file, which show its protocol and its groups.
+const FIRST_FRAMES: u64 = 1_000;
+/// A file's clock is compared with the venue's in so many first frames, and then once for each step of the progress bar.
+const CLOCK_FRAMES: u64 = 64;
 /// A timestamp that differs more than this from the two before it does not change the order of the files.
 const WILD_NS: i64 = 3_600 * NANOS_PER_SECOND;
 
@@ -43,9 +54,12 @@ pub struct Inputs {
     pub faults: Vec<(String, TrailerFaults)>,
     /// The name and the first datagrams of each pipe.
     pub piped: Vec<(String, Vec<Sample>)>,
+    /// The most files that have covered the same time.
+    pub parallel_files: usize,
     /// Files without a byte.
     empty: Vec<String>,
     times: WrongTimes,
+    other_clocks: Vec<OtherClock>,
     /// A file was read later than its time, because too many were open.
     has_waited: bool,
 }
@@ -72,14 +86,11 @@ impl Inputs {
         if self.complete() { Exit::Done } else { Exit::Damage }
     }
 
-    /// Reports on standard error the order and the faults of the files.
+    /// Reports on standard error the faults of the files.
     pub fn report_files(&self) {
-        if let Some(order) = &self.reordered {
-            eprintln!("sluice: the files are read in the order of their first timestamps: {}", listed(order));
-        }
         if self.has_waited {
             eprintln!(
-                "sluice: more than {OPEN_MAX} files cover the same time, so some were read out of order: merge them first"
+                "sluice: more than {OPEN_MAX} files cover the same time, so some were read out of order: give a part of the channels at a time"
             );
         }
         if !self.empty.is_empty() {
@@ -90,6 +101,9 @@ impl Inputs {
         }
         if let Some(line) = self.times.line() {
             eprintln!("sluice: {line}");
+        }
+        if let Some(line) = file_clock::warning(&self.other_clocks) {
+            eprintln!("sluice: warning: {line}");
         }
         self.faults.iter().for_each(|(file, faults)| segments::print_trailer(file, faults));
         print_damage(&self.damage);
@@ -112,33 +126,28 @@ pub struct Packet<'a> {
     pub packet: FilePacket<'a>,
     /// The position of the file on the command line.
     pub file: usize,
-    /// Files that cover the same time have different lanes.
+    /// Files that have a group at the same time have different lanes.
     pub lane: u32,
 }
 
-/// Reads every packet of `files`.
-pub fn read(files: &[String], take: &mut dyn FnMut(Packet<'_>)) -> Result<Inputs, Failure> {
-    read_timed(files, None, take)
-}
-
-/// As [`read`], with the times that a tap or a switch wrote into the frames.
+/// Opens files for a caller that takes their packets one by one. From now on, a signal ends the input.
+///
+/// With a `trailer`, the frames get the times that a tap or a switch wrote into them.
 ///
 /// # Errors
-/// As [`read`].
-pub fn read_timed(
-    files: &[String],
-    trailer: Option<Trailer>,
-    take: &mut dyn FnMut(Packet<'_>),
-) -> Result<Inputs, Failure> {
-    Ok(open(files, trailer)?.run(take))
-}
-
-/// Opens files for a caller that takes their packets one by one.
-///
-/// # Errors
-/// As [`read`].
-pub fn open(files: &[String], trailer: Option<Trailer>) -> Result<Merge, Failure> {
+/// No file can be read.
+pub fn open(files: &CaptureList, trailer: Option<Trailer>) -> Result<Merge, Failure> {
     super::listen_for_stop()?;
+    open_without_signals(files, trailer)
+}
+
+/// As [`open`], for a command that has no use for a part of its input. It handles signals itself.
+pub fn open_without_signals(files: &CaptureList, trailer: Option<Trailer>) -> Result<Merge, Failure> {
+    // The usual soft limit of 1,024 descriptors is too low for two inputs.
+    if files.len() > 1 {
+        privilege::raise_descriptor_limit();
+    }
+
     let mut inputs = Inputs::default();
     let mut first_failure = None;
     let mut waiting = Vec::new();
@@ -172,10 +181,12 @@ pub fn open(files: &[String], trailer: Option<Trailer>) -> Result<Merge, Failure
     Ok(Merge {
         waiting: waiting.into_iter(),
         open: Vec::new(),
+        order: BinaryHeap::new(),
         current: None,
         is_alone: false,
         reads_ahead: has_cpus(2),
         trailer,
+        clock_protocol: None,
         inputs,
         bar,
         read: 0,
@@ -199,7 +210,7 @@ struct Waiting {
     first_ns: Option<i64>,
     bytes: Option<u64>,
     /// Already open, if it cannot be opened twice.
-    open: Option<Open>,
+    open: Option<Box<Open>>,
 }
 
 impl Waiting {
@@ -216,7 +227,7 @@ impl Waiting {
         }
         // With a thousand files, most are closed again.
         let keep = !several || is_pipe(name);
-        Ok(Waiting { name: name.to_string(), place, first_ns, bytes, open: keep.then_some(open) })
+        Ok(Waiting { name: name.to_string(), place, first_ns, bytes, open: keep.then(|| Box::new(open)) })
     }
 }
 
@@ -229,6 +240,20 @@ struct Open {
     last_ns: i64,
     times: WrongTimes,
     samples: Vec<Sample>,
+    clock: Option<FileClock>,
+    /// The number of the next packet that is a sample.
+    next_sample: u64,
+    /// Those of its first frames. `None` if they are unknown.
+    groups: OnceCell<Option<HashSet<SocketAddr>>>,
+}
+
+/// The place of an open file among the others. The order of the fields is that of the packets.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Turn {
+    now_ns: i64,
+    place: usize,
+    /// The index among the open files.
+    at: usize,
 }
 
 impl Open {
@@ -242,28 +267,68 @@ impl Open {
             last_ns: i64::MIN,
             times: WrongTimes::default(),
             samples: Vec::new(),
+            clock: None,
+            next_sample: 0,
+            groups: OnceCell::new(),
         })
     }
 
+    fn turn(&self, at: usize) -> Reverse<Turn> {
+        Reverse(Turn { now_ns: self.now_ns, place: self.place, at })
+    }
+
+    /// Whether each packet is still a sample.
     fn is_sampled(&self) -> bool {
-        self.file.pipe && self.file.source.packets() <= PIPED_FRAMES
+        self.file.source.packets() <= if self.file.pipe { FIRST_FRAMES } else { CLOCK_FRAMES }
     }
 
     /// Reads the next packet.
     fn advance(&mut self) {
         self.file.advance();
-        if self.is_sampled()
-            && let Some(head) = self.file.head()
-        {
-            self.samples.extend(packet::udp(head.data, head.link).map(|view| Sample::of(&view, head.capture_ns)));
+        if self.file.source.packets() >= self.next_sample {
+            self.sample();
         }
         if let Some(head) = self.file.head().filter(|head| head.stamped) {
-            self.clock(head.capture_ns);
+            self.set_time(head.capture_ns);
         }
     }
 
+    #[cold]
+    fn sample(&mut self) {
+        let Some(head) = self.file.head() else { return };
+        if let Some(clock) = &mut self.clock {
+            clock.note(&head);
+        }
+
+        if !self.is_sampled() {
+            self.next_sample = self.file.source.packets() + PROGRESS_PACKETS;
+        } else if self.file.pipe {
+            self.samples.extend(packet::udp(head.data, head.link).map(|view| Sample::of(&view, head.capture_ns)));
+        }
+    }
+
+    /// The destinations of the first frames. They are read separately, so a pipe has none.
+    fn groups(&self) -> Option<&HashSet<SocketAddr>> {
+        let read = || {
+            let mut source = (!self.file.pipe).then(|| FileSource::open(self.file.source.name()))?.ok()?;
+            let mut groups = HashSet::new();
+            while source.packets() < FIRST_FRAMES
+                && let Ok(Some(frame)) = source.next()
+            {
+                groups.extend(packet::udp_or_cut(frame.data, frame.link).map(|datagram| datagram.view.to()));
+            }
+            Some(groups)
+        };
+        self.groups.get_or_init(read).as_ref()
+    }
+
+    /// Whether both files can have copies of one packet.
+    fn shares_group(&self, other: &Open) -> bool {
+        self.groups().zip(other.groups()).is_none_or(|(own, theirs)| !own.is_disjoint(theirs))
+    }
+
     /// Updates the time of the file. A single wrong timestamp does not change it.
-    fn clock(&mut self, capture_ns: i64) {
+    fn set_time(&mut self, capture_ns: i64) {
         let far = |from: i64| from != i64::MIN && capture_ns.abs_diff(from) > WILD_NS as u64;
         if !far(self.now_ns) || !far(self.last_ns) {
             self.now_ns = capture_ns;
@@ -276,6 +341,8 @@ impl Open {
 pub struct Merge {
     waiting: std::vec::IntoIter<Waiting>,
     open: Vec<Open>,
+    /// The open files, with the earliest on top. Only that one advances, so only its time can be out of date.
+    order: BinaryHeap<Reverse<Turn>>,
     /// The open file of [`Merge::head`].
     current: Option<usize>,
     /// That file is the last one.
@@ -283,6 +350,8 @@ pub struct Merge {
     /// Each large file gets a thread that reads and decompresses it.
     pub reads_ahead: bool,
     trailer: Option<Trailer>,
+    /// The protocol by whose send times the clock of each file is checked.
+    clock_protocol: Option<Transport>,
     inputs: Inputs,
     bar: indicatif::ProgressBar,
     /// Compressed bytes of files that have ended.
@@ -290,6 +359,11 @@ pub struct Merge {
 }
 
 impl Merge {
+    /// Makes the result warn of files whose clock is far from the venue's.
+    pub fn checking_clocks(self, protocol: Transport) -> Merge {
+        Merge { clock_protocol: Some(protocol), ..self }
+    }
+
     /// Reads every packet.
     pub fn run(mut self, mut take: impl FnMut(Packet<'_>)) -> Inputs {
         while let Some(at) = self.earliest() {
@@ -308,9 +382,13 @@ impl Merge {
 
     /// The open file with the earliest packet. Opens files when their time comes.
     fn earliest(&mut self) -> Option<usize> {
+        if let Some(mut top) = self.order.peek_mut() {
+            top.0.now_ns = self.open[top.0.at].now_ns;
+        }
+
         while !self.inputs.interrupted {
             let next_ns = self.waiting.as_slice().first().map(|file| file.first_ns.unwrap_or(i64::MIN));
-            let earliest = (0..self.open.len()).min_by_key(|at| (self.open[*at].now_ns, self.open[*at].place));
+            let earliest = self.order.peek().map(|top| top.0.at);
             match (earliest, next_ns) {
                 (Some(at), Some(next_ns)) if self.open[at].now_ns <= next_ns || self.open.len() >= OPEN_MAX => {
                     self.inputs.has_waited |= self.open[at].now_ns > next_ns && next_ns > i64::MIN;
@@ -360,8 +438,12 @@ impl Merge {
 
     /// A cursor at the current packet, while no other file covers the same time.
     pub fn cursor(&self) -> Option<Cursor<'_>> {
-        let ([Open { file, .. }], false) = (&self.open[..], self.inputs.interrupted) else { return None };
-        let mut cursor = file.source.cursor(&self.head()?)?;
+        let ([open], false) = (&self.open[..], self.inputs.interrupted) else { return None };
+        if open.clock.is_some() && open.file.source.packets() < CLOCK_FRAMES {
+            return None;
+        }
+
+        let mut cursor = open.file.source.cursor(&self.head()?)?;
         cursor.until_ns = self.waiting.as_slice().first().map_or(Some(i64::MAX), |next| next.first_ns)?;
         Some(cursor)
     }
@@ -410,8 +492,8 @@ impl Merge {
 
     /// Closes the files.
     pub fn finish(mut self) -> Inputs {
-        for at in (0..self.open.len()).rev() {
-            self.end(at);
+        while let Some(last) = self.open.pop() {
+            self.close(last);
         }
         self.bar.finish_and_clear();
         self.inputs
@@ -420,27 +502,33 @@ impl Merge {
     /// Opens the next file, and reads its first packet.
     fn begin(&mut self) {
         let Some(file) = self.waiting.next() else { return };
-        let opened = file.open.map_or_else(|| Open::new(&file.name, file.place, self.trailer), Ok);
-        match opened {
-            Ok(mut open) => {
-                let lanes = 0..=self.open.len() as u32;
-                open.lane = lanes.into_iter().find(|lane| self.open.iter().all(|open| open.lane != *lane)).unwrap_or(0);
-                if self.reads_ahead {
-                    open.file.source.read_ahead();
-                }
-                if open.file.head().is_none() {
-                    open.advance();
-                }
-                self.open.push(open);
-                if self.open.last().is_some_and(|open| open.file.head().is_none()) {
-                    self.end(self.open.len() - 1);
-                }
-            }
-            Err(error) => self.inputs.unread.push(Unread { file: file.name, why: error.to_string() }),
+        let mut open = match file.open.map_or_else(|| Open::new(&file.name, file.place, self.trailer), |open| Ok(*open))
+        {
+            Ok(open) => open,
+            Err(error) => return self.inputs.unread.push(Unread { file: file.name, why: error.to_string() }),
+        };
+
+        // If each open file had its own lane, a group would change lanes whenever a recorder begins its next files.
+        let taken =
+            HashSet::<u32>::from_iter(self.open.iter().filter(|own| own.shares_group(&open)).map(|own| own.lane));
+        open.lane = (0..).find(|lane| !taken.contains(lane)).expect("few lanes are taken");
+        open.clock = self.clock_protocol.map(FileClock::new);
+        if self.reads_ahead && self.open.len() < THREADS_MAX {
+            open.file.source.read_ahead();
         }
+
+        if open.file.head().is_none() {
+            open.advance();
+        }
+        if open.file.head().is_none() {
+            return self.close(open);
+        }
+        self.order.push(open.turn(self.open.len()));
+        self.open.push(open);
+        self.inputs.parallel_files = self.inputs.parallel_files.max(self.open.len());
     }
 
-    /// Passes on the next packet, and reads more. If this file is `alone`, it reads to its end.
+    /// Passes on the next packet, and reads more. If this file is `alone`, it also passes on some thousand further ones.
     /// Returns `false` if the file has ended.
     fn go_on(&mut self, at: usize, alone: bool, take: &mut impl FnMut(Packet<'_>)) -> bool {
         let open = &mut self.open[at];
@@ -449,29 +537,26 @@ impl Merge {
             open.times.note(&head);
             (*take)(Packet { packet: head, file, lane });
         }
-        if !alone {
-            open.advance();
-            if open.file.source.packets().is_multiple_of(PROGRESS_PACKETS) {
-                self.show_progress(at);
-            }
-            return self.open[at].file.head().is_some() && !self.inputs.interrupted;
-        }
+
         let Open { file: capture, times, .. } = open;
-        while capture.each(
-            PROGRESS_PACKETS,
-            #[inline(always)]
-            |packet| {
-                times.note(&packet);
-                (*take)(Packet { packet, file, lane });
-            },
-        ) {
-            self.bar.set_position(self.read + capture.source.progress().0);
-            if !capture.pipe && stop::asked() {
-                self.inputs.interrupted = true;
-                break;
-            }
+        let has_ended = alone
+            && !capture.each(
+                PROGRESS_PACKETS,
+                #[inline(always)]
+                |packet| {
+                    times.note(&packet);
+                    (*take)(Packet { packet, file, lane });
+                },
+            );
+        if has_ended {
+            return false;
         }
-        false
+
+        open.advance();
+        if alone || open.file.source.packets().is_multiple_of(PROGRESS_PACKETS) {
+            self.show_progress(at);
+        }
+        self.open[at].file.head().is_some() && !self.inputs.interrupted
     }
 
     /// Updates the progress bar, and checks for a signal.
@@ -481,9 +566,16 @@ impl Merge {
         self.inputs.interrupted |= !pipe && stop::asked();
     }
 
-    /// Closes a file, and keeps its damage.
+    /// Removes an open file that has ended.
     fn end(&mut self, at: usize) {
-        let Open { mut file, times, samples, .. } = self.open.remove(at);
+        let ended = self.open.swap_remove(at);
+        self.order = self.open.iter().enumerate().map(|(at, open)| open.turn(at)).collect();
+        self.close(ended);
+    }
+
+    /// Closes a file, and keeps its damage.
+    fn close(&mut self, Open { mut file, times, samples, clock, .. }: Open) {
+        self.inputs.other_clocks.extend(clock.and_then(|clock| clock.finish(file.source.name())));
         self.inputs.piped.extend(file.pipe.then(|| (file.source.name().to_string(), samples)));
         self.inputs.times.join(times);
         self.inputs.interrupted |= stop::asked();

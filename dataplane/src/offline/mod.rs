@@ -6,7 +6,9 @@
 pub mod arbitrate;
 pub mod capture_file;
 pub mod day_file;
+mod file_clock;
 pub mod finding;
+pub mod folder;
 pub mod gap_rows;
 pub mod gaps;
 #[cfg(feature = "object-store")]
@@ -14,6 +16,7 @@ pub mod http_client;
 pub mod inputs;
 pub mod known_paths;
 pub mod marks;
+pub(crate) mod own_files;
 #[doc(hidden)]
 pub mod path_kind;
 pub mod protocol;

@@ -17,6 +17,7 @@ from typing import TypeVar
 import seeded
 import table
 from day_questions import Score
+from deliveries import play_deliveries
 from feeds import VARIANTS
 from morning import MORNING_FEEDS, play_mornings
 from nightly import play_nightly
@@ -144,6 +145,7 @@ def _seeds(pool: Executor, arguments: argparse.Namespace) -> bool:
     lines = pool.map(partial(table.line, arguments.keep), protocols)
     feeds = [*protocols, *VARIANTS] if is_default else []
     nights = pool.map(partial(play_nightly, arguments.keep), feeds)
+    deliveries = pool.map(partial(play_deliveries, arguments.keep), protocols)
     failed = []
     for seed, events, faults in zip(seeds, days, results, strict=True):
         if faults:
@@ -160,6 +162,7 @@ def _seeds(pool: Executor, arguments: argparse.Namespace) -> bool:
         _jobs("--mornings", MORNING_FEEDS, mornings),
         _table(lines, prints_all=False),
         _jobs("--nightly", feeds, nights),
+        _jobs("--deliveries", protocols, deliveries),
     )
     return all(parts) and not failed
 
@@ -188,6 +191,7 @@ def _passes() -> bool:
     )
     only.add_argument("--nightly", nargs="*", metavar="FEED", help="only play the nightly job from files")
     only.add_argument("--mornings", nargs="*", metavar="FEED", help="only watch the verdict of the last trading day")
+    only.add_argument("--deliveries", nargs="*", metavar="PROTOCOL", help="only read the folders of a vendor")
     arguments = seeded.parse(parser, _event)
     with ProcessPoolExecutor(arguments.jobs) as pool:
         if plays := arguments.venues:
@@ -201,6 +205,9 @@ def _passes() -> bool:
         if arguments.mornings is not None:
             feeds = arguments.mornings or MORNING_FEEDS
             return _jobs("--mornings", feeds, pool.map(partial(play_mornings, arguments.keep), feeds))
+        if arguments.deliveries is not None:
+            feeds = arguments.deliveries or table.protocols()
+            return _jobs("--deliveries", feeds, pool.map(partial(play_deliveries, arguments.keep), feeds))
         if arguments.table:
             return _table(pool.map(partial(table.line, arguments.keep), table.protocols()), prints_all=True)
         return _planted(pool) if arguments.planted else _seeds(pool, arguments)

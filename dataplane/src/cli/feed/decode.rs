@@ -11,10 +11,10 @@ use crate::cli::{Exit, Failure, Outcome};
 use crate::disk::output::{self, Output, OutputError, Writer};
 use crate::feed::rows::{Decoder, RowFormat};
 use crate::feed::seen;
-use crate::offline::capture_file::{CaptureFile, has_cpus, print_damage};
+use crate::offline::folder::CaptureList;
+use crate::offline::inputs::{self, Merge};
 use crate::offline::protocol;
 use crate::offline::protocol::nothing::Nothing;
-use crate::offline::segments::progress_bar;
 use crate::sys::process::stop;
 use crate::units::counted;
 use crate::wire::framing::segment::SegmentError;
@@ -22,13 +22,11 @@ use crate::wire::packet::{LinkType, PacketReason};
 
 /// Rows are written in pieces of about this size, so that some thousand rows need one system call.
 const OUTPUT_BYTES: usize = 256 * 1024;
-/// Packets between two updates of the progress bar.
-const PROGRESS_PACKETS: u64 = 4_096;
 
 /// Arguments of `sluice feed decode`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// The capture: pcap or pcapng, plain or compressed; `-` reads standard input.
+    /// The capture, or a folder of captures: pcap or pcapng, plain or compressed; `-` reads standard input.
     ///
     /// The exit code is 3 if the file is damaged or the command was interrupted, and 6 if the file has no feed.
     #[arg(required_unless_present = "interface", conflicts_with_all = ["interface", "source", "groups", "bound", "promiscuous", "replace", "force"])]
@@ -78,12 +76,13 @@ pub fn run(args: Args) -> Outcome {
         Format::Jsonl => RowFormat::Jsonl,
     };
     let out = args.out.as_deref().filter(|out| out.as_os_str() != "-");
-    let writer = args.file.iter().fold(Writer::new("feed decode"), Writer::input);
+    let files = CaptureList::of(args.file.as_slice())?;
+    let writer = files.iter().fold(Writer::new("feed decode"), Writer::input);
     if let Some(out) = out {
         check_name(out, args.format)?;
         writer.check(out).map_err(without_force)?;
     }
-    let protocol = protocol::settled(args.protocol, args.file.as_slice())?;
+    let protocol = protocol::settled(args.protocol, &files)?;
     protocol::print_others(protocol);
     let decoder = match protocol {
         protocol::Transport::Auto => Decoder::auto(format),
@@ -94,21 +93,15 @@ pub fn run(args: Args) -> Outcome {
             decoder
         }
     };
-    let input = match args.file.as_deref() {
-        Some(file) => {
-            crate::offline::listen_for_stop()?;
-            // First, so that an error comes before the header line.
-            Some((file, CaptureFile::open(file, None)?))
-        }
-        None => None,
-    };
+    // First, so that an error comes before the header line.
+    let input = args.file.is_some().then(|| inputs::open(&files, None)).transpose()?;
     let target = match out {
         Some(out) => Target::File(Box::new(writer.open(out).map_err(without_force)?)),
         None => Target::Stdout(io::stdout().lock()),
     };
     let mut rows = Rows::new(decoder, protocol, target);
     let ended = match input {
-        Some((file, open)) => decode_file(file, open, &mut rows),
+        Some(input) => decode_files(files.name(), input, &mut rows),
         None => decode_live(&args.live, &mut rows),
     };
     match (ended, rows.output) {
@@ -151,12 +144,6 @@ fn without_force(error: OutputError) -> Failure {
 enum Stop {
     Refused(Failure),
     Output(io::Error),
-}
-
-impl From<SourceError> for Stop {
-    fn from(error: SourceError) -> Stop {
-        Stop::Refused(error.into())
-    }
 }
 
 /// The destination of the rows.
@@ -208,38 +195,30 @@ impl Rows {
     }
 }
 
-fn decode_file(path: &str, mut file: CaptureFile, rows: &mut Rows) -> Result<Exit, Stop> {
+/// The packets of a folder are numbered through all its files.
+fn decode_files(path: &str, mut files: Merge, rows: &mut Rows) -> Result<Exit, Stop> {
     // A bar would disturb rows on the same terminal.
-    let on_terminal = matches!(&rows.output, Target::Stdout(out) if out.is_terminal());
-    let bar = progress_bar(file.source.progress().1.filter(|_| !on_terminal));
-    if has_cpus(2) {
-        file.source.read_ahead();
+    if matches!(&rows.output, Target::Stdout(out) if out.is_terminal()) {
+        files.hide_progress();
     }
-    while let Some(packet) = file.next_packet() {
-        let index = packet.index;
+
+    let mut packets = 0;
+    files.advance();
+    while let Some(packet) = files.head() {
         rows.decoder.captured(packet.capture_ns);
-        rows.frame(index, packet.data, packet.link)?;
-        if index % PROGRESS_PACKETS == 0 {
-            bar.set_position(file.source.progress().0);
-            if !file.pipe && stop::asked() {
-                break;
-            }
-        }
+        rows.frame(packets, packet.data, packet.link)?;
+        packets += 1;
+        files.advance();
     }
-    bar.finish_and_clear();
+    let read = files.finish();
     rows.flush()?;
-    let interrupted = stop::asked();
-    let failed = file.failed.take();
-    let damage = file.damage(interrupted);
-    if interrupted {
-        eprintln!("sluice: interrupted: the rows are those of the first {}", counted(file.source.packets(), "packet"));
+
+    if read.interrupted {
+        eprintln!("sluice: interrupted: the rows are those of the first {}", counted(packets, "packet"));
     }
-    print_damage(&damage);
-    if let Some(error) = &failed {
-        eprintln!("sluice: {error}");
-    }
-    let exit = report(file.source.name(), path, rows);
-    Ok(if interrupted || failed.is_some() || !damage.is_empty() { Exit::Damage } else { exit })
+    read.report_files();
+    let exit = report(if path == "-" { "standard input" } else { path }, path, rows);
+    Ok(if read.complete() { exit } else { Exit::Damage })
 }
 
 /// Rows of a live capture are written as soon as no more packets wait.

@@ -68,19 +68,19 @@ pub struct Args {
     /// Average number of packets between two pauses; 0 for no pause.
     #[arg(long, default_value_t = 1_000, value_name = "PACKETS")]
     pub idle_every: u64,
-    /// Number of lines (copies of the feed), each on its own interface in the file. 1 writes only line A.
+    /// Number of sides (copies of the feed), each on its own interface in the file. 1 writes only side A.
     #[arg(long, default_value_t = 1, value_name = "N")]
     pub sides: u8,
-    /// Destination groups, one for each line, IPv4 or IPv6 [default: 239.192.0.1, 239.192.0.2, …].
+    /// Destination groups, one for each side, IPv4 or IPv6 [default: 239.192.0.1, 239.192.0.2, …].
     #[arg(long, value_delimiter = ',', value_name = "ADDRESS")]
     pub group: Vec<IpAddr>,
-    /// Destination ports, one for each line [default: 10378].
+    /// Destination ports, one for each side [default: 10378].
     #[arg(long, value_delimiter = ',', value_name = "PORT")]
     pub port: Vec<u16>,
-    /// Source addresses, one for each line [default: 198.51.100.1, 198.51.100.2, …; for IPv6 groups 2001:db8::1, 2001:db8::2, …].
+    /// Source addresses, one for each side [default: 198.51.100.1, 198.51.100.2, …; for IPv6 groups 2001:db8::1, 2001:db8::2, …].
     #[arg(long, value_delimiter = ',', value_name = "ADDRESS")]
     pub source: Vec<IpAddr>,
-    /// VLAN ids with which the frames are tagged, one for each line [default: no tag].
+    /// VLAN ids with which the frames are tagged, one for each side [default: no tag].
     #[arg(long, value_delimiter = ',', value_name = "ID", value_parser = clap::value_parser!(u16).range(1..=4094))]
     pub vlan: Vec<u16>,
     /// Print the result as one JSON object on standard output.

@@ -24,7 +24,7 @@ pub use self::interface as live;
 pub enum Command {
     /// Check whether captures are complete, and report the gaps, duplicates and reordering of each stream.
     Gaps(gaps::Args),
-    /// Create lines A and B from one capture, with chosen losses and delays, and list what each line has lost.
+    /// Create sides A and B from one capture, with chosen losses and delays, and list what each side has lost.
     Split(split::Args),
     /// Merge the A and B captures of one feed and report the messages that both have lost.
     Arbitrate(arbitrate::Args),

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::capture::source::file::FileSource;
 use crate::cli::{Exit, Failure, Outcome};
+use crate::offline::folder::CaptureList;
 use crate::offline::path_kind::Kind;
 use crate::offline::styled_bar;
 use crate::sys::clock;
@@ -23,14 +24,17 @@ const LOOK_NS: i64 = 50 * NANOS_PER_MILLI;
 /// A pause of at least this length is announced, so that the user knows why no frame comes.
 const SILENCE_REPORTED_NS: i64 = 5 * NANOS_PER_SECOND;
 
+/// A frame has 16 bits for its lane.
+const LANES_MAX: usize = 1 << 16;
+
 /// Arguments of `sluice feed play`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// Captures to play: pcap or pcapng, plain or compressed; `-` reads standard input. Several are merged by timestamp.
+    /// Captures to play, or their folders: pcap or pcapng, plain or compressed; `-` reads standard input. Several are merged by timestamp.
     #[arg(required = true, value_name = "FILE", value_parser = crate::cli::input_flags::local_text)]
     pub files: Vec<String>,
-    /// Interface to send from. If you give several, the first file is sent on the first interface, and so on. With a single file, the
-    /// interfaces recorded in that file are assigned in the same way.
+    /// Interface to send from. If you give several, the first file or folder is sent on the first interface, and so on. With a
+    /// single file or folder, the interfaces that it has recorded are assigned in the same way.
     #[arg(long, value_name = "IF", required = true)]
     pub interface: Vec<String>,
     /// Frames a second for all interfaces together, such as 20k or 1.5m. Bursts have at most 32 frames.
@@ -98,7 +102,7 @@ impl LeftOut {
 fn refuse_stores(files: &[String]) -> Result<(), Failure> {
     let is_store = |file: &&String| {
         let path = std::path::Path::new(file);
-        let may_be = path.is_dir() || crate::offline::path_kind::is_segment(path);
+        let may_be = path.is_dir() || crate::offline::own_files::is_segment(path);
         may_be && (crate::store::has_parts(path) || Kind::of(path) == Some(Kind::Store))
     };
     let Some(store) = files.iter().find(is_store) else { return Ok(()) };
@@ -110,12 +114,12 @@ fn refuse_stores(files: &[String]) -> Result<(), Failure> {
 
 pub fn run(args: Args) -> Outcome {
     refuse_stores(&args.files)?;
-    let args = Args { files: crate::offline::path_kind::with_folders(&args.files)?, ..args };
+    let files = CaptureList::of(&args.files)?;
     let pace = pace(&args)?;
     let interfaces = args.interface.iter().map(|name| interface(name, args.force)).collect::<Result<Vec<_>, _>>()?;
     let open = |interface: &Interface| PacketSender::open(&interface.name, interface.index);
     let mut lanes = interfaces.iter().map(open).collect::<Result<Vec<_>, _>>().map_err(failure)?;
-    let (frames, left_out) = load(&args)?;
+    let (frames, left_out) = load(&args, &files)?;
     if frames.is_empty() {
         let message = format!("feed play: {}: no frame that can be sent: {}", args.files.join(", "), left_out.reason());
         return Err(Failure { message, exit: Exit::NothingFound });
@@ -163,31 +167,46 @@ fn interface(name: &str, force: bool) -> Result<Interface, Failure> {
     Ok(interface)
 }
 
+/// The interface of each file. `None`: the interfaces that the file has recorded decide.
+fn interfaces_of(files: &CaptureList, interfaces: usize) -> Result<Vec<Option<usize>>, Failure> {
+    let given = files.given().len();
+    match () {
+        () if interfaces == 1 => Ok(vec![Some(0); files.len()]),
+        () if given == interfaces => Ok(files.origins().iter().copied().map(Some).collect()),
+        () if files.len() == interfaces => Ok((0..interfaces).map(Some).collect()),
+        () if given == 1 => Ok(vec![None; files.len()]),
+        () => Err(Failure::usage(format!(
+            "feed play: {given} files and {interfaces} interfaces: give one interface, or one for each file"
+        ))),
+    }
+}
+
 /// Loads all frames into memory first, so that reading does not delay them.
-fn load(args: &Args) -> Result<(Frames, LeftOut), Failure> {
-    let (files, lanes) = (args.files.len(), args.interface.len());
-    if files > 1 && lanes > 1 && files != lanes {
-        return Err(Failure::usage(format!(
-            "feed play: {files} files and {lanes} interfaces: give one interface, or one for each file"
-        )));
-    }
+fn load(args: &Args, files: &CaptureList) -> Result<(Frames, LeftOut), Failure> {
+    let interfaces = args.interface.len();
     let (mut frames, mut left_out) = (Frames::new(), LeftOut::default());
-    for (number, file) in args.files.iter().enumerate() {
-        let mut source = FileSource::open(file)?;
-        // Each of several files has its own lane until they are merged.
-        let lane = |interface: u32| match (files, lanes) {
-            (1, 1) => 0,
-            (1, _) => interface as usize,
-            _ => number,
-        };
-        load_file(&mut source, lane, lanes.max(files), &mut frames, &mut left_out)?;
+
+    // Each file has a lane for each of its interfaces until they are merged. This is the interface of each lane.
+    let mut targets = Vec::new();
+    for (file, target) in files.iter().zip(interfaces_of(files, interfaces)?) {
+        let first = targets.len();
+        targets.extend(target.map_or(0..interfaces, |target| target..target + 1).map(|target| target as u16));
+        if targets.len() > LANES_MAX {
+            return Err(Failure::usage(format!("feed play: more than {LANES_MAX} files: play a part of them")));
+        }
+
+        let lane = |recorded: u32| if target.is_some() { first } else { first + recorded as usize };
+        match FileSource::open(file) {
+            // A recorder leaves an empty file if no packet came.
+            Err(error) if error.is_empty_file() && files.len() > 1 => {}
+            source => load_file(&mut source?, lane, targets.len(), &mut frames, &mut left_out)?,
+        }
     }
-    if files > 1 {
+
+    if files.len() > 1 {
         frames.merge_lanes();
     }
-    if lanes == 1 {
-        frames.join_lanes();
-    }
+    frames.move_lanes(&targets);
     if let Some(silence) = args.silence_max {
         frames.shorten_silences(silence.nanos());
     }

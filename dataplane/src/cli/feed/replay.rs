@@ -6,6 +6,7 @@ use crate::capture::replay::{CoreReplay, Image, ReplaySettings, StageTimes, repl
 use crate::cli::{Exit, Failure, Outcome};
 use crate::config::FeedProtocol;
 use crate::measure::percentiles::Percentiles;
+use crate::offline::folder::CaptureList;
 use crate::offline::inputs;
 use crate::offline::protocol::nothing::Nothing;
 use crate::offline::protocol::{self, Transport};
@@ -18,7 +19,7 @@ use crate::wire::framing::segment::Protocol;
 /// Arguments of `sluice feed bench`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// The capture file (pcap or pcapng, plain or compressed; "-" for standard input).
+    /// The capture, or a folder of captures: pcap or pcapng, plain or compressed; `-` reads standard input.
     #[arg(value_parser = crate::cli::input_flags::local_text)]
     pub file: String,
     /// Number of cores. Each one is pinned and replays the complete capture.
@@ -27,7 +28,7 @@ pub struct Args {
     /// Packets a second on each core, such as 20k or 1.5m. Without it: as fast as possible.
     #[arg(long, value_name = "R", value_parser = values::rate)]
     pub rate: Option<f64>,
-    /// Also run the arbiter: every packet arrives on line A, then on line B.
+    /// Also run the arbiter: every packet arrives on side A, then on side B.
     #[arg(long)]
     pub arbiter: bool,
     /// Number of passes over the capture. Sequence numbers and offsets continue from pass to pass.
@@ -54,12 +55,19 @@ pub fn run(args: Args) -> Outcome {
     if args.loops == 0 {
         return Err(Failure::usage("--loops 0: give at least 1"));
     }
-    let load = |protocol| Image::load(&args.file, protocol).map_err(Failure::from);
-    let settled = protocol::settled(args.protocol, std::slice::from_ref(&args.file))?;
+    let files = CaptureList::of_path(&args.file)?;
+    let load = |protocol| {
+        Image::read_with(protocol, |take| {
+            let read = inputs::open_without_signals(&files, None)?.run(|from| take(&from.packet));
+            read.report_files();
+            Ok::<_, Failure>((read.damage.len() + read.unread.len()) as u64)
+        })
+    };
+    let settled = protocol::settled(args.protocol, &files)?;
     protocol::print_others(settled);
     let mut image = load(settled.fixed().unwrap_or(Protocol::IexTp))?;
     if image.packets() == 0 {
-        let Some(found) = find_protocol(&args, settled)? else { return Ok(Exit::NothingFound) };
+        let Some(found) = find_protocol(&files, settled)? else { return Ok(Exit::NothingFound) };
         image = load(found)?;
     }
     // Until here there is nothing to report, and a signal ends the process.
@@ -101,20 +109,20 @@ pub fn run(args: Args) -> Outcome {
 }
 
 /// Finds the protocol of a file without known packets. If there is none, explains what the file contains.
-fn find_protocol(args: &Args, transport: Transport) -> Result<Option<Protocol>, Failure> {
-    if inputs::is_pipe(&args.file) {
+fn find_protocol(files: &CaptureList, transport: Transport) -> Result<Option<Protocol>, Failure> {
+    if inputs::is_pipe(files.name()) {
         let what = "no packet of this protocol: give --protocol, or use a file instead of a pipe";
-        return Err(Failure { message: format!("{}: {what}", args.file), exit: Exit::NothingFound });
+        return Err(Failure { message: format!("{}: {what}", files.name()), exit: Exit::NothingFound });
     }
     let (mut frames, mut found) = (Frames::default(), None);
-    inputs::read(std::slice::from_ref(&args.file), &mut |from| {
+    inputs::open(files, None)?.run(|from| {
         frames.datagram(from.packet.data, from.packet.link, transport, false, |segment, _| {
             found.get_or_insert(segment.session.protocol);
             Ok(())
         });
-    })?;
+    });
     if found.is_none() {
-        Nothing::explain(&frames.seen, &frames.samples, "bench", &args.file, transport).print();
+        Nothing::explain(&frames.seen, &frames.samples, "bench", files.name(), transport).print();
     }
     Ok(found)
 }

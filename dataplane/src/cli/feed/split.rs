@@ -11,15 +11,15 @@ use crate::appliance::output::remove_when_interrupted;
 use crate::capture::source::file::{FilePacket, FileSource};
 use crate::cli::input_flags::TrailerArg;
 use crate::cli::{Exit, Failure, Outcome};
-use crate::config::Trailer;
 use crate::disk::output;
 use crate::disk::output::{Output, OutputError};
 use crate::feed::channels::{Channels, Named, Origin, Survey};
 use crate::feed::split::{ExpectedLoss, SideSplit, SideTimestamps, Splitter, TRUTH_FORMAT};
 use crate::metrics::fields::counted;
-use crate::offline::capture_file::{damage_of, is_pipe, print_damage};
+use crate::offline::folder::CaptureList;
+use crate::offline::inputs::{self, Merge, is_pipe};
 use crate::offline::protocol::{self, Transport};
-use crate::offline::segments::{self, Frames, PROGRESS_PACKETS, probability};
+use crate::offline::segments::{Frames, probability};
 use crate::offline::sides;
 use crate::units::Side;
 use crate::values::{self, nanos};
@@ -38,7 +38,7 @@ const TRUTH: &str = "truth.json";
 /// Arguments of `sluice feed split`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// The capture: pcap or pcapng, plain or compressed; `-` reads standard input.
+    /// The capture, or a folder of captures: pcap or pcapng, plain or compressed; `-` reads standard input.
     #[arg(value_parser = crate::cli::input_flags::local_text)]
     pub file: String,
     /// The directory for a.pcap, b.pcap and truth.json. It is created if necessary. Earlier files of this command are replaced.
@@ -47,34 +47,34 @@ pub struct Args {
     /// Replace a.pcap, b.pcap and truth.json even if they are not earlier outputs of this command.
     #[arg(long)]
     pub force: bool,
-    /// Probability that line A loses a packet: 0 to 1, or a percentage.
+    /// Probability that side A loses a packet: 0 to 1, or a percentage.
     #[arg(long, value_parser = probability, default_value = "0")]
     pub loss_a: f64,
-    /// Probability that line B loses a packet.
+    /// Probability that side B loses a packet.
     #[arg(long, value_parser = probability, default_value = "0")]
     pub loss_b: f64,
-    /// Delay that is added to the timestamps of line A.
+    /// Delay that is added to the timestamps of side A.
     #[arg(long, value_parser = nanos, default_value = "0")]
     pub delay_a: i64,
-    /// Delay that is added to the timestamps of line B.
+    /// Delay that is added to the timestamps of side B.
     #[arg(long, value_parser = nanos, default_value = "0")]
     pub delay_b: i64,
-    /// Longest random delay that is added to each timestamp of line A. The packets keep their order, unless --reorder is given.
+    /// Longest random delay that is added to each timestamp of side A. The packets keep their order, unless --reorder is given.
     #[arg(long, value_parser = nanos, default_value = "0")]
     pub jitter_a: i64,
-    /// Longest random delay that is added to each timestamp of line B.
+    /// Longest random delay that is added to each timestamp of side B.
     #[arg(long, value_parser = nanos, default_value = "0")]
     pub jitter_b: i64,
-    /// Line A loses every packet in this period, which counts from the first packet ("50s..60s").
+    /// Side A loses every packet in this period, which counts from the first packet ("50s..60s").
     #[arg(long, value_name = "A..B", value_parser = values::duration_range)]
     pub silence_a: Option<(i64, i64)>,
-    /// Line B loses every packet in this period, which counts from the first packet.
+    /// Side B loses every packet in this period, which counts from the first packet.
     #[arg(long, value_name = "A..B", value_parser = values::duration_range)]
     pub silence_b: Option<(i64, i64)>,
-    /// Probability that a line delivers a packet twice.
+    /// Probability that a side delivers a packet twice.
     #[arg(long, value_parser = probability, default_value = "0")]
     pub duplicate: f64,
-    /// Allow jitter to change the order of a line's packets.
+    /// Allow jitter to change the order of a side's packets.
     #[arg(long)]
     pub reorder: bool,
     /// Seed of all random values: the same seed gives the same files.
@@ -124,15 +124,16 @@ pub fn run(args: Args) -> Outcome {
         side(args.loss_a, args.delay_a, args.jitter_a, args.silence_a),
         side(args.loss_b, args.delay_b, args.jitter_b, args.silence_b),
     ];
-    let writer = output::Writer::new(COMMAND).force(args.force).input(&args.file).earlier(&written_before);
+    let files = CaptureList::of_path(&args.file)?;
+    let writer = output::Writer::new(COMMAND).force(args.force).earlier(&written_before);
+    let writer = files.iter().fold(writer, output::Writer::input);
     let paths = [SIDES[0], SIDES[1], TRUTH].map(|name| args.out_dir.join(name));
     paths.iter().try_for_each(|path| writer.check(path))?;
     remove_when_interrupted(COMMAND)?;
-    let protocol = protocol::settled(args.protocol, std::slice::from_ref(&args.file))?;
+    let protocol = protocol::settled(args.protocol, &files)?;
     protocol::print_others(protocol);
-    let mut source = FileSource::open(&args.file)?;
-    let mut channels = channels(&args.file, protocol)?;
-    source.set_trailer(args.trailer.trailer.map(Trailer::format));
+    let mut source = inputs::open_without_signals(&files, args.trailer.trailer)?;
+    let mut channels = channels(&files, protocol)?;
     let made = std::fs::create_dir_all(&args.out_dir);
     made.map_err(|error| OutputError::Io { path: args.out_dir.clone(), error })?;
     let (a, b, mut truth_file) = (writer.open(&paths[0])?, writer.open(&paths[1])?, writer.open(&paths[2])?);
@@ -140,6 +141,7 @@ pub fn run(args: Args) -> Outcome {
     let mut destinations = BTreeSet::new();
     let by = (protocol, &mut channels);
     let (frames, written) = split(&mut source, &mut splitter, [a, b], &args, &mut destinations, by)?;
+    let read = source.finish();
     let mut truth = splitter.truth();
     if let Some(protocol) = protocol.fixed().filter(|protocol| protocol.by_group() && is_pipe(&args.file)) {
         // The groups got their places as they came, but `feed arbitrate` orders them by address.
@@ -162,9 +164,7 @@ pub fn run(args: Args) -> Outcome {
         true => println!("{}", serde_json::to_string(&truth).expect("a truth is plain data")),
         false => print_summary(&frames, &truth, &path),
     }
-    segments::print_trailer(&args.file, &source.trailer_faults());
-    let damage = damage_of(&source);
-    print_damage(&damage);
+    read.report_files();
     if frames.matched == 0 {
         let message = format!(
             "{}: {}: the sides are written, but {TRUTH} has no message; for a MoldUDP64 feed give --protocol moldudp64",
@@ -173,7 +173,7 @@ pub fn run(args: Args) -> Outcome {
         );
         return Err(Failure { message, exit: Exit::NothingFound });
     }
-    Ok(if damage.is_empty() { Exit::Done } else { Exit::Damage })
+    Ok(if read.complete() { Exit::Done } else { Exit::Damage })
 }
 
 fn print_summary(frames: &Frames, truth: &ExpectedLoss, path: &Path) {
@@ -192,16 +192,15 @@ fn print_summary(frames: &Frames, truth: &ExpectedLoss, path: &Path) {
 }
 
 /// The channels of a capture, as `feed arbitrate` will find them. A pipe is not read for this.
-fn channels(file: &str, protocol: Transport) -> Result<Channels, Failure> {
+fn channels(files: &CaptureList, protocol: Transport) -> Result<Channels, Failure> {
     let (mut survey, mut frames) = (Survey::default(), Frames::default());
-    if !is_pipe(file) {
-        let mut source = FileSource::open(file)?;
-        while let Some(packet) = source.next()? {
+    if !is_pipe(files.name()) {
+        inputs::open_without_signals(files, None)?.run(|inputs::Packet { packet, .. }| {
             frames.datagram(packet.data, packet.link, protocol, false, |segment, view| {
                 survey.note(Side::A, Origin::Group(view.to()), &segment, packet.capture_ns);
                 Ok(())
             });
-        }
+        });
     }
     sides::channels(survey, &Named::default(), protocol)
 }
@@ -235,7 +234,7 @@ fn written_before(path: &Path) -> bool {
 
 /// Writes the sides. Returns their files, which have no final names yet.
 fn split(
-    source: &mut FileSource,
+    source: &mut Merge,
     splitter: &mut Splitter,
     outputs: [Output; 2],
     args: &Args,
@@ -243,11 +242,11 @@ fn split(
     (protocol, channels): (Transport, &mut Channels),
 ) -> Result<(Frames, Vec<Output>), Failure> {
     let mut outputs = Some(outputs);
-    let bar = segments::progress_bar(source.progress().1);
     let mut frames = Frames::default();
     let mut files: Option<(LinkType, Vec<SideFile>)> = None;
     let (mut copies, mut segments): ([SideTimestamps; 2], Vec<Segment<'static>>) = Default::default();
-    while let Some(packet) = source.next()? {
+    source.advance();
+    while let Some(packet) = source.head() {
         segments.clear();
         frames.datagram(packet.data, packet.link, protocol, false, |mut segment, view| {
             destinations.insert((view.dst, view.dst_port));
@@ -261,7 +260,7 @@ fn split(
         if let Some(outputs) = outputs.take() {
             files = Some((packet.link, begin_sides(outputs, packet.link, args)?));
         }
-        let Some((link, files)) = &mut files else { continue };
+        let (link, files) = files.as_mut().expect("the first packet begins the sides");
         if *link != packet.link {
             let what = format!("packet {} has link type {:?}, those before {link:?}", packet.index, packet.link);
             return Err(Failure::usage(format!(
@@ -272,11 +271,8 @@ fn split(
         for (file, copies) in files.iter_mut().zip(&copies) {
             file.take(&packet, copies)?;
         }
-        if packet.index % PROGRESS_PACKETS == 0 {
-            bar.set_position(source.progress().0);
-        }
+        source.advance();
     }
-    bar.finish_and_clear();
     let files = match (files, outputs) {
         (Some((_, files)), _) => files,
         (None, Some(outputs)) => begin_sides(outputs, LinkType::Ethernet, args)?,

@@ -50,7 +50,7 @@ pub(super) const COMMANDS: &[Help] = &[
     help("sluice store coverage", &["sluice store coverage store --time 2024-03-15 --check"]),
     help("sluice store query", &["sluice store query day.pcap.gz --table trade --symbol AAPL --limit 10", "sluice store query store --sequence 1000..2000 --json"]).rare("arrival unplaced numbers header stats partial"),
     help("sluice store verify", &["sluice store verify store"]),
-    help("sluice store repair", &["sluice store repair store"]).rare("forget-imports"),
+    help("sluice store repair", &["sluice store repair store vendor/20240315 --day 2024-03-15 --check", "sluice store repair store https://ny2:8463 --day last --check"]).rare("forget-imports"),
     help("sluice store restore", &["sluice store restore s3://firm/feed --time 2024-03-15 --out day"]),
     help("sluice store export", &["sluice store export day.pcap.gz --table trade --out trades.parquet", "sluice store export store --time 2024-03-15 --out day.pcapng"]).rare("arrival unplaced partial"),
     help("sluice store tables", &["sluice store tables store --out lake --feed deep --box host1"]).rare("threads force partial").usage("sluice store tables [OPTIONS] --out <DEST> --feed <NAME> --box <NAME>\n    <PATH>"),

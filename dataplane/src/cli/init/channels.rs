@@ -30,6 +30,13 @@ pub struct Line {
     pub vlan: u16,
     pub senders: BTreeSet<IpAddr>,
     pub packets: u64,
+    pub is_looping: bool,
+}
+
+impl Line {
+    pub fn new(group: SocketAddr, vlan: u16) -> Line {
+        Line { group, vlan, senders: BTreeSet::new(), packets: 0, is_looping: false }
+    }
 }
 
 type Member<'a> = (SocketAddr, &'a Group);
@@ -126,9 +133,10 @@ fn lines(set: &[Member<'_>], side: Option<Side>) -> Vec<Line> {
     let mut lines = BTreeMap::new();
     for path in set.iter().flat_map(|(_, group)| &group.paths).filter(|path| path.sides.contains(&side)) {
         let (group, vlan) = (path.route.to(), if path.route.vlan == VLAN_NONE { 0 } else { path.route.vlan });
-        let line = lines.entry((group, vlan)).or_insert(Line { group, vlan, senders: BTreeSet::new(), packets: 0 });
+        let line = lines.entry((group, vlan)).or_insert(Line::new(group, vlan));
         line.senders.insert(path.route.source);
         line.packets += path.packets;
+        line.is_looping |= path.loops.is_looping();
     }
     lines.into_values().collect()
 }
@@ -155,7 +163,7 @@ fn add_pair(channels: &mut Vec<Channel>, pair: [SocketAddr; 2]) {
         if channel.sides().all(|line| line.group != group)
             && let Some(side) = channel.lines.iter().position(Option::is_none)
         {
-            channel.lines[side] = Some(Line { group, vlan: vlans[side], senders: BTreeSet::new(), packets: 0 });
+            channel.lines[side] = Some(Line::new(group, vlans[side]));
         }
     }
 }

@@ -1,10 +1,11 @@
-//! `sluice init`: writes a configuration that captures the feed of one or two capture files on this host.
+//! `sluice init`: writes a configuration that captures the feed of one or two captures on this host.
 //!
 //! Never does: replace a file, change the host, or leave out a group without naming it.
 
 mod channels;
 mod cpus;
 mod host;
+mod loops;
 mod notes;
 mod plan;
 mod storing;
@@ -25,6 +26,7 @@ use crate::appliance::explain::rate;
 use crate::appliance::output::{self, clean};
 use crate::appliance::preflight;
 use crate::cli::input_flags::NamedGroups;
+use crate::offline::folder::CaptureList;
 use crate::offline::inputs::is_pipe;
 use crate::offline::protocol::nothing::{Nothing, quoted};
 use crate::offline::protocol::{self, Transport};
@@ -35,13 +37,13 @@ use crate::{config, values};
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Example:\n  sluice init day.pcap.gz --interface eth1 --out site.toml")]
 pub(super) struct Args {
-    /// A capture of the feed, with one line or both: pcap or pcapng, plain or compressed.
+    /// A capture of the feed or a folder of captures, with one side or both: pcap or pcapng, plain or compressed.
     #[arg(value_name = "CAPTURE", value_parser = crate::cli::input_flags::local_text)]
     first: String,
-    /// A capture of line B. The first capture is then line A.
+    /// A capture of side B. The first capture is then side A.
     #[arg(value_name = "CAPTURE_B", value_parser = crate::cli::input_flags::local_text)]
     second: Option<String>,
-    /// The interface that receives the feed. Give it twice if line B has its own interface.
+    /// The interface that receives the feed. Give it twice if side B has its own interface.
     #[arg(long, value_name = "NAME", required = true)]
     interface: Vec<String>,
     /// Write the configuration to this new file. Without it, the configuration is printed.
@@ -66,8 +68,10 @@ pub(super) fn run(args: Args) -> Outcome {
     let mut notes = Notes::default();
     let host = Host::read(&args.interface, &mut notes)?;
 
-    let transport = protocol::settled(args.protocol, &files)?;
-    let traffic = match Traffic::read(&files, transport, &named, &mut notes)? {
+    let inputs = files.iter().map(|path| CaptureList::of_path(path)).collect::<Result<Vec<_>, _>>()?;
+    let all = Vec::from_iter(inputs.iter().flat_map(|input| input.iter().cloned()));
+    let transport = protocol::settled(args.protocol, &all)?;
+    let traffic = match Traffic::read(&inputs, transport, &named, &mut notes)? {
         Ok(traffic) => traffic,
         Err(nothing) => return Ok(no_feed(*nothing, &notes)),
     };

@@ -173,12 +173,20 @@ fn feed(text: &mut Text, plan: &Plan, host: &Host, feed: &Feed) {
     }
     text.key("store", &string(&store_name(feed.store)), "");
     text.key("# record", &string("both"), "also stores the original frames, which no export can rebuild later");
+    let is_looping = |channel: &usize| feed.sides.iter().any(|side| side.lines[*channel].is_looping);
+    let looping = Vec::from_iter((0..feed.channels()).filter(is_looping).map(|index| feed.sides[0].lines[index].group));
+    if !looping.is_empty() {
+        let why =
+            "these groups count from 1 in each loop, so only their gaps count in a verdict, and not their silence";
+        text.key("quiet", &list(looping), why);
+    }
+
     let channels = counted(feed.channels() as u64, "channel");
     for (index, own) in feed.sides.iter().enumerate() {
         let why = match (index, feed.sides.len()) {
-            (0, 1) => format!("{channels} without a second line"),
+            (0, 1) => format!("{channels} without a second side"),
             (0, _) => channels.clone(),
-            _ => "the copies of line A's groups, in the same order".into(),
+            _ => "the copies of side A's groups, in the same order".into(),
         };
         text.section("feed.side");
         text.key("name", &string(SIDES[index]), "");
@@ -252,7 +260,7 @@ mod tests {
 
     /// The checked configuration and the notes for a CME feed on VLAN 100. Only the first `pairs` channels have a side B.
     fn written(host: &Host, [channels, pairs]: [u8; 2], peak_rate: u64) -> (Config, String) {
-        let line = |side, at| Line { group: ([239, side, 0, at], 1).into(), vlan: 100, senders: [].into(), packets: 1 };
+        let line = |side, at| Line { packets: 1, ..Line::new(([239, side, 0, at], 1).into(), 100) };
         let channel = |at| Channel {
             protocol: find("cme-mdp3").expect("built in"),
             sessions: [].into(),

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
+use super::loops::Loops;
 use super::notes::Notes;
 use crate::capture::source::file::FilePacket;
 use crate::cli::{Exit, Failure};
@@ -11,6 +12,8 @@ use crate::feed::copies::{CopyScanner, Route};
 use crate::feed::groups::Groups;
 use crate::feed::recognise::Sample;
 use crate::feed::seen::Kind;
+use crate::offline::capture_file::FileDamage;
+use crate::offline::folder::CaptureList;
 use crate::offline::inputs;
 use crate::offline::protocol::nothing::Nothing;
 use crate::offline::protocol::{Transport, is_repeat};
@@ -56,6 +59,7 @@ pub struct Path {
     pub packets: u64,
     /// The side of each copy on this path. `None`: a further copy.
     pub sides: Vec<Option<Side>>,
+    pub loops: Loops,
 }
 
 pub struct Traffic {
@@ -100,15 +104,15 @@ impl Peak {
 impl Traffic {
     /// `files` are one capture, or those of side A and side B. `Err` if one of them has no feed.
     pub fn read(
-        files: &[String],
+        files: &[CaptureList],
         transport: Transport,
         named: &Named,
         notes: &mut Notes,
     ) -> Result<Result<Traffic, Box<Nothing>>, Failure> {
-        let opened = files.chunks(1).map(|file| inputs::open(file, None)).collect::<Result<Vec<_>, _>>()?;
+        let opened = files.iter().map(|input| inputs::open(input, None)).collect::<Result<Vec<_>, _>>()?;
         let (mut reading, mut peak_rate, mut is_complete) = (Reading::new(files.len() == 2), 0, true);
         let mut peak_bytes = 0;
-        for ((file, input), side) in files.iter().zip(opened).zip([Side::A, Side::B]) {
+        for ((file, input), side) in files.iter().map(CaptureList::name).zip(opened).zip([Side::A, Side::B]) {
             let (mut frames, mut peak) = (Frames::default(), Peak::default());
             let mut of_bytes = Peak::default();
             let read = input.run(|from| {
@@ -126,7 +130,7 @@ impl Traffic {
                 return Err(Failure::host(unread.why.clone()));
             }
             if let Some(damage) = read.damage.first() {
-                let (offset, what) = (damage.offset, &damage.what);
+                let FileDamage { file, offset, what } = damage;
                 notes.warn(format!("{file} is cut or damaged at offset {offset} ({what}): groups can be missing"));
             }
             if frames.matched == 0 {
@@ -194,8 +198,9 @@ impl Reading {
     fn segment(&mut self, mut segment: Segment<'_>, view: &UdpView<'_>, packet: &FilePacket<'_>, input: Side) {
         let (origin, route) = (Origin::Group(view.to()), route(view, packet.interface, input.0.into()));
         if let Some(group) = self.group(view.to()) {
-            group.note(route, input, segment.session);
+            group.note(route, input, &segment, packet.capture_ns);
         }
+        self.survey.begins_file = packet.index == 0;
         self.survey.note(input, origin, &segment, packet.capture_ns);
         if self.has_two_files {
             self.proof.note(Side::A, origin, &segment, packet.capture_ns);
@@ -240,7 +245,8 @@ impl Reading {
         let mut proof = self.has_two_files.then(|| sides::channels(self.proof, named, transport)).transpose()?;
         if !self.has_two_files {
             self.copies.finish();
-            let sides = Sides::new(&self.copies.joined(channels.of_places(&self.places, transport.fixed())), named);
+            let sessions = self.copies.joined(channels.of_places(&self.places, transport.fixed()));
+            let sides = Sides::new(&sessions, &channels.with_own_pairs(named));
             let paths = self.groups.values_mut().flat_map(|group| &mut group.paths);
             paths.for_each(|path| path.sides = sides.of_path(path.route));
         }
@@ -255,14 +261,18 @@ impl Reading {
 }
 
 impl Group {
-    fn note(&mut self, route: Route, input: Side, session: SessionKey) {
+    fn note(&mut self, route: Route, input: Side, segment: &Segment<'_>, capture_ns: i64) {
+        let is_new = self.paths.iter().all(|path| path.route != route);
+        if is_new && self.paths.iter().filter(|path| path.route.file == route.file).count() < PATHS_MAX {
+            self.paths.push(Path { route, packets: 0, sides: vec![Some(input)], loops: Loops::default() });
+        }
         if let Some(path) = self.paths.iter_mut().find(|path| path.route == route) {
             path.packets += 1;
-        } else if self.paths.iter().filter(|path| path.route.file == route.file).count() < PATHS_MAX {
-            self.paths.push(Path { route, packets: 1, sides: vec![Some(input)] });
+            path.loops.note(segment, capture_ns);
         }
+
         if self.sessions.len() < SESSIONS_MAX {
-            self.sessions.insert(session);
+            self.sessions.insert(segment.session);
         }
     }
 }

@@ -10,6 +10,7 @@ pub mod metrics_page;
 pub mod pages;
 mod protocols_page;
 
+use std::collections::HashMap;
 use std::path::PathBuf;
 
 use clap::{Arg, Command};
@@ -77,11 +78,28 @@ pub fn cli_markdown() -> String {
          Exit codes: 0 done; 1 a difference was found; 2 usage or configuration; 3 incomplete: the report covers the data that was \
          read; 4 host or permission; 5 internal; 6 the input has no data for the command.\n",
     );
-    command(&root, "", &mut page);
+    command(&root, "", &mut Described::default(), &mut page);
     page
 }
 
-fn command(command: &Command, parents: &str, page: &mut String) {
+/// The first command with each long description of a flag. Later commands with the same one link to it.
+#[derive(Default)]
+struct Described(HashMap<String, String>);
+
+impl Described {
+    fn once(&mut self, meaning: String, command: &str) -> String {
+        /// A shorter text is quicker to read than a link is to follow.
+        const LINKED_BYTES_MIN: usize = 80;
+
+        let first = self.0.entry(meaning.clone()).or_insert_with(|| command.into());
+        if first == command || meaning.len() < LINKED_BYTES_MIN {
+            return meaning;
+        }
+        format!("As in [`{first}`](#{}).", first.replace(' ', "-"))
+    }
+}
+
+fn command(command: &Command, parents: &str, described: &mut Described, page: &mut String) {
     let name = format!("{parents}{}", command.get_name());
     let verbs = || command.get_subcommands().filter(|verb| !verb.is_hide_set() && verb.get_name() != "help");
     page.push_str(&format!("\n## {name}\n\n"));
@@ -108,13 +126,16 @@ fn command(command: &Command, parents: &str, page: &mut String) {
         .collect();
     if !args.is_empty() {
         page.push_str("\n| argument | meaning | default |\n| --- | --- | --- |\n");
-        args.iter().for_each(|arg| page.push_str(&(row(arg) + &old_rows(arg))));
+        for arg in args {
+            let meaning = arg.get_long_help().or(arg.get_help()).map(ToString::to_string).unwrap_or_default();
+            page.push_str(&(row(arg, described.once(meaning, &name)) + &old_rows(arg)));
+        }
     }
     for old in command.get_all_aliases() {
         page.push_str(&format!("\n## {parents}{old}\n\nOld name of `{name}`.\n"));
     }
     for verb in verbs() {
-        self::command(verb, &format!("{name} "), page);
+        self::command(verb, &format!("{name} "), described, page);
     }
 }
 
@@ -122,12 +143,12 @@ fn command(command: &Command, parents: &str, page: &mut String) {
 fn old_rows(arg: &Arg) -> String {
     let old_row = |old: &str| {
         let meaning = format!("Old name of `--{}`.", arg.get_long().unwrap_or_default());
-        row(&arg.clone().long(old.to_string()).short(None).long_help(meaning))
+        row(&arg.clone().long(old.to_string()).short(None), meaning)
     };
     arg.get_all_aliases().unwrap_or_default().into_iter().map(old_row).collect()
 }
 
-fn row(arg: &Arg) -> String {
+fn row(arg: &Arg, mut meaning: String) -> String {
     let values: Vec<String> = arg.get_value_names().unwrap_or_default().iter().map(ToString::to_string).collect();
     let takes = arg.get_action().takes_values();
     let value = if takes { values.join(" ") } else { String::new() };
@@ -138,7 +159,6 @@ fn row(arg: &Arg) -> String {
         Some(long) => format!("{short}--{long}"),
         None => format!("{value}{many}"),
     };
-    let mut meaning = arg.get_long_help().or(arg.get_help()).map(ToString::to_string).unwrap_or_default();
     let choices: Vec<String> = arg
         .get_possible_values()
         .iter()

@@ -37,7 +37,7 @@ pub struct Args {
 
 pub(super) fn run(args: &Args) -> Outcome {
     // The reader refuses a file of another kind, which would count as a damaged segment.
-    if args.path.is_file() && !crate::offline::path_kind::is_segment(&args.path) {
+    if args.path.is_file() && !crate::offline::own_files::is_segment(&args.path) {
         crate::store::Reader::open(&args.path).map_err(failure)?;
     }
     let question = args.question.question();

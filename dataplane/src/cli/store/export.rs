@@ -90,7 +90,7 @@ fn format(asked: Option<FormatName>, out: &Path) -> Result<Format, Failure> {
 /// Arguments of `sluice store export`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// A store's directory, one .tri file, a capture file, or a day file of Nasdaq's ITCH.
+    /// A store's directory, one .tri file, a capture, a folder of captures, or a day file of Nasdaq's ITCH.
     #[arg(value_parser = path_argument())]
     pub path: PathBuf,
     /// The format [default: the one that the output's name ends in].
@@ -171,8 +171,10 @@ pub fn run(args: Args) -> Outcome {
     writer.check(&args.out)?;
     let schemas = args.decoding.schemas()?;
     let prints_rows = args.out == Path::new("-");
-    let asked = Asked { messages: &args.messages, records: &args.records, schemas: &schemas, prints_rows };
-    let source = match Source::open(&args.path, &args.decoding, table_format(format).and(Some(&asked)))? {
+    let asked = Asked { messages: &args.messages, records: &args.records, schemas: &schemas, limit: None, prints_rows };
+    let rows = table_format(format).and(Some(&asked));
+    super::trades::refuse_with_commands(&args.path, &args.decoding, rows)?;
+    let source = match Source::open(&args.path, &args.decoding, rows)? {
         Ok(source) => source,
         Err(exit) => return Ok(exit),
     };

@@ -18,7 +18,8 @@ use crate::tables::{Schemas, StoreDecoder, TableAnswer};
 pub(crate) struct Messages {
     /// Only the messages of this type, with a column for each field. For example `trade` or `quote`.
     ///
-    /// `book` gives the order book of ITCH, IEX DEEP or CME. If the name is unknown, the error lists the available tables. Hex, pcap
+    /// `book` gives the order book of ITCH, IEX DEEP or CME, and `trades` prints the commands that write all their trades as CSV.
+    /// If the name is unknown, the error lists the available tables. Hex, pcap
     /// and pcapng output has no columns, so it contains the whole records with these messages.
     #[arg(long, value_name = "NAME")]
     pub table: Option<String>,

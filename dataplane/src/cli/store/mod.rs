@@ -29,6 +29,7 @@ pub mod serve;
 mod source;
 mod tables;
 mod totals;
+mod trades;
 pub mod verify;
 
 /// The verbs of `sluice store`.

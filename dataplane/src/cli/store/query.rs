@@ -35,7 +35,7 @@ pub enum Format {
 /// Arguments of `sluice store query`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// A store's directory, one .tri file, a capture file, or a day file of Nasdaq's ITCH.
+    /// A store's directory, one .tri file, a capture, a folder of captures, or a day file of Nasdaq's ITCH.
     #[arg(value_parser = path_argument())]
     pub path: PathBuf,
     /// Which records to print.
@@ -78,8 +78,15 @@ pub fn run(args: Args) -> Outcome {
         return Err(Failure::usage("--fields needs --format jsonl; for columns in CSV, give --table"));
     }
     let schemas = args.decoding.schemas()?;
-    let asked = Asked { messages: &args.messages, records: &args.records, schemas: &schemas, prints_rows: true };
+    let asked = Asked {
+        messages: &args.messages,
+        records: &args.records,
+        schemas: &schemas,
+        limit: args.limit,
+        prints_rows: true,
+    };
     let rows = (args.format != Format::Hex).then_some(&asked);
+    super::trades::refuse_with_commands(&args.path, &args.decoding, rows)?;
     let source = match Source::open(&args.path, &args.decoding, rows)? {
         Ok(source) => source,
         Err(exit) => return Ok(exit),

@@ -1,4 +1,4 @@
-//! The store of a command. A capture file or a day file in its place goes into a temporary store first.
+//! The store of a command. Captures or a day file in its place go into a temporary store first.
 //! Only the whole book of a day file needs none.
 
 use std::cell::Cell;
@@ -8,6 +8,8 @@ use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
+use xxhash_rust::xxh3::{Xxh3, xxh3_64};
+
 use super::messages::Messages;
 use super::select::{Records, refused};
 use crate::cli::feed::arbitrate::ending;
@@ -16,6 +18,7 @@ use crate::offline::arbitrate;
 use crate::offline::arbitrate::settings::Settings;
 use crate::offline::day_file;
 use crate::offline::day_file::Unstored;
+use crate::offline::folder::CaptureList;
 use crate::offline::path_kind::Kind;
 use crate::offline::protocol::{self, Transport};
 use crate::store::StoreError;
@@ -32,10 +35,10 @@ pub(crate) struct Decoding {
     ///
     /// If the input has several protocols, write PROTOCOL=FILE or STREAM=FILE.
     #[arg(long, value_name = "FILE", value_parser = path_argument())]
-    schema: Vec<PathBuf>,
+    pub(super) schema: Vec<PathBuf>,
     /// The protocol: a name, or FILE.toml. It applies to a capture file, or to a store of a protocol that you have described yourself.
     #[arg(long, value_name = "NAME", default_value = "auto", value_parser = protocol::argument)]
-    protocol: Transport,
+    pub(super) protocol: Transport,
 }
 
 impl Decoding {
@@ -57,6 +60,8 @@ pub(super) struct Source {
 
 struct Capture {
     path: PathBuf,
+    /// The path itself, or the captures of a folder.
+    files: CaptureList,
     content: Content,
     is_whole: Cell<bool>,
 }
@@ -73,6 +78,7 @@ pub(super) struct Asked<'a> {
     pub messages: &'a Messages,
     pub records: &'a Records,
     pub schemas: &'a Schemas,
+    pub limit: Option<u64>,
     /// The rows go to standard output. On a terminal, a progress bar would stand between them.
     pub prints_rows: bool,
 }
@@ -92,7 +98,8 @@ impl Source {
             return Source::open_in(path, decoding, None);
         }
         let content = Content::Day(Arc::new(Mutex::new(Unstored::open(path)?)));
-        let capture = Capture { path: path.into(), content, is_whole: true.into() };
+        let files = CaptureList::of_path(&path.to_string_lossy())?;
+        let capture = Capture { path: path.into(), files, content, is_whole: true.into() };
         Ok(Ok(Source { path: path.into(), notes: FileNotes::default(), capture: Some(capture) }))
     }
 
@@ -102,12 +109,13 @@ impl Source {
         if !matches!(kind, Some(Kind::Capture | Kind::DayFile)) {
             return Ok(Ok(Source { path: path.into(), notes: FileNotes::default(), capture: None }));
         }
+        let files = CaptureList::of_path(&path.to_string_lossy())?;
         let folder = beside.filter(|folder| folder.is_dir()).map_or_else(std::env::temp_dir, Path::to_path_buf);
         let named = folder.join(format!(".sluice-{}.tri", uuid::Uuid::new_v4().simple()));
         let merged = match kind {
             // A whole day would take 25 GB without compression.
             Some(Kind::DayFile) => day_file::store(path, &named, 1).map(|stored| (stored.exit, FileNotes::default())),
-            _ => store_capture(path, &named, decoding.protocol),
+            _ => store_captures(files.clone(), &named, decoding.protocol),
         };
         let store = File::open(&named);
         for left in [named.with_extension("tri.partial"), named.clone()] {
@@ -122,13 +130,13 @@ impl Source {
         let store = store.map_err(|source| super::failure(StoreError::io("open", &named, source)))?;
         let own = PathBuf::from(format!("/proc/self/fd/{}", store.as_raw_fd()));
         let capture =
-            Capture { path: path.into(), content: Content::Store { _file: store }, is_whole: is_whole.into() };
+            Capture { path: path.into(), files, content: Content::Store { _file: store }, is_whole: is_whole.into() };
         Ok(Ok(Source { path: own, notes: notes.with_capture(path), capture: Some(capture) }))
     }
 
     /// The rows of the table, if one is named.
     pub fn open_table(&self, asked: &Asked<'_>) -> Result<Option<TableAnswer>, Failure> {
-        let Asked { messages, records, schemas, prints_rows } = asked;
+        let Asked { messages, records, schemas, prints_rows, .. } = asked;
         let Some(Capture { path, content: Content::Day(day), .. }) = &self.capture else {
             return messages.open_table(&self.path, &self.notes, records, schemas).map_err(refused);
         };
@@ -149,7 +157,7 @@ impl Source {
 
     /// After the last row of a table: finds whether a day file without a store is complete.
     pub fn finish_table(&self) -> Result<(), Failure> {
-        if let Some(Capture { path, content: Content::Day(day), is_whole }) = &self.capture {
+        if let Some(Capture { path, content: Content::Day(day), is_whole, .. }) = &self.capture {
             is_whole.set(day.lock().expect("no reader has panicked").finish(path)? == Exit::Done);
         }
         Ok(())
@@ -158,19 +166,20 @@ impl Source {
     /// The name for the files of a capture, with a hash of its bytes; `None` for a store.
     #[cfg_attr(not(feature = "parquet"), expect(dead_code))]
     pub fn capture_name(&self) -> Result<Option<String>, Failure> {
-        let Some(Capture { path, .. }) = &self.capture else { return Ok(None) };
-        let mut hash = xxhash_rust::xxh3::Xxh3::new();
-        let read = File::open(path).and_then(|file| {
-            let mut file = io::BufReader::with_capacity(1 << 20, file);
-            while let bytes @ [_, ..] = io::BufRead::fill_buf(&mut file)? {
-                let length = bytes.len();
-                hash.update(bytes);
-                io::BufRead::consume(&mut file, length);
-            }
-            Ok(())
-        });
-        read.map_err(|source| super::failure(StoreError::io("read", path, source)))?;
-        Ok(Some(format!("capture-{:016x}", hash.digest())))
+        let Some(Capture { files, .. }) = &self.capture else { return Ok(None) };
+
+        // A file that cannot be read is reported as such, and has no rows.
+        let hashes = files.iter().map(|file| hash_of(Path::new(file)));
+        let mut hashes =
+            if files.len() > 1 { hashes.flatten().collect() } else { hashes.collect::<Result<Vec<_>, _>>()? };
+
+        // The names of a folder's files do not matter.
+        hashes.sort_unstable();
+        let hash = match hashes[..] {
+            [only] => only,
+            _ => xxh3_64(&Vec::from_iter(hashes.iter().flat_map(|hash| hash.to_le_bytes()))),
+        };
+        Ok(Some(format!("capture-{hash:016x}")))
     }
 
     /// Damage with the path that the user gave, in place of the temporary one.
@@ -199,9 +208,25 @@ impl Source {
     }
 }
 
-/// Stores the messages of one capture in the file `out`. It reports only on standard error.
-fn store_capture(capture: &Path, out: &Path, protocol: Transport) -> Result<(Exit, FileNotes), Failure> {
-    let settings = Settings { out: Some(out.into()), ..Settings::of(vec![capture.display().to_string()], protocol) };
+#[cfg_attr(not(feature = "parquet"), allow(dead_code))]
+fn hash_of(path: &Path) -> Result<u64, Failure> {
+    let mut hash = Xxh3::new();
+    let read = File::open(path).and_then(|file| {
+        let mut file = io::BufReader::with_capacity(1 << 20, file);
+        while let bytes @ [_, ..] = io::BufRead::fill_buf(&mut file)? {
+            let length = bytes.len();
+            hash.update(bytes);
+            io::BufRead::consume(&mut file, length);
+        }
+        Ok(())
+    });
+    read.map_err(|source| super::failure(StoreError::io("read", path, source)))?;
+    Ok(hash.digest())
+}
+
+/// Stores the messages of captures in the file `out`. It reports only on standard error.
+fn store_captures(files: CaptureList, out: &Path, protocol: Transport) -> Result<(Exit, FileNotes), Failure> {
+    let settings = Settings { out: Some(out.into()), ..Settings::of(files, protocol) };
     let stored = match arbitrate::run(&settings) {
         Ok(merged) => ending::of_merge(&merged, &settings, false).map(|exit| (exit, merged.file_notes)),
         Err(error) => ending::of_error(error).map(|exit| (exit, FileNotes::default())),

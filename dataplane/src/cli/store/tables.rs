@@ -20,7 +20,7 @@ use crate::values::path_argument;
 /// The exit code is 3 if the store is damaged or incomplete. The tables then have the rest.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// A store's directory, one .tri file, a capture file, or a day file of Nasdaq's ITCH.
+    /// A store's directory, one .tri file, a capture, a folder of captures, or a day file of Nasdaq's ITCH.
     #[arg(value_parser = path_argument())]
     pub(crate) path: PathBuf,
     /// A directory, or s3://BUCKET/PREFIX, gs://… or az://….
@@ -117,6 +117,7 @@ mod converting {
     use crate::cli::store::{damage_json, judge_damage, print_warnings, progress_bar, say_left_out, warn};
     use crate::cli::{Failure, Outcome};
     use crate::config::capture::protocols;
+    use crate::offline::folder::has_captures;
     use crate::offline::listen_for_stop;
     use crate::store::coverage::{self, Cause};
     use crate::store::{Answer, Selection, StoreError};
@@ -137,7 +138,7 @@ mod converting {
             schemas.expect_other_protocols();
         }
         if let Some(directory) = place.directory() {
-            if is_within(directory, &args.path) {
+            if is_within(directory, &args.path) && !has_captures(&args.path) {
                 return Err(Failure::usage(format!(
                     "{} is in the store: write to a directory outside of it",
                     args.out

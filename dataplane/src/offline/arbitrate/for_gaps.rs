@@ -29,7 +29,7 @@ pub fn merge(settings: Settings, channels: Channels, sides: Sides) -> Result<Mer
     let settings = Settings { keeps_gap_times: true, keeps_whole_streams: true, ..settings };
     let layout = Layout::new(settings.protocol, channels, Some(sides));
     let mut no_stores = [None, None];
-    let inputs = super::open_inputs(&settings, &settings.paths, &mut no_stores, &layout)?;
+    let inputs = super::open_inputs(&settings, &mut no_stores, &layout)?;
     let mut output = open_output(None, 0, None).expect("only a store can fail");
 
     let mut arbiter = settings.arbiter();

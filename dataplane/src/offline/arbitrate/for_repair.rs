@@ -6,25 +6,22 @@ use super::settings::Settings;
 use super::tap::Take;
 use super::{Merged, merge_inputs};
 use crate::appliance::import_inputs::ImportInputs;
-use crate::offline::path_kind::with_folders;
 
 /// Captures after their first reading. Each further reading gives a run the same session and number.
 pub(crate) struct Captures {
     pub settings: Settings,
-    paths: [Vec<String>; 2],
     layout: Layout,
 }
 
 impl Captures {
     pub fn open(settings: Settings) -> Result<Captures, MergeError> {
         let settings = Settings { takes_one_side: true, ..settings };
-        let paths = [with_folders(&settings.paths[0])?, Vec::new()];
-        let mut layout = layout::find(&settings, &paths, &mut [None, None])?;
+        let mut layout = layout::find(&settings, &mut [None, None])?;
 
         // These lines are about the flags of an import, and about its new channels.
         layout.channels.notes.clear();
         layout.channels.warnings.clear();
-        Ok(Captures { settings, paths, layout })
+        Ok(Captures { settings, layout })
     }
 
     pub fn keep(&mut self, channels: KeptChannels) {
@@ -32,10 +29,10 @@ impl Captures {
     }
 
     pub fn read(&self, take: &mut Take<'_>) -> Result<Merged, MergeError> {
-        merge_inputs(&self.settings, self.paths.clone(), [None, None], self.layout.clone(), Some(take))
+        merge_inputs(&self.settings, [None, None], self.layout.clone(), Some(take))
     }
 
     pub fn add_to(&self, import: &mut ImportInputs) {
-        self.paths[0].iter().for_each(|path| import.add_path(path.as_ref(), self.settings.trailer));
+        self.settings.paths[0].iter().for_each(|path| import.add_path(path.as_ref(), self.settings.trailer));
     }
 }

@@ -54,11 +54,8 @@ impl Layout {
 }
 
 /// Reads the inputs a first time, unless one of them is a pipe.
-pub fn find(
-    settings: &Settings,
-    paths: &[Vec<String>; 2],
-    stores: &mut [Option<Store>; 2],
-) -> Result<Layout, MergeError> {
+pub fn find(settings: &Settings, stores: &mut [Option<Store>; 2]) -> Result<Layout, MergeError> {
+    let paths = &settings.paths;
     let mut named = settings.named.clone();
     // A truth file has the places of its own source.
     let continued = settings.out.as_deref().filter(|_| settings.truth.is_none());
@@ -83,7 +80,7 @@ pub fn find(
 
     if paths[1].is_empty() && stores[0].is_some() && settings.out.is_none() {
         let remedy = "give the other side too, or --out STORE";
-        return Err(Failure::usage(format!("{}: a store has one copy of the feed: {remedy}", paths[0][0])).into());
+        return Err(Failure::usage(format!("{}: a store has one copy of the feed: {remedy}", paths[0].name())).into());
     }
     if paths[1].is_empty() && stores[0].is_none() {
         let takes_one_side = settings.takes_one_side || settings.out.is_some();

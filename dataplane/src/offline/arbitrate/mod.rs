@@ -28,7 +28,6 @@ use self::tap::Tap;
 use super::capture_file::has_cpus;
 use super::finding::Finding;
 use super::inputs::{self, Inputs};
-use super::path_kind::with_folders;
 use super::protocol::{self, Transport};
 use super::{Failure, listen_for_stop};
 use crate::appliance::import_inputs::ImportInputs;
@@ -96,27 +95,30 @@ pub fn check_target(out: &Path, argument: &str) -> Result<(), Failure> {
 pub fn run(settings: &Settings) -> Result<Merged, MergeError> {
     listen_for_stop()?;
     let out = settings.out.as_deref();
-    let paths = [with_folders(&settings.paths[0])?, with_folders(&settings.paths[1])?];
+    let paths = &settings.paths;
     let mut stores = [Store::open(Side::A, &paths[0], out)?, Store::open(Side::B, &paths[1], out)?];
-    let layout = layout::find(settings, &paths, &mut stores)?;
-    merge_inputs(settings, paths, stores, layout, None)
+    let layout = layout::find(settings, &mut stores)?;
+    merge_inputs(settings, stores, layout, None)
 }
 
 /// The second reading. A `tap` gets the merged messages in place of a store.
 fn merge_inputs(
     settings: &Settings,
-    paths: [Vec<String>; 2],
     mut stores: [Option<Store>; 2],
     layout: Layout,
     tap: Option<&mut tap::Take<'_>>,
 ) -> Result<Merged, MergeError> {
     let out = settings.out.as_deref();
+    let paths = &settings.paths;
 
     // The inputs are opened first, so that a wrong one leaves no store behind.
     let mut import = ImportInputs::default();
     stores.iter().flatten().flat_map(|store| store.answer.readers()).for_each(|part| import.add_store(part));
-    let mut inputs = open_inputs(settings, &paths, &mut stores, &layout)?;
-    let files = paths.iter().flatten().map(|input| std::fs::metadata(input).ok().filter(Metadata::is_file));
+    let mut inputs = open_inputs(settings, &mut stores, &layout)?;
+    let files = paths
+        .iter()
+        .flat_map(|files| files.iter())
+        .map(|input| std::fs::metadata(input).ok().filter(Metadata::is_file));
     let input_bytes = files.map(|file| Some(file?.len())).sum();
     let mut output = open_output(out, settings.zstd, input_bytes).map_err(MergeError::Store)?;
     begin_import(settings, &mut inputs, &mut import, &mut output).map_err(MergeError::Store)?;
@@ -135,7 +137,7 @@ fn merge_inputs(
     arbiter.findings(&mut findings);
 
     // A wrong protocol finds either no packet, or only packets without a number.
-    let without_feed = found.nothing(&paths, &stores);
+    let without_feed = found.nothing(paths, &stores);
     let is_misread = counts.streams.iter().all(|stream| stream.counts.offered == 0)
         && findings.unplaced.reasons().any(|(reason, packets)| reason == Reason::Unnumbered && packets > 0);
     let has_feed = without_feed.is_empty() && !is_misread;
@@ -160,7 +162,7 @@ fn merge_inputs(
             return Err(MergeError::NoFeed { inputs: without_feed, has_stored_packets });
         }
         read.iter().try_for_each(|read| protocol::check_piped(settings.protocol, &read.piped))?;
-        found.shared_session(&paths)?;
+        found.shared_session(paths)?;
     }
 
     let truth = settings.truth.as_ref().map(|truth| compare(truth, &counts));
@@ -196,7 +198,7 @@ fn merge_inputs(
     };
     Ok(Merged {
         report,
-        has_side_b: found.has_side_b(&paths),
+        has_side_b: found.has_side_b(paths),
         found,
         read,
         stores_read: stores.map(|store| store.as_ref().map(Store::told)),
@@ -209,11 +211,15 @@ fn merge_inputs(
 /// Opens the second reading of each side.
 fn open_inputs<'a>(
     settings: &Settings,
-    paths: &[Vec<String>; 2],
     stores: &'a mut [Option<Store>; 2],
     layout: &Layout,
 ) -> Result<Vec<Input<'a>>, Failure> {
-    let captures = |files| inputs::open(files, settings.trailer).map(|files| Input::Captures(Box::new(files)));
+    let paths = &settings.paths;
+    let captures = |files| {
+        let opened = inputs::open(files, settings.trailer)?.checking_clocks(layout.protocol);
+        Ok::<_, Failure>(Input::Captures(Box::new(opened)))
+    };
+
     let mut inputs = Vec::new();
     for (files, store) in paths.iter().zip(stores).filter(|(files, _)| !files.is_empty()) {
         inputs.push(match store {

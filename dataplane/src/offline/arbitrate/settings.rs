@@ -7,6 +7,7 @@ use crate::feed::arbiter::{Arbiter, ArbiterSettings, STREAMS_MAX_FILES, WINDOW_M
 use crate::feed::channels::Named;
 use crate::feed::session_runs::JUMP_MAX_DEFAULT;
 use crate::feed::split::ExpectedLoss;
+use crate::offline::folder::CaptureList;
 use crate::offline::gap_rows::RANGES_MAX;
 use crate::offline::inputs::is_pipe;
 use crate::offline::protocol::Transport;
@@ -16,8 +17,8 @@ use crate::offline::segments::STREAMS_MAX;
 const REPEAT_SLOTS: u32 = 1 << 16;
 
 pub struct Settings {
-    /// The captures, folders or store of each side. Side B has none if A has both sides, or the only one.
-    pub paths: [Vec<String>; 2],
+    /// The captures or the store of each side. Side B has none if A has both sides, or the only one.
+    pub paths: [CaptureList; 2],
     pub protocol: Transport,
     pub trailer: Option<Trailer>,
     pub named: Named,
@@ -44,9 +45,9 @@ pub struct Settings {
 
 impl Settings {
     /// A merge of one input, with the default limits and without a store.
-    pub fn of(files: Vec<String>, protocol: Transport) -> Settings {
+    pub fn of(files: CaptureList, protocol: Transport) -> Settings {
         Settings {
-            paths: [files, Vec::new()],
+            paths: [files, CaptureList::default()],
             protocol,
             trailer: None,
             named: Named::default(),
@@ -66,7 +67,7 @@ impl Settings {
     }
 
     pub(super) fn has_pipe(&self) -> bool {
-        self.paths.iter().flatten().any(|file| is_pipe(file))
+        self.paths.iter().flat_map(|files| files.iter()).any(|file| is_pipe(file))
     }
 
     pub(super) fn arbiter(&self) -> Arbiter {

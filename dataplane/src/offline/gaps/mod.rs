@@ -17,6 +17,7 @@ use super::arbitrate::for_gaps;
 use super::arbitrate::settings::Settings as MergeSettings;
 use super::capture_file::FileDamage;
 use super::finding::Finding;
+use super::folder::CaptureList;
 use super::gap_rows::RANGES_MAX;
 use super::inputs::{self, Inputs, Unread};
 use super::protocol::nothing::Nothing;
@@ -33,7 +34,7 @@ use crate::store::coverage::{self, Question};
 use crate::sys::process::stop;
 
 pub struct Settings {
-    pub files: Vec<String>,
+    pub files: CaptureList,
     /// The name of a live input. The caller then gives the frames to the scan, and there are no files.
     pub live: Option<String>,
     pub trailer: Option<Trailer>,
@@ -54,8 +55,6 @@ pub struct Judged {
     pub findings: Vec<Finding>,
     /// The inputs without a feed.
     pub without_feed: Vec<Nothing>,
-    /// The number of files that cover the same time.
-    pub parallel_files: usize,
 }
 
 /// The counts. Their names are keys of `feed gaps --json`.
@@ -101,10 +100,11 @@ pub type ListGaps<'a> = &'a dyn Fn(&[Session<'_>]) -> Result<(), Failure>;
 pub fn judge(mut scan: Scan<'_>, mut read: Inputs, list_gaps: Option<ListGaps<'_>>) -> Result<Judged, Failure> {
     let Scan { settings, protocol, .. } = scan;
     let Settings { files, live, named, question, .. } = settings;
-    let names = if live.is_some() { live.as_slice() } else { files };
+    let names = if live.is_some() { live.as_slice() } else { &files[..] };
     let mut channels = sides::channels(std::mem::take(&mut scan.survey), named, protocol)?;
     scan.scanner.finish();
-    let sides = Sides::new(&scan.scanner.joined(channels.of_places(&scan.groups, protocol.fixed())), named);
+    let sessions = scan.scanner.joined(channels.of_places(&scan.groups, protocol.fixed()));
+    let sides = Sides::new(&sessions, &channels.with_own_pairs(named));
 
     // Groups that are parts of one copy must be scanned together. Without a second reading, each has its own row.
     let can_read_again = live.is_none() && !read.interrupted && !files.iter().any(|file| inputs::is_pipe(file));
@@ -190,10 +190,10 @@ pub fn judge(mut scan: Scan<'_>, mut read: Inputs, list_gaps: Option<ListGaps<'_
         harmed,
         other_groups: others.collect::<HashSet<_>>().len() as u64,
     };
-    let (verdict, coverage) = Verdict::new(totals, all_runs, &reading, question.clone())
-        .map_err(|error| Failure::usage(error.to_string()))?;
+    let (verdict, coverage) =
+        Verdict::new(totals, all_runs, &reading, settings).map_err(|error| Failure::usage(error.to_string()))?;
     let channel_notes = channels.notes;
-    Ok(Judged { verdict, coverage, report, read, channel_notes, findings, without_feed, parallel_files: lanes.len() })
+    Ok(Judged { verdict, coverage, report, read, channel_notes, findings, without_feed })
 }
 
 /// Lines for the packets in no stream and for the limits of each session.

@@ -105,7 +105,7 @@ impl<'a> Scan<'a> {
     }
 
     pub fn read_files(&mut self) -> Result<Inputs, Failure> {
-        Ok(inputs::open(&self.settings.files, self.settings.trailer)?.run(
+        Ok(inputs::open(&self.settings.files, self.settings.trailer)?.checking_clocks(self.protocol).run(
             #[inline(always)]
             |from| self.packet(from.packet, from.file, from.lane),
         ))
@@ -162,6 +162,7 @@ impl<'a> Scan<'a> {
             ..
         } = self;
         let is_damaged = checksums.is_damaged(lane as usize, &packet);
+        survey.begins_file = packet.index == 0;
         let (mut messages, mut group, capture_ns) = (0, None, packet.capture_ns);
         frames[file].datagram(packet.data, packet.link, self.protocol, true, |mut segment, view| {
             let (to, session) = (view.to(), segment.session);

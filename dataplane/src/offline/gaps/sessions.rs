@@ -258,7 +258,11 @@ impl Session<'_> {
                 let report = &reports[reports.binary_search_by_key(&run, |report| report.run).ok()?];
                 merged.found.beginnings.get(&report.stream).copied()
             });
-            let is_alike = self.merged.is_none_or(|(_, reports)| edges.iter().all(|runs| runs.len() == reports.len()));
+            // A group with only first copies lacks too many numbers to show where its own runs begin.
+            let is_alike = self.merged.is_none_or(|(merged, reports)| {
+                edges.iter().all(|runs| runs.len() == reports.len())
+                    && !self.joined.groups.iter().any(|group| merged.found.has_first_copies(group))
+            });
             let scanned = edges.iter().filter_map(|runs| Some(runs.get(run)?.times()?[0])).min();
             if is_alike || run == 0 { scanned.or(merged) } else { merged.or(scanned) }
         };

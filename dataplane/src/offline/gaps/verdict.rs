@@ -6,7 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
-use crate::appliance::coverage_summary::{self, Summary, range_text};
+use super::Settings;
+use crate::appliance::coverage_advice::{self, Subject};
+use crate::appliance::coverage_summary::{self, Summary};
+use crate::appliance::coverage_times::range_text;
 use crate::store::StoreError;
 use crate::store::coverage::{self, ALL_TIMES, Cause, Channel, Facts, Question, Report, Run, Span, State};
 use crate::sys::clock;
@@ -89,12 +92,14 @@ impl Verdict {
         sessions: Vec<Totals>,
         runs: Vec<Run>,
         reading: &Reading,
-        mut question: Question,
+        settings: &Settings,
     ) -> Result<(Verdict, Report), StoreError> {
-        question.is_between_packets = reading.is_live;
+        let question = Question { is_between_packets: reading.is_live, ..settings.question.clone() };
         let spans = of_reading(reading, &sessions, &question);
-        let report = coverage::judge(Facts::new(runs, spans, clock::utc_ns()), &question)?;
-        let summary = Summary::new(&report, question.times);
+        let facts = Facts::new(runs, spans, clock::utc_ns());
+        let report = coverage::judge(facts.expecting(&settings.named.pairs, settings.files.is_delivery()), &question)?;
+
+        let summary = Summary::about(Subject::Captures, &report, question.times);
         let mut lines = vec![headline(&report, &sessions, reading.harmed, report.proved_ns.or(question.times))];
         if report.is_closed {
             lines = summary.lines();
@@ -107,6 +112,7 @@ impl Verdict {
             }
             lines.push(losses(&report, &sessions));
             lines.extend(report.spans.iter().map(|span| line("input", &span.detail)));
+            lines.extend(coverage_advice::for_absent_channels(&report, None).map(|step| line("input", &step)));
             let has_edge =
                 |span: &Span| span.stream.is_some() && matches!(span.cause, Cause::LateStart | Cause::NotProved);
             if !reading.is_live && report.all_spans().any(has_edge) {
@@ -118,6 +124,10 @@ impl Verdict {
             lines.extend(summary.warning_lines());
         }
         Ok((Verdict { state: report.state, lines, sessions }, report))
+    }
+
+    pub fn sessions(&self) -> &[Totals] {
+        &self.sessions
     }
 
     pub fn has_losses(&self) -> bool {

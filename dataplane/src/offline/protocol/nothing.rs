@@ -1,9 +1,14 @@
 //! The answer if a command found no feed: the content of the input, the likely cause, and what to try. This does not mean "no loss".
 
+use std::path::Path;
+
 use super::Transport;
+use crate::capture::source::file::FileSource;
 use crate::feed::recognise::Sample;
 use crate::feed::seen::{Kind, Looks, Seen};
 use crate::metrics::fields::counted;
+use crate::offline::capture_file::is_pipe;
+use crate::offline::folder::any_capture;
 use crate::offline::protocol;
 pub use crate::units::quoted;
 use crate::wire::framing::segment::{Protocol, SegmentError};
@@ -47,6 +52,10 @@ impl Nothing {
 /// The likely cause, and the command to try.
 fn cause(seen: &Seen, samples: &[Sample], verb: &str, file: &str, transport: Transport) -> (String, String) {
     let kinds = seen.kinds();
+    if let Some(damaged) = kinds.is_empty().then(|| damaged_file(file)).flatten() {
+        return damaged;
+    }
+
     let (file, from) = match file.strip_prefix("interface ") {
         Some(interface) => (format!("--interface {interface}"), format!("-i {interface}")),
         None => (quoted(file), format!("-r {}", quoted(file))),
@@ -100,6 +109,17 @@ fn cause(seen: &Seen, samples: &[Sample], verb: &str, file: &str, transport: Tra
         _ => ("feeds use UDP, but the capture has no UDP packet: use another interface or filter", look("")),
     };
     (cause.to_string(), attempt)
+}
+
+/// The cause and the command for an input whose first packet is damaged. Such a file does not show that nothing was sent.
+fn damaged_file(input: &str) -> Option<(String, String)> {
+    let file = any_capture(Path::new(input)).map_or(input.into(), |file| file.to_string_lossy().into_owned());
+    let mut source = (!is_pipe(&file)).then(|| FileSource::open(&file))?.ok()?;
+    source.next().ok()?;
+
+    let damage = source.damage().first()?;
+    let cause = format!("{file} is damaged at offset {}: {}", damage.offset, damage.what);
+    Some((cause, format!("capinfos {}", quoted(&file))))
 }
 
 /// If the user named a protocol and the packets match another one: its name and its flag.

@@ -45,7 +45,50 @@ pub(super) struct Fetch<'a> {
     pub compared: Vec<(&'a Run, Numbers)>,
 }
 
-impl Fetch<'_> {
+impl<'a> Fetch<'a> {
+    /// The store can have one numbering under several channel numbers, if an import did not know that two groups belong together.
+    /// The importer compares messages only within one of them. So each gets its own losses, up to the beginning of the next one.
+    fn by_stored_session(self, stored: &Runs) -> Vec<Fetch<'a>> {
+        let mut beginnings = Vec::new();
+        for run in self.runs {
+            for own in stored.like(run) {
+                let first_copy =
+                    run.stretches.iter().find_map(|&stretch| run.copies_of(stretch, &[own]).first().copied());
+                beginnings.extend(first_copy.map(|(_, copy)| copy.numbers.0).zip(own.session));
+            }
+        }
+        beginnings.sort_unstable();
+        beginnings.dedup_by_key(|(_, session)| *session);
+        if beginnings.len() <= 1 {
+            let session = beginnings.first().map_or(self.session, |(_, session)| *session);
+            return vec![Fetch { session, ..self }];
+        }
+
+        let part = |(index, &(first, session)): (usize, &(u64, SessionKey))| {
+            let last = beginnings.get(index + 1).map_or(Some(u64::MAX), |(next, _)| next.checked_sub(1))?;
+            self.part(session, (if index == 0 { 0 } else { first }, last))
+        };
+        beginnings.iter().enumerate().filter_map(part).collect()
+    }
+
+    /// Its windows and marks within these numbers.
+    fn part(&self, session: SessionKey, kept: Numbers) -> Option<Fetch<'a>> {
+        let cut_overlap = |own: &Overlap| Some(Overlap { key: own.key.clone(), numbers: common(own.numbers, kept)? });
+        let cut_window = |own: &Window<'a>| {
+            let overlaps = own.overlaps.iter().filter_map(cut_overlap).collect();
+            let mut window = Window { missing: own.missing.clone(), overlaps, ..*own };
+            window.keep(kept).then_some(window)
+        };
+        let windows = Vec::from_iter(self.windows.iter().filter_map(cut_window));
+
+        let marks = self
+            .marks
+            .as_ref()
+            .map(|all| all.filter_map(|point| (kept.0..=kept.1).contains(&point.next).then_some(point)));
+        let numbers = common(self.numbers, kept).filter(|_| !windows.is_empty())?;
+        Some(Fetch { session, numbers, windows, marks, whole: None, compared: Vec::new(), ..*self })
+    }
+
     /// Whether it is short and has neighbours, as the loops of a snapshot group. Equal messages then do not show which loop it is.
     pub fn may_be_loop(&self) -> bool {
         let has_neighbours = |run| self.pair.offered.runs.like(run).nth(self.runs.len()).is_some();
@@ -104,7 +147,8 @@ impl<'a> Plan<'a> {
         for pair in pairs {
             let channel = ChannelPlan::new(wanted, own, pair, offer);
             let numberings = pair.offered.runs.all().chunk_by(continues);
-            fetches.extend(numberings.filter_map(|runs| channel.fetch(runs, &mut left_out)));
+            let needed = numberings.filter_map(|runs| channel.fetch(runs, &mut left_out));
+            fetches.extend(needed.flat_map(|fetch| fetch.by_stored_session(&channel.stored)));
             idle.extend(pair.offered.idle.iter().filter_map(|key| channel.fetch_heartbeats(key)));
         }
 

@@ -46,6 +46,7 @@ impl Notes for OneSide<'_> {
     const BY_SESSION: bool = false;
 
     fn any(&mut self, segment: Segment<'_>, view: &UdpView<'_>, packet: &FilePacket<'_>) -> Option<usize> {
+        self.survey.begins_file = packet.index == 0;
         self.survey.note(self.side, Origin::Group(view.to()), &segment, packet.capture_ns)
     }
 
@@ -76,6 +77,7 @@ impl Notes for BothSides {
     const BY_SESSION: bool = true;
 
     fn any(&mut self, segment: Segment<'_>, view: &UdpView<'_>, packet: &FilePacket<'_>) -> Option<KnownCopy> {
+        self.survey.begins_file = packet.index == 0;
         let origin = self.survey.note(Side::A, Origin::Group(view.to()), &segment, packet.capture_ns);
         let session = segment.session.in_group(self.groups.place(view.to()));
         let seat = self.copies.seat(session, &route(view, packet.interface, 0))?;
@@ -153,7 +155,9 @@ impl<N: Notes> Reading<'_, N> {
         while cursor.advance().is_some() {
             let Cursor { frame: data, capture_ns, interface, .. } = cursor;
             if self.note_usual(data, interface, capture_ns).is_none() {
-                self.note(&FilePacket { data, original_bytes: data.len() as u32, capture_ns, interface, ..*first });
+                // The index only shows that this is not the first packet of the file.
+                let (original_bytes, index) = (data.len() as u32, first.index + 1);
+                self.note(&FilePacket { data, original_bytes, capture_ns, interface, index, ..*first });
             }
         }
         cursor

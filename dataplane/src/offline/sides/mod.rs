@@ -9,6 +9,7 @@ use std::thread::Builder;
 pub(crate) use self::first_reading::survey;
 use super::Failure;
 use super::capture_file::has_cpus;
+use super::folder::CaptureList;
 use super::inputs;
 use super::protocol::Transport;
 use crate::config::Trailer;
@@ -27,7 +28,7 @@ pub fn route(view: &UdpView<'_>, interface: u32, file: u32) -> Route {
 
 /// The survey of the captures of side A and side B. Two threads read them at the same time.
 pub(crate) fn survey_both(
-    paths: &[Vec<String>; 2],
+    paths: &[CaptureList; 2],
     transport: Transport,
     trailer: Option<Trailer>,
 ) -> Result<Survey, Failure> {

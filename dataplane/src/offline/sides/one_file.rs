@@ -11,6 +11,7 @@ use crate::feed::channels::{Channels, ClockOffset, Named};
 use crate::feed::copies::{CopyScanner, Joined, Route};
 use crate::feed::gap::{GapScanner, GapSettings};
 use crate::offline::Failure;
+use crate::offline::folder::CaptureList;
 use crate::offline::inputs;
 use crate::offline::protocol::Transport;
 use crate::offline::protocol::nothing::Nothing;
@@ -161,7 +162,7 @@ impl Sides {
 
 /// Reads captures that have both sides, and finds their channels and sides. `Err` if they have no feed.
 pub fn find(
-    files: &[String],
+    files: &CaptureList,
     transport: Transport,
     trailer: Option<Trailer>,
     named: &Named,
@@ -171,7 +172,7 @@ pub fn find(
         let what = "a capture that may have both sides must be read twice, but a pipe can be read only once";
         return Err(Failure::usage(format!("{pipe}: {what}: write it to a file first")));
     }
-    let file = &files[0];
+    let file = files.name();
     let read = |scanner| inputs::open(files, trailer).map(|files| both_sides(scanner, files, transport));
     let (BothSides { survey, groups, copies }, frames) = read(CopyScanner::of_paths(settings()))?;
     // A store keeps the datagrams as unplaced packets.
@@ -179,6 +180,7 @@ pub fn find(
         return Ok(Err(Box::new(Nothing::explain(&frames.seen, &frames.samples, "arbitrate", file, transport))));
     }
     let mut channels = super::channels(survey, named, transport)?;
+    let named = &channels.with_own_pairs(named);
     let sessions = copies.joined(channels.of_places(&groups, transport.fixed()));
     // Rare: a publisher has changed its address, and its group must be compared with another one.
     let sides = if sessions.iter().any(|session| session.lacks_whole && session.paths.len() > 1) {

@@ -121,7 +121,7 @@ fn a_path_that_is_not_a_store_is_named_with_the_right_command() {
         is_refused(&args, &["is a capture, not a store", &format!("sluice feed gaps {capture}")]);
     }
     is_refused(&["ring", "stat", &capture], &["is a capture, not a ring"]);
-    is_refused(&["ring", "tail", &at("")], &["is a directory, not a ring"]);
+    is_refused(&["ring", "tail", &at("")], &["is a folder of captures, not a ring"]);
     fs::create_dir(at("captures")).expect("a folder");
     fs::create_dir(at("captures/deep")).expect("a folder");
     store(&folder.path().join("captures/deep"));

@@ -167,7 +167,7 @@ fn captures() -> Vec<Broken> {
             &[
                 "feed \"deep\" side \"A\": file: is \"DIR/none.pcap\": No such file or directory",
                 "feed \"deep\" side \"B\": file: DIR/file",
-                "feed \"deep\" side \"C\": file: is \"DIR\", which is not a regular file",
+                "feed \"deep\" side \"C\": file: is \"DIR\", which is a folder",
             ],
         ),
     ]

@@ -96,6 +96,17 @@ fn sessions_follow_the_clocks_of_their_zone() {
 }
 
 #[test]
+fn a_date_needs_no_quotes_and_a_feed_without_sides_is_named() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let site = config("UTC", "['Mon-Fri 09:30-16:00']", "[2026-12-25, '2026-12-24 13:00-16:00']");
+    std::fs::write(folder.path().join("site.toml"), site).expect("writable");
+
+    let output = sluice_in(folder.path(), &["check", "site.toml"]);
+    let all = text(&output.stdout) + &text(&output.stderr);
+    assert!(output.status.code() == Some(2) && all.contains("side") && !all.contains("closed"), "{all}");
+}
+
+#[test]
 fn a_wrong_value_is_refused_once_with_its_line() {
     let (folder, day) = (tempfile::tempdir().expect("a folder"), "['Mon-Fri 09:30-16:00']");
     let many = format!("[{}]", "'2026-12-25',".repeat(1_025));
@@ -109,7 +120,8 @@ fn a_wrong_value_is_refused_once_with_its_line() {
         ("UTC", "['Mon 09:30-25:00']", "[]", 9, "\"25:00\" is not a time of day"),
         ("UTC", day, "[\n'2026-12-25',\n'2026-02-29']", 12, "\"2026-02-29\" is not a date"),
         ("UTC", day, "['2026-11-27T13:00']", 10, "is not a date"),
-        ("UTC", day, "[2026-12-25]", 10, "text in quotes"),
+        ("UTC", day, "[2026-12-25T10:00:00]", 10, "is not a date"),
+        ("UTC", day, "[20261225]", 10, "text in quotes"),
         ("UTC", day, &many, 10, "at most 1024 dates"),
     ] {
         std::fs::write(folder.path().join("site.toml"), config(zone, open, closed)).expect("writable");

@@ -279,7 +279,7 @@ fn files_are_read_in_the_order_of_their_first_timestamps() {
     let (shell_text, right_text) = (strings(&shell), strings(&right));
     let (exit, report, told) = gaps(&shell_text.lines().collect::<Vec<_>>());
     assert_eq!((exit, &report["streams"][0]["reordered"], &report["read_order"]), (0, &json!(0), &json!(right)));
-    assert!(told.contains("in the order of their first timestamps"), "{told}");
+    assert_eq!(told, "");
     let (_, in_order, told) = gaps(&right_text.lines().collect::<Vec<_>>());
     assert_eq!((&in_order["streams"], &in_order["read_order"]), (&report["streams"], &Value::Null));
     assert_eq!(told, "");

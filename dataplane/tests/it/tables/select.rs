@@ -156,7 +156,7 @@ fn query_export_and_http_have_the_same_rows() {
 fn a_wrong_selection_says_what_helps() {
     let folder = trades();
     for (code, arguments, want) in [
-        (2, "--table trades", "there is no table \"trades\": all trades are in the SQL view"),
+        (2, "--table trades", "  sluice store tables store --out lake --feed iex --box local\n"),
         (2, "--table quotes", "did you mean quote?"),
         (2, "--table x", "the tables are trade, trade_break, quote,"),
         (2, "--table system_event --symbol AWP", "the table system_event names no instrument"),

@@ -104,6 +104,10 @@ pub fn check_files(config: &Config) -> Vec<Finding> {
             let regular = std::fs::metadata(path).map(|metadata| metadata.is_file());
             let what = match regular {
                 Err(error) => format!("is \"{}\": {error}; name a capture file", path.display()),
+                Ok(false) if path.is_dir() => format!(
+                    "is \"{}\", which is a folder: name a capture file, or store the folder with \"sluice feed arbitrate FOLDER --out STORE\"",
+                    path.display()
+                ),
                 // Opening a pipe could wait for its writer.
                 Ok(false) => format!("is \"{}\", which is not a regular file: name a capture file", path.display()),
                 Ok(true) => match FileSource::open(&path.to_string_lossy()) {

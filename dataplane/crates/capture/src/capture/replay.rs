@@ -5,7 +5,7 @@ mod stages;
 use hdrhistogram::Histogram;
 
 use self::stages::{Ahead, decode_all, find_payloads, scan};
-use super::source::file::{FileSource, SourceError};
+use super::source::file::{FilePacket, FileSource, SourceError};
 use crate::feed::arbiter::lanes::{Pass, Path};
 use crate::feed::arbiter::{Arbiter, ArbiterSettings, Arrival, Sink};
 use crate::feed::gap::{GapScanner, GapSettings};
@@ -72,8 +72,21 @@ impl Image {
     /// # Errors
     /// Errors of the file's reader.
     pub fn load(path: &str, protocol: impl Into<Protocol>) -> Result<Image, SourceError> {
-        let protocol: Protocol = protocol.into();
         let mut source = FileSource::open(path)?;
+        Image::read_with(protocol.into(), |take| {
+            while let Some(packet) = source.next()? {
+                take(&packet);
+            }
+            Ok(source.damage_count())
+        })
+    }
+
+    /// As [`Image::load`], for any input. `read` passes on each frame, and returns the number of damaged places.
+    #[doc(hidden)]
+    pub fn read_with<E>(
+        protocol: Protocol,
+        read: impl FnOnce(&mut dyn FnMut(&FilePacket<'_>)) -> Result<u64, E>,
+    ) -> Result<Image, E> {
         let mut image = Image {
             bytes: Vec::new(),
             packets: Vec::new(),
@@ -85,10 +98,10 @@ impl Image {
             spans: Vec::new(),
         };
         let mut runs: Vec<Laid> = Vec::new();
-        while let Some(packet) = source.next()? {
+        let damage = read(&mut |packet| {
             let Ok(view) = packet::udp(packet.data, packet.link) else {
                 image.skipped += 1;
-                continue;
+                return;
             };
             let (start, before) = (image.bytes.len(), image.packets.len());
             let mut rest = Some(view.payload);
@@ -114,11 +127,11 @@ impl Image {
             }
             if image.packets.len() == before {
                 image.skipped += 1;
-                continue;
+                return;
             }
             image.bytes.extend_from_slice(packet.data);
-        }
-        image.damage = source.damage_count();
+        })?;
+        image.damage = damage;
         image.spans = runs.iter().map(|laid| (laid.next - laid.start, laid.offset)).collect();
         Ok(image)
     }

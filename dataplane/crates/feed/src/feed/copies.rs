@@ -291,11 +291,13 @@ impl Scanned {
             self.routes.iter().flat_map(|(route, twins)| copies_of(*route, twins)).collect();
         let carried: Vec<Carried> = copies.iter().map(|copy| Carried::of(&copy.streams)).collect();
         let copied: Vec<bool> = copies.iter().enumerate().map(|(at, copy)| is_copy(copy, at, &carried)).collect();
-        let mut copied = copied.into_iter();
-        copies.retain(|_| copied.next() == Some(true));
-        if copies.len() < 2 {
-            copies.clear();
-        }
+        let in_copies = numbers_of(carried.iter().zip(&copied).filter(|(_, is_copy)| **is_copy).map(|(own, _)| own));
+
+        // The report then has only these rows, so another path with further messages needs one too.
+        let has_copies = copied.iter().filter(|is_copy| **is_copy).count() >= 2;
+        let mut is_shown = carried.iter().zip(copied).map(|(own, is_copy)| is_copy || !own.lies_in(&in_copies));
+        copies.retain(|_| has_copies && is_shown.next() == Some(true));
+
         let group = self.key.protocol.by_group().then(|| self.route());
         SessionGaps { streams: self.whole().map_or(Vec::new(), GapScanner::streams), copies, group }
     }
@@ -315,7 +317,12 @@ fn copies_of(route: Route, twins: &Twins) -> Vec<CopyGaps> {
     let copies: Vec<CopyGaps> = copies.filter(is_twin).collect();
     // Numbers that come again with other contents are a restart, and no duplicates.
     let duplicates: u64 = whole.iter().map(|stream| stream.duplicates).sum();
-    if copies.len() < 2 || 8 * duplicates <= messages {
+    // One packet that is repeated looks like several whole copies, but these would hide the rest of the path.
+    let has_all = || {
+        let carried = Vec::from_iter(copies.iter().map(|copy| Carried::of(&copy.streams)));
+        Carried::of(&whole).lies_in(&numbers_of(&carried))
+    };
+    if copies.len() < 2 || 8 * duplicates <= messages || !has_all() {
         return vec![CopyGaps { route, twin: 0, streams: whole }];
     }
     copies
@@ -335,9 +342,11 @@ impl Carried {
 
     /// The numbers of all runs.
     fn numbers(&self) -> Vec<Range> {
-        let mut all = self.0.concat();
-        all.sort_unstable();
-        intervals::joined(all)
+        numbers_of([self])
+    }
+
+    fn lies_in(&self, numbers: &[Range]) -> bool {
+        intervals::difference(&self.numbers(), numbers).is_empty()
     }
 
     /// Whether it begins with the number after the last one of `earlier`.
@@ -354,6 +363,13 @@ impl Carried {
             && !other.continues(self)
             && intervals::count(&intervals::intersection(&own, &theirs)) * 2 >= smaller
     }
+}
+
+/// The numbers of all runs of some paths.
+fn numbers_of<'a>(paths: impl IntoIterator<Item = &'a Carried>) -> Vec<Range> {
+    let mut all = Vec::from_iter(paths.into_iter().flat_map(|path| path.0.iter().flatten().copied()));
+    all.sort_unstable();
+    intervals::joined(all)
 }
 
 /// The sequence numbers of a stream.

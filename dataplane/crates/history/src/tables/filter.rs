@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::columns::{Column, Table, Type};
-use super::layout::{DESCRIBE, Layout, Source, TRADES_VIEW};
+use super::layout::{Layout, Source, TRADES_VIEW};
 use super::message::Unread;
 use super::schemas::{BuiltIn, Schemas};
 use super::stream::{Part, Stream, send_time};
@@ -59,7 +59,7 @@ impl Filter {
                 return refusal(format!("the table {} names no instrument: leave out the symbol", table.name));
             }
             None if !layout.tables.iter().any(has_symbols) => {
-                return refusal(format!("sluice knows no symbol in this feed: {DESCRIBE}"));
+                return refusal(format!("sluice knows no symbol in this feed: {}", layout.how_to_describe()));
             }
             _ => {}
         }

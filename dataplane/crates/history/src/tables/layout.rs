@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::columns::{ALL, BOOK, CONTENT, Column, OTHER, OWN, Role, SYMBOLS, Table, Type};
 use super::schema::{Block, Content, Encoding, Field, Header, Schema, Template, Word};
-use super::schemas::{BuiltIn, Owner, Schemas, protocols};
+use super::schemas::{BuiltIn, Owner, Schemas, loose, protocols};
 use crate::store::{StoreError, StreamInfo, parse_key};
 use crate::values::near;
 use crate::wire::framing;
@@ -60,6 +60,8 @@ pub(crate) struct Layout {
     pub(super) header_fields: BTreeSet<String>,
     /// The column before those has the hash of each message.
     pub(super) has_content: bool,
+    /// Those of the store's streams, if they are known.
+    protocols: BTreeSet<&'static str>,
 }
 
 impl Layout {
@@ -102,14 +104,37 @@ impl Layout {
                 by_id[template.id].push(template);
             }
         }
-        Layout { tables, families, header_fields: BTreeSet::new(), has_content: false }
+        Layout { tables, families, header_fields: BTreeSet::new(), has_content: false, protocols: BTreeSet::new() }
     }
 
     /// The layout for the streams of a store.
     pub(super) fn of_streams(schemas: &Schemas, streams: &[StreamInfo]) -> Layout {
-        let schemas = schemas.for_input(&protocols(streams));
+        let protocols = protocols(streams);
+        let schemas = schemas.for_input(&protocols);
         let needed = schemas.built_in(streams.iter().map(|stream| stream.key.as_str()));
-        Layout::new(&schemas, &needed, &Pinned::new()).with_last_columns(false, header_names(streams))
+        let layout = Layout::new(&schemas, &needed, &Pinned::new()).with_last_columns(false, header_names(streams));
+        Layout { protocols, ..layout }
+    }
+
+    /// The next step for a feed whose messages are unknown.
+    pub(super) fn how_to_describe(&self) -> String {
+        /// Their messages use Simple Binary Encoding.
+        const SBE: [&str; 6] = ["b3-umdf", "cme-mdp3", "coinbase-derivatives", "deribit", "memoir", "optiq"];
+        const UNSUPPORTED: [&str; 2] = ["moex-simba", "t7-fast"];
+
+        let step = |protocol: &&str| match () {
+            () if SBE.contains(protocol) => {
+                format!("{protocol} needs the venue's SBE schema: give that XML file with --schema")
+            }
+            () if UNSUPPORTED.contains(protocol) => format!("it cannot decode {protocol}, whose messages remain bytes"),
+            () => format!(
+                "{protocol} needs a layout of its messages: write one as in \"A fixed layout\" of tables.md, and give it with --schema"
+            ),
+        };
+        match self.protocols.is_empty() {
+            true => "give the venue's SBE schema, or a fixed layout as in tables.md".into(),
+            false => Vec::from_iter(self.protocols.iter().map(step)).join("; "),
+        }
     }
 
     /// Adds the columns after the fields of each message.
@@ -144,7 +169,6 @@ impl Layout {
 
     /// The table with this name. Capital letters and `_` do not matter.
     pub(super) fn find(&self, wanted: &str) -> Result<usize, StoreError> {
-        let loose = |name: &str| name.to_ascii_lowercase().replace('_', "");
         let names = self.names();
         let name = names.iter().find(|name| *name == wanted);
         let name = name.or_else(|| names.iter().find(|name| loose(name) == loose(wanted)));
@@ -153,8 +177,10 @@ impl Layout {
         }
         let next = match near(wanted, &names) {
             _ if wanted == BOOK => "a book has rows, but no records: choose CSV, JSON, Parquet or Arrow".into(),
-            _ if self.families.is_empty() => format!("sluice knows no message of this feed: {DESCRIBE}"),
-            _ if loose(wanted) == "trades" && self.has_trades_view() => TRADES_VIEW.into(),
+            _ if self.families.is_empty() => {
+                format!("sluice knows no message of this feed: {}", self.how_to_describe())
+            }
+            _ if ["trade", "trades"].contains(&loose(wanted).as_str()) && self.has_trades_view() => TRADES_VIEW.into(),
             Some(near) => format!("did you mean {near}?"),
             None => format!("the tables are {}; ITCH, IEX DEEP and CME also have {BOOK}", names.join(", ")),
         };
@@ -166,12 +192,7 @@ impl Layout {
 pub(super) const CME_TRADES: &str = "MDIncrementalRefreshTradeSummary";
 
 /// The next step for a user who wants all trades.
-pub(super) const TRADES_VIEW: &str =
-    "all trades are in the SQL view \"trades\": run \"sluice store tables\", then \"sluice store sql\"";
-
-/// The next step for a feed whose messages are unknown.
-pub(super) const DESCRIBE: &str =
-    "give the venue's SBE schema; for a feed without SBE, such as MIAX, write a fixed layout (docs/tables.md)";
+pub(super) const TRADES_VIEW: &str = "all trades are in the SQL view \"trades\" of \"sluice store tables\": \"sluice store query\" with --table trades prints the commands";
 
 /// A name that each engine and each file system takes. Only sluice's own columns begin with `_`.
 fn plain_name(name: &str, taken: &[&str]) -> String {

@@ -133,6 +133,13 @@ impl Schemas {
         owners.iter().map(|owner| format!("a schema belongs to {owner}, but the input has only {all}")).collect()
     }
 
+    /// Whether the name asks for the SQL view `trades`, and for no table of these schemas.
+    #[doc(hidden)]
+    pub fn names_trades_view(&self, table: &str) -> bool {
+        let is_trades = |name: &str| loose(name) == "trades";
+        is_trades(table) && !self.each().flat_map(|given| &given.schema.templates).any(|own| is_trades(&own.name))
+    }
+
     /// The schemas as an input with these protocols has them. An SBE schema is not likely to be that of IEX or ITCH.
     pub(super) fn for_input(&self, protocols: &BTreeSet<&str>) -> Schemas {
         let has_built_in = [Protocol::IexTp, Protocol::MoldUdp64].iter().any(|known| protocols.contains(known.name()));
@@ -191,4 +198,9 @@ impl BuiltIn {
             BuiltIn::Itch => &ITCH,
         }
     }
+}
+
+/// A table's name without what does not matter when a user asks for it.
+pub(super) fn loose(name: &str) -> String {
+    name.to_ascii_lowercase().replace('_', "")
 }

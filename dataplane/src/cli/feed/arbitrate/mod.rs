@@ -16,6 +16,7 @@ use crate::feed::session_runs::JUMP_MAX_DEFAULT;
 use crate::feed::split::{ExpectedLoss, TRUTH_FORMAT};
 use crate::offline::arbitrate::error::MergeError;
 use crate::offline::arbitrate::settings::Settings;
+use crate::offline::folder::CaptureList;
 use crate::offline::path_kind::Kind;
 use crate::offline::protocol::nothing::{Nothing, quoted};
 use crate::offline::protocol::{self, Transport};
@@ -29,7 +30,7 @@ const FINGERPRINTS_MAX: i64 = 1 << 28;
 /// Arguments of `sluice feed arbitrate`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// The capture of line A, or a folder of captures: pcap or pcapng, plain or compressed. Or a store: its directory, or one file FILE.tri.
+    /// The capture of side A, or a folder of captures: pcap or pcapng, plain or compressed. Or a store: its directory, or one file FILE.tri.
     ///
     /// With --out, it can also be one day file of Nasdaq's ITCH.
     ///
@@ -37,14 +38,14 @@ pub struct Args {
     #[arg(required_unless_present = "side_a", default_value = "", hide_default_value = true)]
     #[arg(value_parser = crate::cli::input_flags::local_text)]
     pub a: String,
-    /// The capture, folder or store of line B. Without it, A must contain both lines; with --out, one line is enough.
+    /// The capture, folder or store of side B. Without it, A must contain both sides; with --out, one side is enough.
     #[arg(value_parser = crate::cli::input_flags::local_text)]
     pub b: Option<String>,
-    /// Several captures of line A, instead of A. They are read as one, in the order of their first timestamps.
+    /// Several captures of side A, instead of A. They are read as one, in the order of their first timestamps.
     #[arg(long, value_name = "FILE", num_args = 1.., conflicts_with_all = ["a", "b"])]
     #[arg(value_parser = crate::cli::input_flags::local_text)]
     pub(crate) side_a: Vec<String>,
-    /// Several captures of line B, instead of B.
+    /// Several captures of side B, instead of B.
     #[arg(long, value_name = "FILE", num_args = 1.., conflicts_with = "b")]
     #[arg(value_parser = crate::cli::input_flags::local_text)]
     pub(crate) side_b: Vec<String>,
@@ -58,15 +59,15 @@ pub struct Args {
     /// Compress the store with this zstd level, 1 to 19; 0: no compression.
     #[arg(long, value_name = "LEVEL", default_value_t = 0, requires = "out", value_parser = clap::value_parser!(i32).range(0..=19))]
     pub(crate) zstd: i32,
-    /// Most messages between the next message and the last one that waits for it. It must cover the delay between the lines.
+    /// Most messages between the next message and the last one that waits for it. It must cover the delay between the sides.
     #[arg(long, default_value_t = WINDOW_MESSAGES_DEFAULT,
           value_parser = clap::value_parser!(u32).range(1..=i64::from(WINDOW_MESSAGES_MAX)))]
     pub window: u32,
-    /// Longest wait for a missing message, in the time of the packets. Without it, the progress of the lines, the window and the end of the
+    /// Longest wait for a missing message, in the time of the packets. Without it, the progress of the sides, the window and the end of the
     /// inputs decide.
     #[arg(long, value_parser = values::nanos)]
     pub hold: Option<i64>,
-    /// A line without packets for this long is marked as down, in the time of the packets. Without it, only the end of its file counts.
+    /// A side without packets for this long is marked as down, in the time of the packets. Without it, only the end of its file counts.
     #[arg(long, value_parser = values::nanos)]
     pub side_timeout: Option<i64>,
     /// Count every session from sequence number 1, also if the captures begin later.
@@ -112,8 +113,9 @@ impl Args {
     }
 
     fn settings(&self) -> Result<Settings, Failure> {
+        let [a, b] = self.paths();
         Ok(Settings {
-            paths: self.paths(),
+            paths: [CaptureList::of(&a)?, CaptureList::of(&b)?],
             protocol: self.protocol,
             trailer: self.trailer.trailer,
             truth: self.truth.as_deref().map(read_truth).transpose()?,

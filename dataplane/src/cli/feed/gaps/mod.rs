@@ -6,18 +6,19 @@ mod table;
 use std::ops::ControlFlow;
 
 use super::interface::{self, LiveArgs, LiveEvent, LiveReport};
+use crate::appliance::coverage_advice::Subject;
 use crate::appliance::coverage_summary::Summary;
 use crate::cli::input_flags::{NamedGroups, TrailerArg};
 use crate::cli::question::{QuestionArgs, exit_of};
 use crate::cli::{Exit, Failure, Outcome};
 use crate::config::Trailer;
 use crate::metrics::fields::counted;
+use crate::offline::folder::CaptureList;
 use crate::offline::gap_rows::GapRows;
 use crate::offline::gaps::scan::Scan;
 use crate::offline::gaps::verdict::Verdict;
 use crate::offline::gaps::{Judged, ListGaps, Report, Settings, judge};
 use crate::offline::inputs::Inputs;
-use crate::offline::path_kind::with_folders;
 use crate::offline::protocol::{self, Transport};
 use crate::offline::segments::{Frames, print_left_out, print_trailer};
 use crate::units::CaptureClock;
@@ -75,9 +76,8 @@ struct Json<'a> {
 }
 
 pub fn run(args: Args) -> Outcome {
-    let args = Args { files: with_folders(&args.files)?, ..args };
     let settings = Settings {
-        files: args.files.clone(),
+        files: CaptureList::of(&args.files)?,
         live: args.live.interface.as_ref().map(|interface| format!("interface {interface}")),
         trailer: args.trailer.trailer,
         jump_max: args.jump_max,
@@ -85,7 +85,7 @@ pub fn run(args: Args) -> Outcome {
         question: args.question.question(),
     };
 
-    let protocol = protocol::settled(args.protocol, &args.files)?;
+    let protocol = protocol::settled(args.protocol, &settings.files)?;
     let mut scan = Scan::new(&settings, protocol, None);
     let live = settings.live.as_ref().map(|name| read_live(&mut scan, &args.live, name)).transpose()?;
     let read = if live.is_some() { Inputs::default() } else { scan.read_files()? };
@@ -100,7 +100,7 @@ pub fn run(args: Args) -> Outcome {
     let has_feed = report.frames.matched > 0;
     let prints_table = has_feed && !args.json && !args.csv;
     if args.json {
-        let coverage = Summary::new(&judged.coverage, settings.question.times);
+        let coverage = Summary::about(Subject::Captures, &judged.coverage, settings.question.times);
         let json = Json { verdict, coverage, report, live: live.as_ref() };
         println!("{}", serde_json::to_string(&json).expect("a report is plain data"));
     } else if prints_table {
@@ -108,7 +108,7 @@ pub fn run(args: Args) -> Outcome {
     }
     let is_whole = print_warnings(&judged, protocol, live.as_ref());
     if prints_table {
-        next::print(&args, &judged);
+        next::print(&settings, &judged);
     }
 
     Ok(match () {

@@ -1,6 +1,7 @@
 //! The text of `feed gaps`.
 
 use std::collections::HashMap;
+use std::io::IsTerminal;
 
 use crate::feed::gap::StreamGaps;
 use crate::metrics::text;
@@ -75,13 +76,23 @@ const COLUMNS: &[Column] = &[
     Column { head: "bytes lost", value: |stream| stream.gaps.bytes_lost, combine: SUM },
 ];
 
+/// The columns to print. A terminal is narrow, so it does not get rare counts that are 0. A script may count the columns.
+fn columns(streams: &[Stream]) -> Vec<&'static Column> {
+    const RARE: [&str; 4] = ["duplicates", "reordered", "unconfirmed", "bytes lost"];
+
+    let is_terminal = std::io::stdout().is_terminal();
+    let is_zero = |column: &Column| streams.iter().all(|stream| (column.value)(stream) == 0);
+    COLUMNS.iter().filter(|column| !(is_terminal && RARE.contains(&column.head) && is_zero(column))).collect()
+}
+
 fn print_streams(streams: &[Stream]) {
+    let columns = columns(streams);
     // A name with a path has the group already.
     let groups = streams.iter().any(|stream| stream.copy.is_none());
-    let heads = std::iter::once("stream").chain(COLUMNS.iter().map(|column| column.head)).chain(["time (UTC)"]);
+    let heads = std::iter::once("stream").chain(columns.iter().map(|column| column.head)).chain(["time (UTC)"]);
     let mut rows: Vec<Vec<String>> = vec![heads.chain(groups.then_some("groups")).map(String::from).collect()];
     for stream in streams {
-        let numbers = COLUMNS.iter().map(|column| (column.value)(stream).to_string());
+        let numbers = columns.iter().map(|column| (column.value)(stream).to_string());
         let cells =
             std::iter::once(name(stream)).chain(numbers).chain([stream.times().map_or(String::new(), clock_times)]);
         rows.push(cells.chain(groups.then(|| listed(&stream.groups))).collect());
@@ -112,11 +123,12 @@ fn print_sums(streams: &[Stream]) {
         }
         groups[index].1.push(stream);
     }
-    let heads = COLUMNS.iter().filter(|column| column.combine.is_some()).map(|column| column.head);
+    let columns = columns(streams);
+    let heads = columns.iter().filter(|column| column.combine.is_some()).map(|column| column.head);
     let mut rows: Vec<Vec<String>> = vec![["group", "streams"].into_iter().chain(heads).map(String::from).collect()];
     for (name, members) in groups {
         let combined = |column: &Column| members.iter().copied().map(column.value).reduce(column.combine?);
-        let numbers = COLUMNS.iter().filter_map(combined).map(|number| number.to_string());
+        let numbers = columns.iter().copied().filter_map(combined).map(|number| number.to_string());
         rows.push([name, members.len().to_string()].into_iter().chain(numbers).collect());
     }
     print_rows(&rows);
@@ -138,7 +150,7 @@ fn print_copies(report: &Report) {
     let (first_sessions, others) = sessions.split_at(sessions.len().min(STREAMS_SHOWN));
     for copies in first_sessions {
         let (session, count, lost) = (&copies.session, copies.copies.len(), counted(copies.lost_on_all, "message"));
-        println!("{session}: the input has {count} copies, each with its own line; {lost} lost on all of them");
+        println!("{session}: the input has {count} copies, each with its own row; {lost} lost on all of them");
     }
     if !others.is_empty() {
         let lost = counted(others.iter().map(|copies| copies.lost_on_all).sum(), "message");

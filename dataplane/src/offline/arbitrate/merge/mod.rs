@@ -27,6 +27,7 @@ use crate::feed::gap::edges::{Edges, GapTimes};
 use crate::feed::intervals::Range;
 use crate::offline::Failure;
 use crate::offline::finding::Finding;
+use crate::offline::folder::CaptureList;
 use crate::offline::inputs::{self, Inputs};
 use crate::offline::known_paths::KnownPaths;
 use crate::offline::protocol::nothing::Nothing;
@@ -483,10 +484,15 @@ impl Found {
         let sources = self.sessions.get(&stream.key).filter(|_| stream.stream != SUM_OF_ENDED);
         let groups = sources.map(|sources| sources.groups.clone()).unwrap_or_default();
         let is_part = |groups: &Vec<SocketAddr>| match groups[..] {
-            [group] => self.layout.channels.first_copies.contains(&group),
+            [group] => self.has_first_copies(&group),
             _ => false,
         };
         NamedStream { has_first_copies: groups.iter().all(is_part), stream, groups }
+    }
+
+    /// Whether a group has only the packets that came first on it.
+    pub fn has_first_copies(&self, group: &SocketAddr) -> bool {
+        self.layout.channels.first_copies.contains(group)
     }
 
     /// For side A, side B, and the packets that only fill gaps.
@@ -564,24 +570,23 @@ impl Found {
     }
 
     /// The answer for each input without a feed.
-    pub fn nothing(&self, paths: &[Vec<String>; 2], stores: &[Option<Store>; 2]) -> Vec<Nothing> {
-        let explain = |((files, frames), store): ((&Vec<String>, &Frames), &Option<Store>)| match store {
+    pub fn nothing(&self, paths: &[CaptureList; 2], stores: &[Option<Store>; 2]) -> Vec<Nothing> {
+        let explain = |((files, frames), store): ((&CaptureList, &Frames), &Option<Store>)| match store {
             Some(store) => store.nothing(),
-            None => files
-                .first()
-                .filter(|_| frames.matched == 0)
-                .map(|name| Nothing::explain(&frames.seen, &frames.samples, "arbitrate", name, self.layout.protocol)),
+            None => (!files.is_empty() && frames.matched == 0).then(|| {
+                Nothing::explain(&frames.seen, &frames.samples, "arbitrate", files.name(), self.layout.protocol)
+            }),
         };
         paths.iter().zip(&self.frames).zip(stores).filter_map(explain).collect()
     }
 
     /// Whether side B was given, or was found in the only input.
-    pub fn has_side_b(&self, paths: &[Vec<String>; 2]) -> bool {
+    pub fn has_side_b(&self, paths: &[CaptureList; 2]) -> bool {
         !paths[1].is_empty() || self.sessions.values().any(|sources| sources.has_sent[1])
     }
 
     /// Captures of different feeds cannot be merged.
-    pub fn shared_session(&self, paths: &[Vec<String>; 2]) -> Result<(), Failure> {
+    pub fn shared_session(&self, paths: &[CaptureList; 2]) -> Result<(), Failure> {
         let is_full = self.sessions.len() >= 2 * STREAMS_MAX_FILES;
         if paths[1].is_empty() || is_full || self.sessions.values().any(|sources| sources.has_sent == [true; 2]) {
             return Ok(());
@@ -592,7 +597,7 @@ impl Found {
             names.sort();
             let more = if names.len() > SESSIONS_SHOWN { " and more" } else { "" };
             names.truncate(SESSIONS_SHOWN);
-            format!("{} has {}{more}", paths[side][0], names.join(", "))
+            format!("{} has {}{more}", paths[side].name(), names.join(", "))
         });
         Err(Failure::usage(format!(
             "the inputs share no stream: {a}; {b}: give two captures of one feed, or --protocol"

@@ -12,6 +12,7 @@ use crate::offline::arbitrate::for_repair;
 use crate::offline::arbitrate::layout::KeptChannels;
 use crate::offline::arbitrate::settings::Settings;
 use crate::offline::arbitrate::tap::Event;
+use crate::offline::folder::CaptureList;
 use crate::offline::protocol::Transport;
 use crate::offline::repair::offer::{Offer, OfferedChannel, shares_group};
 use crate::store::coverage::addresses;
@@ -48,7 +49,7 @@ fn push(stretches: &mut Vec<Stretch>, next: Stretch) {
 
 impl Captures {
     pub(super) fn open(path: &str, target: &Path, protocol: Transport) -> Result<Captures, MergeError> {
-        let mut settings = Settings::of(vec![path.into()], protocol);
+        let mut settings = Settings::of(CaptureList::of_path(path)?, protocol);
         settings.named.known = known_channels::known(target).map_err(MergeError::Store)?;
         settings.named.pairs = pairs_of(&settings.named.known);
         Ok(Captures { files: for_repair::Captures::open(settings)?, last_merge: None })

@@ -13,6 +13,7 @@ use super::{Access, Item, Request, Take, check_stop};
 use crate::offline::Failure;
 use crate::offline::arbitrate::error::MergeError;
 use crate::offline::arbitrate::tap::Message;
+use crate::offline::folder::CaptureList;
 use crate::offline::http_client::{GetError, HttpClient};
 use crate::offline::inputs;
 use crate::offline::protocol::Transport;
@@ -191,8 +192,8 @@ impl Server {
 
     fn read_answer(&self, answer: &File, served: &Served<'_>, take: &mut Take<'_>) -> Result<(), MergeError> {
         let wrong = || self.failure("its answer is no complete pcapng file: check the URL");
-        let mut capture =
-            inputs::open(&[format!("/proc/self/fd/{}", answer.as_raw_fd())], None).map_err(|_| wrong())?;
+        let mut capture = inputs::open(&CaptureList::of_path(&format!("/proc/self/fd/{}", answer.as_raw_fd()))?, None)
+            .map_err(|_| wrong())?;
         capture.hide_progress();
 
         let mut frames = Frames::default();

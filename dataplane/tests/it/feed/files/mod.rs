@@ -11,6 +11,7 @@ mod runs;
 mod stores;
 mod summary;
 mod unplaced;
+mod vendors;
 mod verdict;
 
 use std::path::{Path, PathBuf};

@@ -216,6 +216,12 @@ impl Frames {
         self.index.iter_mut().for_each(|entry| entry.lane = 0);
     }
 
+    /// Moves the frames of each lane to `targets[lane]`, and keeps their order.
+    #[doc(hidden)]
+    pub fn move_lanes(&mut self, targets: &[u16]) {
+        self.index.iter_mut().for_each(|entry| entry.lane = targets[usize::from(entry.lane)]);
+    }
+
     /// Shortens every silence between two frames to at most `silence_ns_max`.
     pub fn shorten_silences(&mut self, silence_ns_max: i64) {
         let (mut last_ns, mut shift_ns) = (None, 0_i64);

@@ -455,6 +455,12 @@ pub fn limits() -> Limits {
 /// Removes the limit on locked memory and raises the limit on descriptors, as far as this process may.
 pub fn raise_limits() {
     raise(Resource::RLIMIT_MEMLOCK, libc::RLIM_INFINITY);
+    raise_descriptor_limit();
+}
+
+/// Raises the limit on descriptors to the hard limit.
+#[doc(hidden)]
+pub fn raise_descriptor_limit() {
     raise(Resource::RLIMIT_NOFILE, 0);
 }
 

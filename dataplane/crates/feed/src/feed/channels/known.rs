@@ -44,6 +44,11 @@ pub trait StoredMessages: fmt::Debug + Send + Sync {
     fn has(&self, session: &SessionKey) -> bool;
     /// The numbers of the channels that have these messages of a session. A sample is a sequence and a fingerprint, lowest first.
     fn copies_of(&self, session: &SessionKey, samples: &[(u64, u64)]) -> BTreeSet<u16>;
+    /// The numbers of the channels with a stream of this session whose last message comes just before `sequence`.
+    #[doc(hidden)]
+    fn ending_before(&self, _session: &SessionKey, _sequence: u64) -> BTreeSet<u16> {
+        BTreeSet::new()
+    }
 }
 
 /// What a store knows of its channels. The default is a new store.
@@ -92,7 +97,7 @@ struct Claim {
 }
 
 impl Known {
-    fn of_protocol(&self, protocol: Protocol) -> impl DoubleEndedIterator<Item = (usize, &KnownChannel)> {
+    pub(super) fn of_protocol(&self, protocol: Protocol) -> impl DoubleEndedIterator<Item = (usize, &KnownChannel)> {
         self.channels.iter().enumerate().filter(move |(_, known)| known.protocol == protocol.name())
     }
 

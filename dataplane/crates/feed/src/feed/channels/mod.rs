@@ -105,6 +105,29 @@ impl Channels {
         self.next = self.next.map(|next| next.max(number.saturating_add(1)));
     }
 
+    /// Adds the pairs of `first_copies`. Each group then is a side, even if its packets all come before those of the other one.
+    /// A store records only the first group of each side.
+    pub fn with_own_pairs(&self, named: &Named) -> Named {
+        let found = self.first_copies.as_chunks::<2>().0.iter();
+        let unnamed = found.filter(|pair| pair.iter().all(|group| named.side(*group).is_none()));
+        Named { pairs: named.pairs.iter().chain(unnamed).copied().collect(), ..named.clone() }
+    }
+
+    /// One line for each pair of `first_copies`, or one for all if they are many.
+    fn name_first_copies(&mut self) {
+        const NAMED_MAX: usize = 4;
+
+        let (pairs, _) = self.first_copies.as_chunks::<2>();
+        let (named, more) = match pairs.len() {
+            ..=NAMED_MAX => (pairs, String::new()),
+            all => (&pairs[..1], format!(", and so are {} more pairs", all - 1)),
+        };
+        let what = "each has the sequence numbers that the other is missing, so they are read as one channel";
+        self.notes.extend(
+            named.iter().map(|[a, b]| format!("{a} and {b} have only the first copy of each packet: {what}{more}")),
+        );
+    }
+
     fn add_unseen(&mut self, group: SocketAddr, number: u16) {
         self.by_origin.entry(Origin::Group(group)).or_insert(Channel { number, is_resent: false });
         self.reserve(number);

@@ -3,7 +3,7 @@
 mod stored;
 
 use core::net::SocketAddr;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::survey::{GROUPS_MAX, Heard, Origin, Relation, Survey};
 use super::{Channel, Channels, Named};
@@ -18,6 +18,8 @@ struct Sets<'a> {
     /// The members of each set, by origin. A set that was joined to another one is empty.
     members: Vec<Vec<usize>>,
     set_of: Vec<usize>,
+    /// For each group, its channel in the store that gets the messages, if that channel has two sides.
+    stored_pair: Vec<Option<usize>>,
 }
 
 impl Survey {
@@ -37,8 +39,11 @@ impl Survey {
             }
         }
         let mut sets = Sets::new(&self, named, by_group);
-        sets.join_by_contents(&mut channels);
+        let doubtful = sets.join_by_contents(&mut channels);
         sets.join_by_groups();
+        sets.join_by_handover(&mut channels);
+        sets.join_doubtful_copies(doubtful, &mut channels);
+        channels.name_first_copies();
         sets.join_by_numbers(by_group, &mut channels);
         sets.join_by_heartbeats();
         sets.join_sides(by_group, &mut channels);
@@ -76,6 +81,7 @@ impl<'a> Sets<'a> {
                 .collect(),
             members: all.clone().map(|at| if is_resent(at) { Vec::new() } else { vec![at] }).collect(),
             set_of: all.collect(),
+            stored_pair: survey.heard.iter().map(|heard| stored::pair_of(heard, &named.known)).collect(),
         };
         for pair in &named.pairs {
             if let [Some(a), Some(b)] = pair.map(|group| sets.find(group)) {
@@ -119,7 +125,10 @@ impl<'a> Sets<'a> {
     /// Whether the user or a store says that two sets are different channels.
     fn named_apart(&self, a: usize, b: usize) -> bool {
         self.any(a, b, |one, other| match (self.heard(one).origin, self.heard(other).origin) {
-            (Origin::Group(one), Origin::Group(other)) => self.named.side(one).and(self.named.side(other)).is_some(),
+            (Origin::Group(own), Origin::Group(theirs)) => {
+                let in_pairs = self.stored_pair[one].zip(self.stored_pair[other]);
+                self.named.side(own).and(self.named.side(theirs)).is_some() || in_pairs.is_some_and(|(a, b)| a != b)
+            }
             (Origin::Stored(side, one), Origin::Stored(theirs, other)) => {
                 side == theirs && one.group() != other.group()
             }
@@ -149,19 +158,69 @@ impl<'a> Sets<'a> {
         self.set_of[a] == self.set_of[b]
     }
 
-    fn join_by_contents(&mut self, channels: &mut Channels) {
-        for (a, b) in self.pairs(Relation::Copies) {
-            let is_unicast = |at: usize| self.heard(at).origin.group().is_some_and(|to| !to.ip().is_multicast());
-            let has_answers = is_unicast(a) || is_unicast(b);
-            channels.has_parts |= self.try_join(a, b) && has_answers;
+    /// Returns the pairs with so few equal messages that all other evidence comes first.
+    fn join_by_contents(&mut self, channels: &mut Channels) -> Vec<(usize, usize)> {
+        /// Different channels can begin their day with the same few messages, or have equal heartbeats at equal numbers.
+        const EQUAL_MIN: u64 = 4;
+
+        let (copies, doubtful): (Vec<_>, Vec<_>) =
+            self.pairs(Relation::Copies).into_iter().partition(|&(a, b)| self.survey.equal_messages(a, b) >= EQUAL_MIN);
+        copies.into_iter().for_each(|(a, b)| self.join_copies(a, b, channels));
+
+        // Channels at almost the same number have some turns by chance, so the best partners come first.
+        let mut first_copies = self.pairs(Relation::FirstCopies);
+        first_copies.sort_by_key(|&(a, b)| std::cmp::Reverse(self.survey.turns(a, b)));
+        for (a, b) in first_copies {
+            self.join_first_copies(a, b, channels);
         }
-        for (a, b) in self.pairs(Relation::FirstCopies) {
-            let groups = [a, b].map(|at| self.heard(at).origin.group());
-            if let (true, [Some(a), Some(b)]) = (self.try_join(a, b), groups) {
-                channels.has_parts = true;
-                channels.first_copies.extend([a, b]);
-                let what = "each has the sequence numbers that the other is missing, so they are read as one channel";
-                channels.notes.push(format!("{a} and {b} have only the first copy of each packet: {what}"));
+        doubtful
+    }
+
+    fn join_copies(&mut self, a: usize, b: usize, channels: &mut Channels) {
+        let is_unicast = |at: usize| self.heard(at).origin.group().is_some_and(|to| !to.ip().is_multicast());
+        let has_answers = is_unicast(a) || is_unicast(b);
+        channels.has_parts |= self.try_join(a, b) && has_answers;
+    }
+
+    /// One equal message does not make a copy of a group that may have first copies. Its message would be dropped.
+    fn join_doubtful_copies(&mut self, pairs: Vec<(usize, usize)>, channels: &mut Channels) {
+        let with_turns = [Relation::FirstCopies, Relation::Handover].into_iter().flat_map(|own| self.pairs(own));
+        let with_turns = BTreeSet::from_iter(with_turns.flat_map(|(a, b)| [a, b]));
+
+        for (a, b) in pairs {
+            let may_have_first_copies = with_turns.contains(&a) || with_turns.contains(&b);
+            if !may_have_first_copies || self.survey.equal_messages(a, b) > 1 {
+                self.join_copies(a, b, channels);
+            }
+        }
+    }
+
+    fn join_first_copies(&mut self, a: usize, b: usize, channels: &mut Channels) {
+        let groups = [a, b].map(|at| self.heard(at).origin.group());
+        if let (true, [Some(a), Some(b)]) = (self.try_join(a, b), groups) {
+            channels.has_parts = true;
+            channels.first_copies.extend([a, b]);
+        }
+    }
+
+    /// Quiet channels can be at almost the same number. So a single handover joins only two groups that have no other partner,
+    /// and that the store does not know as two channels.
+    fn join_by_handover(&mut self, channels: &mut Channels) {
+        let pairs = self.pairs(Relation::Handover);
+        let is_alone = Vec::from_iter(self.set_of.iter().map(|&set| self.members[set].len() == 1));
+
+        // A group that has its other side already is no rival.
+        let mut partners = vec![0; self.set_of.len()];
+        for &(a, b) in pairs.iter().filter(|&&(a, b)| is_alone[a] && is_alone[b]) {
+            partners[a] += 1;
+            partners[b] += 1;
+        }
+
+        for (a, b) in pairs {
+            let is_single = |at: usize| is_alone[at] && partners[at] == 1;
+            let are_known = self.owner(a).and(self.owner(b)).is_some();
+            if self.set_of[a] == self.set_of[b] || (is_single(a) && is_single(b) && !are_known) {
+                self.join_first_copies(a, b, channels);
             }
         }
     }

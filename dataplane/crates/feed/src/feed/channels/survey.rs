@@ -23,6 +23,9 @@ const JUMPS_MAX: u64 = 1024;
 /// A publisher that changes its group without a pause skips fewer numbers than this.
 const MOVE_NUMBERS_MAX: u64 = 1024;
 
+/// The weight of a sample that clearly is, or is not, the same message on two origins.
+const CLEAR_WEIGHT: u64 = 8;
+
 /// Where packets come from.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[doc(hidden)]
@@ -40,6 +43,9 @@ pub(super) enum Relation {
     Copies,
     /// Each has the numbers that the other lacks.
     FirstCopies,
+    /// One begins with exactly the number at which the other has ended, and they share no number. Files of first copies look so
+    /// if one side wins only their first or last packets.
+    Handover,
     /// They have different messages under one number.
     Differ,
     Unknown,
@@ -67,10 +73,14 @@ pub(super) struct Heard {
     pub origin: Origin,
     /// One bit for each side whose input has it.
     pub sides: u8,
+    /// Its first packet is also the first one of a file.
+    begins_file: bool,
     spans: Vec<Span>,
     recent: usize,
     messages: u64,
     jumps: u64,
+    /// Packets with a lower number than the next one: after a restart, or as duplicates.
+    steps_back: u64,
     early: HashMap<u64, Prints>,
     /// The numbers without a bit of `mask`. So two groups have samples of the same numbers, wherever each begins.
     spread: HashMap<u64, Prints>,
@@ -90,6 +100,8 @@ pub struct Survey {
     handovers: HashMap<(usize, usize), u64>,
     /// The next packets are from a second file of the same time, which has its own clock.
     pub is_second_file: bool,
+    /// The next packet for [`Survey::note`] is the first one of its file.
+    pub begins_file: bool,
     /// An origin came beyond the limit.
     pub(super) is_over_limit: bool,
 }
@@ -115,7 +127,7 @@ impl Survey {
             _ => heard.enter(segment, capture_ns),
         };
         let span = &mut heard.spans[heard.recent];
-        let (jumps, salt) = (is_new || segment.first > span.next, span.salt);
+        let (expected, salt) = (span.next, span.salt);
         (span.low, span.high, span.last_ns) = (span.low.min(segment.first), span.high.max(end), capture_ns);
         if segment.count == 0 {
             return;
@@ -126,9 +138,12 @@ impl Survey {
         if to_sample < u64::from(segment.count) || heard.early.len() < SAMPLES_MAX {
             heard.sample(segment, salt, if self.is_second_file { Side::B } else { side }, capture_ns);
         }
-        if jumps && heard.jumps < JUMPS_MAX {
-            heard.jumps += 1;
-            self.note_jump(at, segment);
+        if is_new || segment.first != expected {
+            let count = if is_new || segment.first > expected { &mut heard.jumps } else { &mut heard.steps_back };
+            if *count < JUMPS_MAX {
+                *count += 1;
+                self.note_jump(at, segment);
+            }
         }
     }
 
@@ -167,10 +182,12 @@ impl Survey {
         self.heard.push(Heard {
             origin,
             sides: 0,
+            begins_file: self.begins_file,
             spans,
             recent: 0,
             messages: 0,
             jumps: 0,
+            steps_back: 0,
             early,
             spread,
             mask: 0,
@@ -181,12 +198,10 @@ impl Survey {
 
     #[cold]
     fn note_jump(&mut self, at: usize, segment: &Segment<'_>) {
-        // No group hands over at the beginning of a numbering.
-        if segment.first <= segment.session.protocol.first_number() {
-            return;
-        }
+        // No group hands over at the beginning of a numbering, unless it has sent a start message with the number 0.
+        let continues = |span: &Span| span.next == segment.first && span.low < segment.first;
         for (other, heard) in self.heard.iter().enumerate().filter(|(other, _)| *other != at) {
-            if heard.messages > 0 && heard.span(&segment.session).is_some_and(|span| span.next == segment.first) {
+            if heard.messages > 0 && heard.span(&segment.session).is_some_and(continues) {
                 *self.handovers.entry((other, at)).or_default() += 1;
             }
         }
@@ -230,16 +245,47 @@ impl Survey {
     pub(super) fn relation(&self, a: usize, b: usize) -> Relation {
         let (one, other) = (&self.heard[a], &self.heard[b]);
         let (alike, unlike) = one.compare(other);
-        let handovers = |from, to| self.handovers.get(&(from, to)).copied().unwrap_or(0);
-        let (turns, jumps) = (handovers(a, b).min(handovers(b, a)), one.jumps.min(other.jumps));
+        let (turns, jumps) = (self.turns(a, b), one.jumps.min(other.jumps));
+        let most_jumps = one.jumps.max(other.jumps);
+        let has_restart = one.steps_back + other.steps_back > 0;
         match () {
             () if alike > unlike => Relation::Copies,
-            // After a restart, one number has two messages. Only many turns outweigh that.
-            () if turns >= 8 && 4 * turns >= 3 * one.jumps.max(other.jumps) => Relation::FirstCopies,
+            // After a restart, one number has two messages. The turns outweigh that if they explain the jumps of both groups.
+            () if turns >= 8 && 4 * turns >= 3 * most_jumps => Relation::FirstCopies,
+            () if turns > 0 && 2 * turns >= most_jumps && has_restart => Relation::FirstCopies,
             () if unlike > 0 => Relation::Differ,
             () if turns > 0 && 2 * turns >= jumps => Relation::FirstCopies,
+            () if self.hands_over(a, b) || self.hands_over(b, a) => Relation::Handover,
             () => Relation::Unknown,
         }
+    }
+
+    /// How often each origin has continued exactly where the other one stood.
+    pub(super) fn turns(&self, a: usize, b: usize) -> u64 {
+        let handovers = |from, to| self.handovers.get(&(from, to)).copied().unwrap_or(0);
+        handovers(a, b).min(handovers(b, a))
+    }
+
+    /// The number of sampled messages that both origins have.
+    pub(super) fn equal_messages(&self, a: usize, b: usize) -> u64 {
+        self.heard[a].compare(&self.heard[b]).0 / CLEAR_WEIGHT
+    }
+
+    /// Whether the only session of one group ends where that of another group begins, within a file.
+    ///
+    /// A handover from one file to the next proves nothing. They can be the files of two quiet channels, each without its other file.
+    fn hands_over(&self, from: usize, to: usize) -> bool {
+        let (giver, taker) = (&self.heard[from], &self.heard[to]);
+        let ([earlier], [later]) = (&giver.spans[..], &taker.spans[..]) else { return false };
+
+        // The name of a session joins its groups without this evidence.
+        let are_groups =
+            giver.origin.group().and(taker.origin.group()).is_some() && earlier.session.protocol.by_group();
+        are_groups
+            && !taker.begins_file
+            && giver.sides == taker.sides
+            && self.handovers.contains_key(&(from, to))
+            && earlier.high == later.low
     }
 }
 
@@ -318,10 +364,10 @@ impl Heard {
             let mut theirs = theirs.filter(|print| print & 1 == low & 1).peekable();
             let Some(&first) = theirs.peek() else { continue };
             if theirs.clone().any(|print| print == low || print == high) {
-                alike += 8;
+                alike += CLEAR_WEIGHT;
             } else {
                 // A number with several messages says little: the two may have seen different runs.
-                unlike += if low != high || theirs.any(|print| print != first) { 1 } else { 8 };
+                unlike += if low != high || theirs.any(|print| print != first) { 1 } else { CLEAR_WEIGHT };
             }
         }
         (alike, unlike)
@@ -349,6 +395,12 @@ impl Heard {
     pub(super) fn resting_at(&self) -> Option<(SessionKey, u64)> {
         let [span] = &self.spans[..] else { return None };
         (self.messages == 0 && span.low == span.high).then_some((span.session, span.low))
+    }
+
+    /// Its session and its lowest number, if it has only one session.
+    pub(super) fn beginning(&self) -> Option<(SessionKey, u64)> {
+        let [span] = &self.spans[..] else { return None };
+        Some((span.session, span.low))
     }
 
     pub fn is_silent(&self) -> bool {

@@ -12,7 +12,8 @@ use std::marker::PhantomData;
 use jiff::civil::{Date, Weekday};
 use jiff::tz::{AmbiguousOffset, TimeZone};
 use jiff::{SignedDuration, Timestamp};
-use serde::de::{Error, Visitor};
+use serde::de::value::MapAccessDeserializer;
+use serde::de::{Error, MapAccess, Unexpected, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 pub use self::site::SiteHours;
@@ -243,7 +244,7 @@ impl<'de, T: Parse> Deserialize<'de> for Written<T> {
 /// An error inside a visitor gets the line of its entry, also in a long list.
 struct TextVisitor<T>(PhantomData<T>);
 
-impl<T: Parse> Visitor<'_> for TextVisitor<T> {
+impl<'de, T: Parse> Visitor<'de> for TextVisitor<T> {
     type Value = T;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -252,6 +253,14 @@ impl<T: Parse> Visitor<'_> for TextVisitor<T> {
 
     fn visit_str<E: Error>(self, text: &str) -> Result<T, E> {
         T::parse(text).map_err(E::custom)
+    }
+
+    /// The crate `toml` passes a date without quotes as a map.
+    fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<T, A::Error> {
+        match toml::value::Datetime::deserialize(MapAccessDeserializer::new(map)) {
+            Ok(date) => self.visit_str(&date.to_string()),
+            Err(_) => Err(A::Error::invalid_type(Unexpected::Map, &self)),
+        }
     }
 }
 

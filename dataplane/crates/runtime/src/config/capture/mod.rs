@@ -333,7 +333,7 @@ pub enum Record {
     Both,
 }
 
-/// `[[feed]]`: one sequenced feed, its lines and its arbiter.
+/// `[[feed]]`: one sequenced feed, its sides and its arbiter.
 #[derive(Clone, PartialEq, Debug, Deserialize, Serialize)]
 #[cfg_attr(feature = "cli", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -345,7 +345,7 @@ pub struct Feed {
     /// The arbiter's core. A feed has either `core` or `cores`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub core: String,
-    /// Several cores for a live feed of many groups. Group *i* of each line goes to core *i* modulo the number of cores. Each core
+    /// Several cores for a live feed of many groups. Group *i* of each side goes to core *i* modulo the number of cores. Each core
     /// merges, stores and publishes its groups.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cores: Vec<String>,
@@ -392,7 +392,7 @@ pub struct Feed {
     /// The time that a message waits for missing messages before it. Default: 20 ms for live feeds, no limit for files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<Span>,
-    /// A line without packets for this long is marked as down, and the arbiter stops waiting for it. Default: 3 s for live feeds. A
+    /// A side without packets for this long is marked as down, and the arbiter stops waiting for it. Default: 3 s for live feeds. A
     /// line that is read from a file is down only when the file ends.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub side_timeout: Option<Span>,
@@ -402,7 +402,7 @@ pub struct Feed {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group_timeout: Option<Span>,
     /// Groups whose silence is not reported, such as snapshot groups that rarely send. Their gaps still count as losses. An entry also
-    /// covers the same channel on the other lines.
+    /// covers the same channel on the other sides.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub quiet: Vec<String>,
     /// A jump over more messages than this is implausible, and must be confirmed by the next packets.

@@ -24,7 +24,7 @@ pub enum SourceKind {
 #[cfg_attr(feature = "cli", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Side {
-    /// The line's name. Lines count as A, B and so on, in the order of their sections.
+    /// The side's name. Sides count as A, B and so on, in the order of their sections.
     pub name: String,
     /// Where its frames come from.
     #[serde(default = "Side::source_default")]

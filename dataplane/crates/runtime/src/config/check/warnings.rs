@@ -156,7 +156,8 @@ fn warn_capture(config: &Config, warnings: &mut Findings) {
             }
         }
         let readers: BTreeSet<&str> = feed.sides.iter().filter_map(|side| side.core.as_deref()).collect();
-        if let (true, 2.., Some(first)) = (feed.is_files(), readers.len(), feed.sides[0].core.as_deref()) {
+        let first_core = feed.sides.first().and_then(|side| side.core.as_deref());
+        if let (true, 2.., Some(first)) = (feed.is_files(), readers.len(), first_core) {
             warnings.add(
                 format!("feed \"{}\": side", feed.name),
                 format!(

@@ -13,6 +13,8 @@ pub(super) mod verdict;
 pub use super::block::progress::Loss;
 pub use judge::addresses;
 pub use judge::{AskedDay, Facts, HOW_TO_GIVE_HOURS, NEEDS_HOURS, NOT_OVER, Question, Rules, Run, judge};
+#[doc(hidden)]
+pub use judge::{NO_CAPTURE, NUMBERS_RESTART};
 pub use manifest::capture_period::{Expected, Watched};
 pub use manifest::file::Import;
 pub use manifest::file_notes::FileNotes;

@@ -44,10 +44,16 @@ pub fn known(store: &Path) -> Result<Known, StoreError> {
     }
     beginnings.sort_by_key(|(capture_ns, ..)| *capture_ns);
     let (mut channels, mut recorded) = (Vec::new(), recorded(store)?);
+    let mut of_streams = BTreeMap::<String, GroupSet>::new();
     for (_, key, groups) in beginnings {
-        if let Some((session, _)) = parse_key(&key) {
-            add_beginning(&mut channels, channel(&session, groups.sides().map(|(_, group)| group).collect()));
-        }
+        let Some((session, _)) = parse_key(&key) else { continue };
+        let mut found = channel(&session, groups.sides().map(|(_, group)| group).collect());
+
+        // A record has only the groups that had sent by then. In files of first copies, that is now one side and now the other.
+        let earlier = of_streams.entry(key).or_default();
+        found.former.extend(earlier.difference(&found.groups).filter(|_| found.groups.len() == 1));
+        earlier.extend(&found.groups);
+        add_beginning(&mut channels, found);
     }
     // The file is newer than the records of its channels.
     channels.retain(|found| {
@@ -133,6 +139,12 @@ impl StoredMessages for Messages {
         let mut readers = self.readers.lock().expect("no thread panics while it holds this lock");
         let copies = self.streams(session).filter(|stream| is_copy(&mut readers[stream.part], stream.index, samples));
         copies.map(|stream| stream.number).collect()
+    }
+
+    fn ending_before(&self, session: &SessionKey, sequence: u64) -> BTreeSet<u16> {
+        let readers = self.readers.lock().expect("no thread panics while it holds this lock");
+        let next = |stream: &Stream| readers[stream.part].streams()[stream.index].sequences?.1.checked_add(1);
+        self.streams(session).filter(|stream| next(stream) == Some(sequence)).map(|stream| stream.number).collect()
     }
 }
 

@@ -3,12 +3,30 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Sets;
-use crate::feed::channels::known::{Apart, GroupSet, Known, KnownChannel, Wanted, listed};
-use crate::feed::channels::survey::Origin;
+use crate::feed::channels::known::{Apart, GroupSet, Known, KnownChannel, StoredMessages, Wanted, listed};
+use crate::feed::channels::survey::{Heard, Origin};
 use crate::feed::channels::{Channel, Channels};
 use crate::wire::framing::segment::{Protocol, SessionKey};
 
+/// The index of a group's channel in the store that gets the messages.
+fn owner_of(heard: &Heard, known: &Known) -> Option<usize> {
+    known.owner(heard.sessions().next()?.protocol, &heard.origin.group()?)
+}
+
+/// The same, if the group is one of that channel's two sides. Such a pair counts as much as one of `--pair`.
+pub(super) fn pair_of(heard: &Heard, known: &Known) -> Option<usize> {
+    let group = heard.origin.group()?;
+    owner_of(heard, known).filter(|&owner| {
+        let groups = &known.channels[owner].groups;
+        groups.len() == 2 && groups.contains(&group)
+    })
+}
+
 impl Sets<'_> {
+    pub(super) fn owner(&self, at: usize) -> Option<usize> {
+        owner_of(self.heard(at), &self.named.known)
+    }
+
     pub(super) fn groups(&self, set: &[usize]) -> GroupSet {
         let origins = || set.iter().map(|&at| self.heard(at).origin);
         let stored = origins().filter_map(|origin| self.named.stored.get(&origin)).flatten().copied();
@@ -34,9 +52,8 @@ impl Sets<'_> {
         for at in self.members.concat() {
             match self.heard(at).origin {
                 Origin::Stored(side, session) => stored.entry((session.in_group(0), side)).or_default().push(at),
-                Origin::Group(group) => {
-                    let session = self.heard(at).sessions().next();
-                    if let Some(owner) = session.and_then(|own| self.named.known.owner(own.protocol, &group)) {
+                Origin::Group(_) => {
+                    if let Some(owner) = self.owner(at) {
                         self.try_join(*of_owners.entry(owner).or_insert(at), at);
                     }
                 }
@@ -99,11 +116,16 @@ impl Sets<'_> {
             let collide = has_own_number(a) || has_own_number(b) || !sets[a].1.is_disjoint(&sets[b].1);
             if collide { Apart::Number } else { Apart::Nothing }
         };
+        let continued = self.handovers_from_store(&**messages, by_group);
         let proved = |at: usize| {
             let samples = sets[at].0.iter().flat_map(|&member| self.heard(member).samples());
             let numbers: BTreeSet<u16> =
                 samples.flat_map(|(session, own)| messages.copies_of(&session, &own)).collect();
-            numbers.first().copied().filter(|_| numbers.len() == 1)
+            match numbers.len() {
+                0 => continued.get(&sets[at].0[0]).copied(),
+                1 => numbers.first().copied(),
+                _ => None,
+            }
         };
         for ((set, _), numbered) in sets.iter().zip(known.number(&wanted, apart, proved)?) {
             let channel = Channel { number: numbered.number, is_resent: false };
@@ -113,6 +135,39 @@ impl Sets<'_> {
         }
         self.add_unseen(channels);
         Ok(())
+    }
+
+    /// The new groups that continue a stored channel of one side, each with that channel's number. In a short file of first copies,
+    /// the other side can have won all packets of a quiet channel.
+    ///
+    /// The match must be unique in both directions. Unless the packets name their session, the input must also have other channels of
+    /// the store. Otherwise it can be the file of another channel that is at the same number.
+    fn handovers_from_store(&self, messages: &dyn StoredMessages, by_group: bool) -> BTreeMap<usize, u16> {
+        let present = BTreeSet::from_iter((0..self.set_of.len()).filter_map(|at| self.owner(at)));
+        let single = self.members.iter().filter_map(|set| set.first().filter(|_| set.len() == 1));
+        let new_groups = single.filter(|&&at| !(by_group && present.is_empty()) && self.owner(at).is_none());
+
+        let mut takers = BTreeMap::<(SessionKey, u16), Vec<usize>>::new();
+        for &at in new_groups.filter(|&&at| self.heard(at).origin.group().is_some()) {
+            let Some((session, first)) = self.heard(at).beginning() else { continue };
+            let can_give = |number: &u16| {
+                // Channels with different names can have one number.
+                if !by_group {
+                    return (0..self.set_of.len())
+                        .all(|other| other == at || !self.heard(other).shares_session(self.heard(at)));
+                }
+                let mut own = self.named.known.of_protocol(session.protocol).filter(|(_, own)| own.number == *number);
+                own.all(|(index, own)| own.all_groups().count() == 1 && !present.contains(&index))
+            };
+            if let [number] = Vec::from_iter(messages.ending_before(&session, first).into_iter().filter(can_give))[..] {
+                takers.entry((session, number)).or_default().push(at);
+            }
+        }
+        takers
+            .into_iter()
+            .filter(|(_, takers)| takers.len() == 1)
+            .map(|((_, number), takers)| (takers[0], number))
+            .collect()
     }
 
     /// Adds the store's groups that no survey has seen. A pipe has no survey.

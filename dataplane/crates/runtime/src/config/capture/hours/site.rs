@@ -1,4 +1,4 @@
-//! The trading hours of each feed in a configuration file, for `--hours`.
+//! The trading hours, the channels and the quiet groups of each feed in a configuration file, for `--hours`.
 //!
 //! All other keys are ignored. So the file can be that of another host, or can have nothing but a `[feed.hours]`.
 
@@ -21,6 +21,16 @@ struct Feed {
     hours: Option<Hours>,
     #[serde(default)]
     side: Vec<Side>,
+    #[serde(default)]
+    quiet: Vec<SocketAddr>,
+}
+
+impl Feed {
+    /// The groups of each channel. All sides list the channels in the same order.
+    fn channels(&self) -> impl Iterator<Item = Vec<SocketAddr>> {
+        let count = self.side.iter().map(|side| side.groups.len()).max().unwrap_or(0);
+        (0..count).map(|index| self.side.iter().filter_map(|side| side.groups.get(index)).copied().collect())
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
@@ -54,5 +64,21 @@ impl SiteHours {
         let has_group = |feed: &Feed| feed.side.iter().flat_map(|side| &side.groups).any(|own| groups.contains(own));
         let place = self.0.iter().position(has_group).or((self.0.len() == 1).then_some(0))?;
         Some((place, self.0[place].hours.as_ref()?))
+    }
+
+    /// For each feed, the groups of each channel.
+    #[doc(hidden)]
+    pub fn channels(&self) -> impl Iterator<Item = Vec<Vec<SocketAddr>>> {
+        self.0.iter().map(|feed| feed.channels().collect())
+    }
+
+    /// Whether `quiet` names one of these groups, or the group of the same channel on another side.
+    #[doc(hidden)]
+    pub fn is_quiet(&self, groups: &[SocketAddr]) -> bool {
+        self.0.iter().filter(|feed| !feed.quiet.is_empty()).any(|feed| {
+            let is_own = |channel: &Vec<SocketAddr>| channel.iter().any(|group| groups.contains(group));
+            let others = feed.channels().filter(is_own).flatten();
+            groups.iter().copied().chain(others).any(|group| feed.quiet.contains(&group))
+        })
     }
 }

@@ -10,7 +10,10 @@ use crate::store::coverage::report::{Cause, Span};
 use crate::store::coverage::time_range::TimeRange;
 use crate::units::NANOS_PER_SECOND;
 
-pub(super) const NO_CAPTURE: &str = "no capture has this time";
+#[doc(hidden)]
+pub const NO_CAPTURE: &str = "no capture has this time";
+#[doc(hidden)]
+pub const NUMBERS_RESTART: &str = "the sequence numbers restart, so sluice cannot check the end of the earlier run";
 /// With the default `flush`, a running capture has written a packet and its marks after this time.
 const WRITTEN_AFTER_NS: i64 = 3 * NANOS_PER_SECOND;
 /// A boundary with more periods of the hours gets one span for all.
@@ -42,9 +45,7 @@ impl Boundary<'_> {
             (None, None) => "the channel has no packet with a number",
             (None, Some(_)) => "no earlier packet shows that the channel had sent nothing",
             _ if self.has_end_mark() => "the channel has no packet since its last end mark",
-            (Some(before), Some(after)) if before.id == after.id => {
-                "the sequence numbers restart, so sluice cannot check the end of the earlier run"
-            }
+            (Some(before), Some(after)) if before.id == after.id => NUMBERS_RESTART,
             (Some(before), _) if before.lacks_end_mark() => "the packets stop before the end mark",
             (Some(before), _) if before.keeps_marks => {
                 "the packets stop, and sluice cannot check the end: this protocol has no end mark"
@@ -277,7 +278,8 @@ impl<'a> Boundaries<'a> {
     }
 
     fn without_packets(&self, boundary: Boundary<'_>) -> Vec<Span> {
-        let capture_times = self.channel.capture_times.hull().expect("a channel has a packet, or was configured");
+        // A channel that only a list names is expected while the files have packets.
+        let Some(capture_times) = self.channel.capture_times.hull().or(self.captured.hull()) else { return Vec::new() };
         let from_ns = self.asked.start().unwrap_or(capture_times.from_ns);
         let to_ns = self.asked.end().unwrap_or(capture_times.to_ns);
         self.name_causes(boundary, &self.due.within(TimeRange { from_ns, to_ns }))

@@ -6,7 +6,8 @@
 use std::collections::HashMap;
 use std::rc::Rc;
 
-use super::channels::{Channel, addresses};
+use super::channels::Channel;
+use super::listed::groups_of;
 use super::session::Session;
 use super::time_set::TimeSet;
 use crate::config::capture::hours::{Hours, SiteHours};
@@ -48,7 +49,7 @@ impl<'a> Calendars<'a> {
     }
 
     pub(super) fn of(&mut self, channel: &Channel) -> Calendar {
-        let groups = Vec::from_iter(addresses(&channel.groups).filter_map(|group| group.parse().ok()));
+        let groups = groups_of(channel);
         if let Some((place, hours)) = self.given.and_then(|given| given.of_groups(&groups)) {
             return Calendar::new(vec![(i64::MIN, Some(self.open_hours(Origin::Given(place), || hours.clone())))]);
         }

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::fmt;
+use std::net::SocketAddr;
 use std::str::FromStr;
 
 use crate::config::capture::hours::{Hours, SiteHours};
@@ -85,12 +86,22 @@ pub struct Facts {
     pub(crate) has_open_end: bool,
     /// The present time, UTC ns. It shows whether a day is over.
     pub(crate) now_ns: i64,
+    /// The captures must have each channel that the file of the hours lists for their feed.
+    pub(crate) is_delivery: bool,
+    /// The captures must have these channels in any case.
+    pub(crate) pairs: Vec<[SocketAddr; 2]>,
 }
 
 impl Facts {
     /// The facts of a capture.
     pub fn new(runs: Vec<Run>, spans: Vec<Span>, now_ns: i64) -> Facts {
         Facts { runs, spans, now_ns, ..Facts::default() }
+    }
+
+    /// Expects the channels with these groups. A delivery must also have those that [`Question::hours`] lists for its feed.
+    #[doc(hidden)]
+    pub fn expecting(self, pairs: &[[SocketAddr; 2]], is_delivery: bool) -> Facts {
+        Facts { pairs: pairs.into(), is_delivery, ..self }
     }
 }
 

@@ -12,6 +12,7 @@ mod channel_verdict;
 mod channels;
 mod day_end;
 mod facts;
+mod listed;
 mod overall_verdict;
 mod session;
 #[cfg(test)]
@@ -20,6 +21,7 @@ mod time_set;
 mod timeline;
 mod trading_day;
 
+pub use self::boundary::{NO_CAPTURE, NUMBERS_RESTART};
 use self::calendar::{Calendar, Calendars};
 use self::channel_verdict::{ChannelVerdict, Context, judge_channel};
 use self::channels::Channel;
@@ -96,16 +98,18 @@ impl<'a> Judge<'a> {
         use std::mem::take;
         let runs = take(&mut facts.runs);
         let periods = take(&mut facts.capture_periods);
-        let channels = channels::collect(runs, periods, take(&mut facts.silences), question.day.is_some());
+        let mut channels = channels::collect(runs, periods, take(&mut facts.silences), question.day.is_some());
+        let absent = listed::expect(&mut channels, &facts, question);
         // No capture can have the future, so the rest of a day is no loss.
         let timeline = Timeline::of(&channels, facts.is_running, question.day.map(|_| facts.now_ns));
-        let warnings = unknown_names(&channels, question);
+        let mut warnings = unknown_names(&channels, question);
+        warnings.extend(absent);
 
         let around = question.day.map_or(question.asked(), |day| trading_day::around(day, facts.now_ns));
         let needed = timeline.extent.hull(around.closed_by(timeline.extent));
         let mut calendars = Calendars::new(&facts.hours, question.hours.as_ref(), needed);
         let case = |channel: Channel| {
-            let is_quiet = channel.is_quiet_at(around.to_ns) || channel.is_among(&question.quiet);
+            let is_quiet = channel.is_quiet_at(around.to_ns) || listed::is_quiet(&channel, question);
             let needs_proof = !is_quiet && channel.can_prove();
             Case {
                 calendar: calendars.of(&channel),
@@ -205,7 +209,7 @@ fn without_capture(verdicts: &[ChannelVerdict], context: &Context<'_>) -> Vec<Sp
     if !verdicts.is_empty() {
         unknown = unknown.and(&TimeSet::of(verdicts.iter().flat_map(|verdict| verdict.open.ranges()).copied()));
     }
-    let span = |&times: &TimeRange| Span::during(Cause::NotRunning, times.into(), boundary::NO_CAPTURE.into());
+    let span = |&times: &TimeRange| Span::during(Cause::NotRunning, times.into(), NO_CAPTURE.into());
     unknown.ranges().iter().map(span).collect()
 }
 

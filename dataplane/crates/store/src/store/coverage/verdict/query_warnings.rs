@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::store_facts::{complete_from, losses, pruned_text, silences};
 use crate::store::StoreError;
-use crate::store::coverage::judge::Question;
+use crate::store::coverage::judge::{NO_CAPTURE, Question};
 use crate::store::coverage::manifest::file_notes::FileNotes;
 use crate::store::coverage::manifest::restored_times::RestoredTimes;
 use crate::store::coverage::report::{Cause, Span};
@@ -24,6 +24,8 @@ pub struct Warnings {
     silences: Vec<String>,
     /// Lines about the store as a whole, such as its retention.
     of_store: Vec<String>,
+    /// The store is a temporary one of captures, which another program has written.
+    is_of_captures: bool,
 }
 
 impl Warnings {
@@ -31,7 +33,10 @@ impl Warnings {
     pub fn lines(&self, next_step: &str) -> Vec<String> {
         let mut by_cause = BTreeMap::<Cause, Vec<&Span>>::new();
         self.losses.iter().for_each(|loss| by_cause.entry(loss.cause).or_default().push(loss));
-        let causes = by_cause.values().map(|losses| cause_line(losses)).chain(self.silences.iter().cloned());
+        let causes = by_cause
+            .values()
+            .map(|losses| cause_line(losses, self.is_of_captures))
+            .chain(self.silences.iter().cloned());
         self.of_store.iter().cloned().chain(causes.map(|line| format!("{line}; next: {next_step}"))).collect()
     }
 }
@@ -76,10 +81,10 @@ pub(crate) fn warnings_of(
     is_selected: impl Fn(&Span) -> bool,
 ) -> Warnings {
     let times: (i64, i64) = question.asked().into();
-    let Warnings { losses, of_store, .. } = losses_among(store, notes, question, stream, is_selected);
+    let Warnings { losses, of_store, is_of_captures, .. } = losses_among(store, notes, question, stream, is_selected);
     let pruned = (!TimeRange::from(times).has_start()).then(|| pruned_after(store, times.0)).flatten();
     let of_store = pruned.into_iter().chain(of_store).chain(crate::store::parts::other_stores(store)).collect();
-    Warnings { losses, silences: silences(store, times, stream), of_store }
+    Warnings { losses, silences: silences(store, times, stream), of_store, is_of_captures }
 }
 
 /// As [`warnings`], without retention and silent channels.
@@ -105,11 +110,11 @@ pub(crate) fn losses_among(
     // A reader returns these as damage.
     losses.retain(|loss| !matches!(loss.cause, Cause::Damaged | Cause::ImportNotEnded | Cause::Pruned));
     losses.retain(is_selected);
-    Warnings { losses, silences: Vec::new(), of_store }
+    Warnings { losses, silences: Vec::new(), of_store, is_of_captures: notes.capture().is_some() }
 }
 
 /// The line for all losses of one cause. It has their detail only if they share it.
-fn cause_line(losses: &[&Span]) -> String {
+fn cause_line(losses: &[&Span], is_of_captures: bool) -> String {
     let Span { cause, detail, .. } = losses[0];
     let what = match losses {
         [loss] => single_loss(loss),
@@ -117,9 +122,10 @@ fn cause_line(losses: &[&Span]) -> String {
     };
     let what = what.map_or(String::new(), |what| format!("{what}, "));
     let times = losses.iter().map(|loss| loss.times()).fold(losses[0].times(), TimeRange::hull);
-    let is_shared = !detail.is_empty() && losses.iter().all(|loss| loss.detail == *detail);
+    let name = if is_of_captures && *cause == Cause::NotRunning { NO_CAPTURE } else { cause.text() };
+    let is_shared = !detail.is_empty() && detail != name && losses.iter().all(|loss| loss.detail == *detail);
     let detail = if is_shared { format!(": {detail}") } else { String::new() };
-    format!("{}: {what}from {} to {}{detail}", cause.text(), instant(times.from_ns), instant(times.to_ns))
+    format!("{name}: {what}from {} to {}{detail}", instant(times.from_ns), instant(times.to_ns))
 }
 
 fn single_loss(loss: &Span) -> Option<String> {
