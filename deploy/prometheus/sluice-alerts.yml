@@ -743,7 +743,7 @@ groups:
             There are no new records to copy. The network path works. First check that program on the source's host.
           runbook: /usr/share/doc/sluice/docs/troubleshoot.md#stale-mirror
 
-      # Half of the default ring of 65,536 records. Records are lost when a mirror is a complete ring behind.
+      # Half of the smallest default ring, 65,536 records. Records are lost when a mirror is a complete ring behind.
       - alert: SluiceMirrorLags
         expr: min_over_time(sluice_ring_mirror_lag_records[1m]) > 32768
         for: 30s
@@ -834,7 +834,7 @@ groups:
             one.
           runbook: /usr/share/doc/sluice/docs/troubleshoot.md#stale-mirror
 
-      # Half of the default ring of 65,536 records. Only registered readers are counted.
+      # Half of the smallest default ring, 65,536 records. Only registered readers are counted.
       - alert: SluiceRingReaderLags
         expr: >-
           min_over_time(sluice_ring_published_slowest_reader_lag_records[1m]) > 32768

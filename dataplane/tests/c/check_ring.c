@@ -26,7 +26,7 @@ static int is_whole(const sluice_ring *ring, const uint64_t *record, const unsig
 
 int main(int count, char **words) {
     sluice_ring ring;
-    uint64_t record[7], records = 0;
+    uint64_t record[7], records = 0, jumps = 0;
     unsigned char body[200];
     size_t bytes = 0;
     int got, has_bodies = count == 3 && strcmp(words[2], "bodies") == 0;
@@ -38,6 +38,7 @@ int main(int count, char **words) {
     while (got >= 0 && got != SLUICE_STOPPED) {
         got = has_bodies ? sluice_read_body(&ring, record, body, sizeof body, &bytes, SLUICE_FOREVER)
                          : sluice_read(&ring, record, SLUICE_FOREVER);
+        jumps += got == SLUICE_LAPPED;
         if (got == SLUICE_RECORD) {
             records++;
             if (!is_whole(&ring, record, has_bodies ? body : NULL, bytes)) {
@@ -50,6 +51,7 @@ int main(int count, char **words) {
             fflush(stdout);
         }
     }
+    if (got >= 0 && has_bodies) printf("jumps %" PRIu64 "\n", jumps);
     if (got < 0) printf("%d %s\n", got, ring.error);
     sluice_close(&ring);
     return 0;

@@ -53,8 +53,12 @@ fn multicast() -> ServeSettings {
 
 /// The mirror is connected, and the ring is empty.
 fn connected(serve: ServeSettings, link: Link, is_released: bool) -> World {
+    connected_to(CAPACITY, serve, link, is_released)
+}
+
+fn connected_to(capacity: u64, serve: ServeSettings, link: Link, is_released: bool) -> World {
     let plan = Plan {
-        geometry: geometry(CAPACITY, false),
+        geometry: geometry(capacity, false),
         mirrors: 1,
         hub: false,
         mirror: vec![MirrorSettings { key: serve.key.clone(), ..MirrorSettings::default() }],
@@ -218,5 +222,28 @@ fn ring_a_replaced_ring_is_copied_to_its_end_or_counted() {
             world.plan.links[0] = LONG;
             assert_eq!(finish(&mut world, 3 * RATE + 100) == 0, is_whole, "{percent} %, loss {loss}");
         }
+    }
+}
+
+/// Over 8,192 datagrams, and several rings of them, arrive while one repair is under way.
+#[test]
+fn ring_a_long_link_loses_at_most_what_its_datagrams_lose() {
+    const STEPS: u64 = 400;
+    const RECORDS: u64 = 75;
+
+    for capacity in [1 << 16, 1 << 11] {
+        // Each datagram has one record.
+        let serve = ServeSettings { datagram_bytes: 60, ..unicast(1) };
+        let mut world = connected_to(capacity, serve, Link { loss: 0.001, ..LONG }, false);
+        for _ in 0..STEPS {
+            world.produce(RECORDS);
+            world.run(world.now() + MS).expect("each record and gap is right");
+        }
+
+        let lost = finish(&mut world, STEPS * RECORDS);
+        let (mirror, _) = world.counters();
+        assert_eq!((mirror.held_refused, mirror.held_dropped, world.fallbacks()), (0, 0, 0), "{mirror:?}");
+        assert!((10..60).contains(&(lost + mirror.repaired_records)), "{mirror:?}");
+        assert_eq!(lost == 0, capacity > STEPS * RECORDS, "{mirror:?}");
     }
 }

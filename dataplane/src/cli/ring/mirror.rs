@@ -23,7 +23,8 @@ pub struct Args {
     /// The local ring's file.
     #[arg(value_parser = values::path_argument())]
     pub ring: PathBuf,
-    /// The first record of a new copy: latest, oldest or a sequence number. An existing copy continues after its last record. With
+    /// The first record of a new copy: latest, oldest or a sequence number. An existing copy continues after its last record, or with the
+    /// oldest record of a new ring. With
     /// resume a new copy begins at the oldest record.
     #[arg(long, value_name = "START", default_value = "latest")]
     pub from: MirrorStart,
@@ -37,7 +38,7 @@ pub struct Args {
     /// End when the first connection ends. The exit code is then 4 if records are missing.
     #[arg(long)]
     pub once: bool,
-    /// The pause before each reconnection, in ms [default: 500 before the first, doubled up to 2,000].
+    /// The pause before each reconnection, in ms [default: 10 before the first, doubled up to 2,000].
     #[arg(long, value_name = "N")]
     pub reconnect_ms: Option<u64>,
     /// Accept datagrams from this address too, for a source that sends multicast from another address. May be given more than once.

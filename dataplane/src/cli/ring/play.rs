@@ -10,7 +10,8 @@ use super::history_failure as failure;
 use crate::cli::store::interrupt::Interrupt;
 use crate::cli::store::select::{Records, refused};
 use crate::cli::{Exit, Failure, Outcome};
-use crate::history::{PlaySettings, play_answer};
+use crate::config::read::ring_sizes::{SLOTS_MIN, default_capacity};
+use crate::history::{PlaySettings, is_feed, play_answer};
 use crate::sys::net::packet_socket::Pace;
 use crate::units::{NANOS_PER_MILLI, counted};
 use crate::values::{self, Span, path_argument};
@@ -39,9 +40,9 @@ pub struct Args {
     /// Begin when this many readers are attached [default: 1 with --flat-out, else 0].
     #[arg(long, value_name = "N")]
     pub readers: Option<usize>,
-    /// Number of records in the ring: a power of two.
-    #[arg(long, value_name = "N", default_value = "65536", value_parser = values::count)]
-    pub capacity: u64,
+    /// Number of records in the ring: a power of two [default: 65536; for a feed up to 1048576, as for `publish_capacity`].
+    #[arg(long, value_name = "N", value_parser = values::count)]
+    pub capacity: Option<u64>,
     /// Bytes for messages in the ring: a power of two.
     #[arg(long, value_name = "SIZE", default_value = "64MiB", value_parser = values::size)]
     pub arena: u64,
@@ -76,13 +77,6 @@ pub fn run(args: Args) -> Outcome {
             "ring play: a ring has no unplaced packets: use \"sluice store export --unplaced\"",
         ));
     }
-    let settings = PlaySettings {
-        capacity: args.capacity,
-        arena_bytes: args.arena,
-        pace,
-        silence_ns_max: args.silence_max.map(Span::nanos),
-        readers: args.readers.unwrap_or(usize::from(args.flat_out)),
-    };
     if !args.force && args.ring.exists() {
         let ring = args.ring.display();
         let what = format!("ring play: {ring} exists: choose another name, or give --force to replace it");
@@ -90,6 +84,15 @@ pub fn run(args: Args) -> Outcome {
     }
     let mut answer = args.records.open(&args.store, &Default::default()).map_err(refused)?;
     let overtaken = answer.overtaken_runs().map_err(|error| failure(error.into()))?;
+
+    let default_capacity = if is_feed(&answer) { default_capacity(&args.ring, args.arena) } else { SLOTS_MIN };
+    let settings = PlaySettings {
+        capacity: args.capacity.unwrap_or(default_capacity),
+        arena_bytes: args.arena,
+        pace,
+        silence_ns_max: args.silence_max.map(Span::nanos),
+        readers: args.readers.unwrap_or(usize::from(args.flat_out)),
+    };
     if settings.readers > 0 {
         let (ring, readers) = (args.ring.display(), counted(settings.readers as u64, "reader"));
         eprintln!(

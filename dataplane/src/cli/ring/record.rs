@@ -138,7 +138,10 @@ fn record(args: &Args, recorder: &mut RingRecorder, signals: &Signals, faults: &
             repairs_until = now + LOOK_NS;
         }
         match step(args, recorder, if now < repairs_until { REPAIR_WAIT } else { WAIT }, faults)? {
-            Received::Died if !args.follow => return Ok(0),
+            Received::Died if !args.follow => {
+                super::warn_of_stopped_mirror(&args.ring);
+                return Ok(0);
+            }
             Received::Replaced { followed: false, .. } => return Ok(0),
             _ => {}
         }

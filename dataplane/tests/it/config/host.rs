@@ -206,6 +206,35 @@ fn rings_that_shared_memory_has_no_room_for_are_found() {
     assert!(told.contains("sudo mount -o remount,size=68M"), "{told}");
 }
 
+#[test]
+fn a_default_ring_grows_as_far_as_it_fits_twice() {
+    let setup = Setup::new();
+    let folder = setup.at("memory").display().to_string();
+    std::fs::create_dir(&folder).expect("makes");
+
+    // MiB of the file system, those that another file takes, and the feed's keys.
+    for (size, taken, keys, expected) in [
+        (1024, 0, "", "1048576 records, arena 64MiB"),
+        (1024, 0, "publish_arena = \"256MiB\"", "1048576 records, arena 256MiB"),
+        (1024, 0, "publish_arena = \"1MiB\"", "65536 records, arena 1MiB"),
+        (1024, 0, "publish_capacity = 65536", "65536 records, arena 64MiB"),
+        (200, 0, "", "524288 records, arena 64MiB"),
+        (200, 10, "", "262144 records, arena 64MiB"),
+        (100, 0, "", "65536 records, arena 64MiB"),
+        (64, 0, "", "131072 records, arena 16MiB"),
+    ] {
+        let path = setup.write(&format!("publish = \"{folder}/ring\"\n{keys}"), "");
+        let mount =
+            format!("mount -t tmpfs -o size={size}M none '{folder}' && head -c {taken}M /dev/zero >'{folder}/other'");
+        let script = format!("{mount} && echo mounted && '{SLUICE}' check --explain '{path}'");
+        let output = Command::new("unshare").args(["--mount", "sh", "-c", &script]).output();
+        let Some(output) = output.ok().filter(|output| output.stdout.starts_with(b"mounted")) else {
+            return skip("no file system can be mounted here", false);
+        };
+        assert!(text(&output.stdout).contains(expected), "{expected}: {output:?}");
+    }
+}
+
 /// An administrator ran it as root. A store ignores such files; the ledger archive cannot start with them.
 #[test]
 fn files_that_another_user_left_in_a_directory_are_found() {

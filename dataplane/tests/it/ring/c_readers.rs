@@ -302,7 +302,7 @@ fn c_readers_count_lost_records_and_follow_a_restarted_producer() {
 /// A mirror's ring begins late and has a gap: C and Rust count the same.
 #[test]
 #[ignore = "slow"]
-fn c_readers_skip_records_that_the_mirror_never_had() {
+fn c_readers_skip_overwritten_bodies_and_records_that_the_mirror_never_had() {
     let folder = tempfile::tempdir().expect("a folder");
     let Some(programs) = compile(folder.path(), C, "dataplane/tests/c/check_ring.c") else { return };
     let (source, copy) = (Shm::new("c-source"), Shm::new("c-copy"));
@@ -321,9 +321,23 @@ fn c_readers_skip_records_that_the_mirror_never_had() {
         records += 1;
     }
     assert_eq!((records, reader.lapped(), reader.skipped()), (17, 12, 12));
-    for program in programs {
-        let Some(text) = finish(start(&program, &[copy.to_str().expect("ASCII"), "records"])) else { continue };
+    for program in &programs {
+        let Some(text) = finish(start(program, &[copy.to_str().expect("ASCII"), "records"])) else { continue };
         assert_eq!(counted(&text, "stopped"), [records, reader.lapped(), reader.skipped()], "{text}");
+    }
+
+    // The arena has the last four bodies, and record 200 has none.
+    let path = Shm::new("c-bodies");
+    let settings = sluice::ring::RingSettings { keep: true, ..small(256) };
+    let mut producer = BlobProducer::<u64>::create(&path, &settings, 256).expect("made");
+    for sequence in 1..=250u64 {
+        let body = Vec::from_iter((0..sequence % 200).map(|at| (sequence + at) as u8));
+        producer.push(&sequence, sequence as u32, &body).expect("short");
+    }
+    drop(producer);
+    for program in &programs {
+        let Some(text) = finish(start(program, &[path.text(), "bodies"])) else { continue };
+        assert_eq!(text, "stopped records 5 lapped 245 skipped 0\njumps 2\n");
     }
 }
 

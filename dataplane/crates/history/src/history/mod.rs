@@ -37,7 +37,7 @@ pub use cursor::{CursorReader, Save};
 pub use play::{PlaySettings, Played, play};
 #[cfg(feature = "cli")]
 #[doc(hidden)]
-pub use play::{late_fills::ReturnedGaps, play_answer};
+pub use play::{is_feed, late_fills::ReturnedGaps, play_answer};
 pub use position::{Position, StreamPosition};
 pub use reader::{Begin, HistorySettings};
 // For the simulation.

@@ -203,6 +203,13 @@ pub fn play(
     Ok(Played { damage: damage + left_out.late_fills, ..played })
 }
 
+/// Whether the answer has a feed's messages, and not the records of another ring.
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub fn is_feed(answer: &Answer) -> bool {
+    answer.streams().iter().all(|stream| RingStream::parse(&stream.key).is_none())
+}
+
 /// As [`play`], for the answer to a user's query. `sequences` and `is_by_time` describe its selection.
 #[cfg(feature = "cli")]
 #[doc(hidden)]

@@ -116,7 +116,13 @@ impl<M: Record, S: InlineSender> BlobProducer<M, S> {
     /// The blob is longer than the arena. Nothing is written then.
     #[inline]
     pub fn push(&mut self, meta: &M, flags: u32, blob: &[u8]) -> Result<u64, RingError> {
-        self.push_words(meta, flags, blob.len(), |words| slots::copy_in(words, blob))
+        self.push_words(
+            meta,
+            flags,
+            blob.len(),
+            #[inline(always)]
+            |words| slots::copy_blob_in(words, blob),
+        )
     }
 
     /// Publishes a record with `len` bytes that `fill` writes straight into the arena. The rest is zero.
@@ -154,31 +160,15 @@ impl<M: Record, S: InlineSender> BlobProducer<M, S> {
     ///
     /// # Errors
     /// As [`BlobProducer::push`].
-    #[inline]
-    pub fn write_next(&mut self, meta: &M, flags: u32, blob: &[u8]) -> Result<(), RingError> {
-        self.write(meta.as_bytes(), flags, blob.len(), |words| slots::copy_in(words, blob))
-    }
-
-    /// As [`BlobProducer::write_next`], for a stream of short blobs. It then asks for the cache lines of a later record.
-    #[cfg(feature = "capture")]
     #[inline(always)]
-    pub(super) fn write_short(&mut self, meta: &M, blob: &[u8]) -> Result<(), RingError> {
-        use super::producer::CLAIM_AHEAD;
-        use crate::sync::prefetch::prefetch_after;
-        use crate::wire::ring::BLOB_ALIGN;
-
+    pub fn write_next(&mut self, meta: &M, flags: u32, blob: &[u8]) -> Result<(), RingError> {
         self.write(
             meta.as_bytes(),
-            0,
+            flags,
             blob.len(),
             #[inline(always)]
-            |words| {
-                slots::copy_blob_in(words, blob);
-                prefetch_after(words, (CLAIM_AHEAD * BLOB_ALIGN) as usize);
-            },
-        )?;
-        slots::claim_ahead(self.core.writer.slot(self.core.writer.next.wrapping_add(CLAIM_AHEAD)));
-        Ok(())
+            |words| slots::copy_blob_in(words, blob),
+        )
     }
 
     /// Writes the next record. These bytes are its fixed part.
@@ -212,6 +202,7 @@ impl<M: Record, S: InlineSender> BlobProducer<M, S> {
             },
         );
         writer.next = sequence + 1;
+        writer.claim_ahead();
         Ok(())
     }
 
@@ -369,10 +360,13 @@ impl<M: Record> BlobConsumer<M> {
     #[inline]
     pub fn try_recv(&mut self, out: &mut Vec<u8>) -> Option<BlobRecord<M>> {
         loop {
-            let read = self.view_next(|_, view| {
-                out.clear();
-                view.append_to(out);
-            })?;
+            let read = self.view_next(
+                #[inline(always)]
+                |_, view| {
+                    out.clear();
+                    view.append_to(out);
+                },
+            )?;
             match read {
                 Ok((record, ())) => return Some(record),
                 // The bytes belong to no record.
@@ -406,7 +400,7 @@ impl<M: Record> BlobConsumer<M> {
     /// overwrite them meanwhile. `read` must accept mixed bytes of two records.
     ///
     /// # Errors
-    /// [`Lapped`]: the record was overwritten and counts as lapped. The reader continues with the next one.
+    /// [`Lapped`]: the record was overwritten and counts as lapped. The reader continues with the first record that is not.
     #[inline]
     pub fn view<R>(&mut self, read: impl FnOnce(&BlobView<'_>) -> R) -> Option<Result<(BlobRecord<M>, R), Lapped>> {
         self.view_next(|_, view| read(view))
@@ -431,12 +425,13 @@ impl<M: Record> BlobConsumer<M> {
             if self.reader.is_behind() {
                 arena.fetch_ahead(at);
             }
-            let words = &arena.data[at / 8..at / 8 + bytes.div_ceil(8)];
+            let end = (at / 8 + bytes.div_ceil(8)).next_multiple_of(LINE_WORDS).min(arena.data.len());
+            let words = &arena.data[at / 8..end];
             let result = read(&record, &BlobView { words, bytes, flags });
             seen = (!is_lapped()).then_some(result);
         }
         let Some(result) = seen else {
-            self.reader.lose_one();
+            self.reader.pass_lost();
             return Some(Err(Lapped));
         };
         self.reader.pass();

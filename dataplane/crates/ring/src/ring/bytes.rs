@@ -250,7 +250,7 @@ impl BytesConsumer {
                     return Some((sequence, self.without_descriptor(out)));
                 }
                 SlotRead::Record(false) => {
-                    self.reader.lose_one();
+                    self.reader.pass_lost();
                     continue;
                 }
                 SlotRead::Older => SlotState::Older,

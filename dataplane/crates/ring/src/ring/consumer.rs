@@ -12,7 +12,7 @@ pub(super) use self::expected::ExpectedRing;
 use self::moved::Move;
 use self::pace::Pace;
 use super::error::RingError;
-use super::mapping::{MappedRing, WritablePart};
+use super::mapping::{AHEAD, MappedRing, WritablePart};
 use super::producer::Record;
 use super::producer_liveness::{Producer, ProducerWatch};
 use super::registration::Registration;
@@ -155,8 +155,6 @@ const POLLS_PER_SEARCH: u32 = 64;
 /// A reader that found this many records without a pause is behind, and prefetches. A reader that keeps up must not prefetch: it would
 /// take cache lines from the producer, which is about to write them.
 const STREAK_MIN: u64 = 32;
-/// How many records ahead it prefetches. A line from another core takes 80 to 140 ns, and a record that is in the cache about 3 ns.
-const AHEAD: u64 = 48;
 
 impl Reader {
     pub fn open(
@@ -268,7 +266,7 @@ impl Reader {
             SlotState::Newer(seen) => {
                 // Less than one lap newer: no producer writes that. The expected record will never come.
                 if !self.catch_up(seen) && self.cursor < slots::BUSY - 2 {
-                    self.lose_one();
+                    self.pass_lost();
                 }
                 self.cursor < slots::BUSY - 2
             }
@@ -307,11 +305,12 @@ impl Reader {
         true
     }
 
-    /// Counts the record at the cursor as lost.
+    /// Counts the record at the cursor as lost, and the overwritten ones behind it.
     #[cold]
-    pub fn lose_one(&mut self) {
-        self.lapped = self.lapped.wrapping_add(1);
-        self.pass();
+    pub fn pass_lost(&mut self) {
+        let next = self.view.first_kept(self.cursor.saturating_add(1));
+        self.lapped = self.lapped.wrapping_add(next - self.cursor);
+        self.cursor = next;
         self.tell();
     }
 
@@ -407,7 +406,7 @@ impl Reader {
         let wanted = match start {
             StartAt::Latest => head.max(1),
             StartAt::Head => head + 1,
-            StartAt::Oldest => oldest,
+            StartAt::Oldest => self.view.first_kept(oldest),
             StartAt::Sequence(wanted) => wanted.clamp(1, slots::BUSY - 2),
         };
         self.lapped = self.lapped.wrapping_add(oldest.saturating_sub(wanted));

@@ -87,7 +87,7 @@ pub fn inspect(path: &Path) -> Result<Inspected, RingError> {
     Ok(Inspected {
         file_bytes,
         head: reader.head(),
-        oldest: reader.oldest(),
+        oldest: reader.geometry().oldest(reader.head()),
         sleepers,
         heartbeat_age_ms,
         producer: match reader.producer(now) {
@@ -120,17 +120,12 @@ pub fn held_records(path: &Path) -> Result<(u64, u64), RingError> {
 /// Whether the ring has the record, and its blob.
 #[cfg(feature = "cli")]
 fn is_held(view: &MappedRing, sequence: u64) -> bool {
-    use crate::sync::slots::{self, SlotRead};
-    use crate::wire::ring::{DESCRIPTOR_BYTES, Descriptor};
+    use crate::sync::slots::SlotRead;
+    use crate::wire::ring::Descriptor;
 
-    let read = slots::read_with(view.slot(sequence), sequence, |words| {
-        let mut end = [0; DESCRIPTOR_BYTES];
-        slots::copy_bytes(&words[words.len().saturating_sub(DESCRIPTOR_BYTES / 8)..], &mut end);
-        Descriptor::of_payload(&end).unwrap_or_default()
-    });
     let is_lapped =
         |blob: Descriptor| blob.len > 0 && view.arena.as_ref().is_some_and(|arena| arena.lapped(blob.offset));
-    matches!(read, SlotRead::Record(blob) if !is_lapped(blob))
+    matches!(view.descriptor(sequence), SlotRead::Record(blob) if !is_lapped(blob))
 }
 
 /// The sequence below which a reader at `cursor` can read nothing any more. Blobs can be overwritten before their slots.

@@ -5,6 +5,7 @@ use std::path::Path;
 use super::error::RingError;
 use crate::sync::reader_registry;
 use crate::sync::reader_registry::Entry;
+use crate::sync::slots::{self, SlotRead};
 use crate::sync::wakeup;
 use crate::sync::word::Ordering;
 use crate::sys::futex;
@@ -12,9 +13,14 @@ use crate::sys::shared_memory::{
     HalfAt, Halves, MapOptions, Mapping, ReadRows, ReadWord, ReadWordAt, ReadWords, RingFile, WordAt, Words,
     process_exists,
 };
+use crate::wire::feed_record::FeedMeta;
 use crate::wire::ring::{
-    ARENA_HEADER_BYTES, Arena, Geometry, HEADER_BYTES, Header, LayoutError, REGISTRY_ENTRY_BYTES, offset, oldest,
+    ARENA_HEADER_BYTES, Arena, DESCRIPTOR_BYTES, Descriptor, Geometry, HEADER_BYTES, Header, LayoutError,
+    REGISTRY_ENTRY_BYTES, offset, oldest, signature,
 };
+
+/// How many records ahead a reader prefetches. A line from another core takes 80 to 140 ns, and a record that is in the cache about 3 ns.
+pub(super) const AHEAD: u64 = 48;
 
 /// The part that a reader may write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -237,10 +243,38 @@ impl MappedRing {
         oldest(self.head().max(seen.min(u64::MAX - 2)), self.geometry.capacity)
     }
 
+    /// The descriptor at the end of a record's slot.
+    pub fn descriptor(&self, sequence: u64) -> SlotRead<Descriptor> {
+        slots::read_with(self.slot(sequence), sequence, |words| {
+            let mut end = [0; DESCRIPTOR_BYTES];
+            slots::copy_bytes(&words[words.len().saturating_sub(DESCRIPTOR_BYTES / 8)..], &mut end);
+            Descriptor::of_payload(&end).unwrap_or_default()
+        })
+    }
+
+    /// The first sequence from `from` on that is not overwritten. Long blobs fill the arena before the slots are used up.
+    ///
+    /// A record without a blob stays readable, except in a feed's ring. There it belongs to the packet or the messages around it.
+    #[cold]
+    pub fn first_kept(&self, from: u64) -> u64 {
+        let head = self.head();
+        let from = from.max(oldest(head, self.geometry.capacity));
+        let Some(arena) = &self.arena else { return from };
+
+        let is_feed = self.geometry.schema_sig == signature::<FeedMeta>();
+        let is_kept = |sequence: &u64| match self.descriptor(*sequence) {
+            SlotRead::Record(blob) => !arena.lapped(blob.offset) || (blob.len == 0 && !is_feed),
+            SlotRead::Busy | SlotRead::Newer(_) => false,
+            // A gap of a sparse ring has its own count.
+            SlotRead::Older => true,
+        };
+        (from..=head).find(is_kept).unwrap_or(from.max(head + 1))
+    }
+
     /// Whether the slot of a published record is being overwritten, after it was seen busy. Reads the slot again after the head,
     /// because the first time the record itself may have been written.
     pub fn is_overwritten(&self, sequence: u64) -> bool {
-        self.head() >= sequence && crate::sync::slots::sequence(self.slot(sequence)) == crate::sync::slots::BUSY
+        self.head() >= sequence && slots::sequence(self.slot(sequence)) == slots::BUSY
     }
 
     /// For a sparse ring: finds the next sequence in the ring after a gap at `cursor`, or the one after the head. Searches at most one ring
@@ -251,7 +285,7 @@ impl MappedRing {
             return None;
         }
         // The record may have been written between the two reads.
-        let sequence_in = |sequence| crate::sync::slots::sequence(self.slot(sequence));
+        let sequence_in = |sequence| slots::sequence(self.slot(sequence));
         if sequence_in(cursor) >= cursor {
             return None;
         }
@@ -288,7 +322,7 @@ impl ArenaView {
     /// Whether bytes from `offset` on may have been overwritten while they were copied.
     #[inline]
     pub fn lapped(&self, offset: u64) -> bool {
-        let reserved = crate::sync::slots::reserved_after(&*self.reserved);
+        let reserved = slots::reserved_after(&*self.reserved);
         self.arena.lapped(reserved, offset)
     }
 }

@@ -3,6 +3,7 @@
 //! `mirror` does no I/O.
 //! Never does: put a queue between a ring and its copy.
 
+mod append;
 pub mod blob;
 pub mod bytes;
 pub mod consumer;

@@ -10,7 +10,7 @@ use super::error::RingError;
 use super::flow_control::{Blocked, FlowControl};
 use super::mapping;
 use super::raw::RawReader;
-use super::writer::{RingFileOptions, Writer, new_incarnation};
+use super::writer::{CLAIM_AHEAD, RingFileOptions, Writer, new_incarnation};
 use crate::sync::slots;
 use crate::sync::wakeup::Barrier;
 use crate::wire::ring::{Geometry, RingLayoutRequest, Stride, signature};
@@ -55,10 +55,6 @@ impl InlineSender for NoSender {
     #[inline(always)]
     fn published(&mut self, _sequence: u64) {}
 }
-
-/// How many records ahead a batch asks for the cache line of a slot. A reader has the line from the lap before, and a store waits
-/// until it is given up. A core waits for about 16 lines at once.
-pub(super) const CLAIM_AHEAD: u64 = 16;
 
 /// Default number of entries in the reader registry, as in ringfire.
 pub const READERS_DEFAULT: u32 = 32;

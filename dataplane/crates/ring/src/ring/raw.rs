@@ -5,8 +5,9 @@
 use std::path::Path;
 use std::sync::atomic::AtomicU32;
 
+use super::append::{LINE_PAYLOAD_BYTES, append_array, append_words};
 use super::error::RingError;
-use super::mapping::{MappedRing, WritablePart};
+use super::mapping::{AHEAD, MappedRing, WritablePart};
 use super::producer_liveness::{Producer, ProducerWatch};
 use super::writer::{RingFileOptions, Writer};
 use crate::sync::slots::{self, SlotRead};
@@ -38,6 +39,9 @@ pub enum RawRead {
 pub struct RawReader {
     view: MappedRing,
     watch: ProducerWatch,
+    /// Records that a server has read since its last empty poll.
+    #[cfg(feature = "mirror")]
+    streak: u64,
 }
 
 impl RawReader {
@@ -51,7 +55,12 @@ impl RawReader {
     }
 
     pub(super) fn of(view: MappedRing) -> RawReader {
-        RawReader { watch: ProducerWatch::new(&view), view }
+        RawReader {
+            watch: ProducerWatch::new(&view),
+            view,
+            #[cfg(feature = "mirror")]
+            streak: 0,
+        }
     }
 
     /// The ring's layout.
@@ -72,7 +81,7 @@ impl RawReader {
 
     /// The oldest sequence that can still be read.
     pub fn oldest(&self) -> u64 {
-        self.view.oldest(0)
+        self.view.first_kept(0)
     }
 
     /// The producer's process number; 0 if it writes none.
@@ -151,12 +160,17 @@ impl RawReader {
     /// [`RawRead::Record`].
     #[inline]
     pub fn read(&self, sequence: u64, out: &mut Vec<u8>) -> RawRead {
+        self.read_ahead(sequence, false, out)
+    }
+
+    #[inline(always)]
+    fn read_ahead(&self, sequence: u64, is_behind: bool, out: &mut Vec<u8>) -> RawRead {
         if sequence == 0 || sequence >= slots::BUSY - 1 {
             // These numbers are not sequences, but mark an empty or a busy slot.
             return RawRead::NotYet;
         }
         let begin = out.len();
-        match append_record(&self.view, sequence, out) {
+        match append_ahead(&self.view, sequence, is_behind, out) {
             SlotRead::Record(true) => RawRead::Record,
             read => {
                 out.truncate(begin);
@@ -167,7 +181,7 @@ impl RawReader {
 
     #[cold]
     fn missed(&self, sequence: u64, read: SlotRead<bool>) -> RawRead {
-        let lapped = |seen| RawRead::Lapped { oldest: self.view.oldest(seen).max(sequence.saturating_add(1)) };
+        let lapped = |seen| RawRead::Lapped { oldest: self.view.first_kept(self.view.oldest(seen).max(sequence + 1)) };
         match read {
             // The blob was overwritten.
             SlotRead::Record(_) => lapped(0),
@@ -186,10 +200,28 @@ impl RawReader {
 /// is wrong. Unless the result is `Record(true)`, the appended bytes belong to no record.
 #[inline]
 pub(super) fn append_record(view: &MappedRing, sequence: u64, out: &mut Vec<u8>) -> SlotRead<bool> {
-    let (begin, payload) = (out.len(), view.geometry.payload_bytes());
-    out.resize(begin + payload, 0);
-    match slots::read_with(view.slot(sequence), sequence, |words| slots::copy_bytes(words, &mut out[begin..])) {
-        SlotRead::Record(()) => SlotRead::Record(append_blob(view, begin, out)),
+    append_ahead(view, sequence, false, out)
+}
+
+/// As [`append_record`]. A reader that is behind also prefetches a later record.
+#[inline(always)]
+fn append_ahead(view: &MappedRing, sequence: u64, is_behind: bool, out: &mut Vec<u8>) -> SlotRead<bool> {
+    if is_behind {
+        view.fetch_ahead(sequence.wrapping_add(AHEAD));
+    }
+
+    let begin = out.len();
+    let read = slots::read_with(
+        view.slot(sequence),
+        sequence,
+        #[inline(always)]
+        |words| match 8 * words.len() {
+            LINE_PAYLOAD_BYTES => append_array::<LINE_PAYLOAD_BYTES>(words, out),
+            bytes => append_words(words, bytes, out),
+        },
+    );
+    match read {
+        SlotRead::Record(()) => SlotRead::Record(append_blob(view, begin, is_behind, out)),
         SlotRead::Older => SlotRead::Older,
         SlotRead::Busy => SlotRead::Busy,
         SlotRead::Newer(seen) => SlotRead::Newer(seen),
@@ -197,17 +229,18 @@ pub(super) fn append_record(view: &MappedRing, sequence: u64, out: &mut Vec<u8>)
 }
 
 /// Appends the blob of the payload at `begin`. Returns false if it was overwritten or its descriptor is wrong.
-#[inline]
-fn append_blob(view: &MappedRing, begin: usize, out: &mut Vec<u8>) -> bool {
+#[inline(always)]
+fn append_blob(view: &MappedRing, begin: usize, is_behind: bool, out: &mut Vec<u8>) -> bool {
     let Some(arena) = &view.arena else { return true };
     let Some(descriptor) = Descriptor::of_payload(&out[begin..]) else { return false };
     if descriptor.len == 0 {
         return true;
     }
     let Some(at) = arena.arena.place_of(&descriptor) else { return false };
-    let blob = out.len();
-    out.resize(blob + descriptor.len as usize, 0);
-    slots::copy_bytes(&arena.data[at / 8..], &mut out[blob..]);
+    if is_behind {
+        arena.fetch_ahead(at);
+    }
+    append_words(&arena.data[at / 8..], descriptor.len as usize, out);
     !arena.lapped(descriptor.offset)
 }
 
@@ -350,27 +383,47 @@ impl RawWriter {
     #[inline]
     pub fn write(&mut self, payload: &[u8], blob: &[u8]) -> Result<(), TooLong> {
         assert_eq!(payload.len(), self.writer.geometry.payload_bytes(), "a payload fills its slot");
+        match <&[u8; LINE_PAYLOAD_BYTES]>::try_from(payload) {
+            Ok(line) => self.write_record(line, blob),
+            Err(_) => self.write_record(payload, blob),
+        }
+    }
+
+    #[inline(always)]
+    fn write_record(&mut self, payload: &[u8], blob: &[u8]) -> Result<(), TooLong> {
         let descriptor = self.store_blob(payload, blob)?;
         let sequence = self.writer.next;
-        slots::write_with(self.writer.slot(sequence), sequence, |words| match &descriptor {
-            None => slots::copy_in(words, payload),
-            Some(descriptor) => {
-                let meta = payload.len() - DESCRIPTOR_BYTES;
-                slots::copy_in(words, &payload[..meta]);
-                slots::copy_in(&words[meta / 8..], &descriptor.encode());
-            }
-        });
+        slots::write_with(
+            self.writer.slot(sequence),
+            sequence,
+            #[inline(always)]
+            |words| match &descriptor {
+                None => slots::copy_in(words, payload),
+                Some(descriptor) => {
+                    let meta = payload.len() - DESCRIPTOR_BYTES;
+                    slots::copy_in(words, &payload[..meta]);
+                    slots::copy_in(&words[meta / 8..], &descriptor.encode());
+                }
+            },
+        );
         self.writer.next = sequence + 1;
+        self.writer.claim_ahead();
         self.unpublished = true;
         Ok(())
     }
 
     /// Writes the blob into the arena. Returns its descriptor, if the ring has an arena.
+    #[inline(always)]
     fn store_blob(&mut self, payload: &[u8], blob: &[u8]) -> Result<Option<Descriptor>, TooLong> {
         let Some(arena) = &mut self.writer.arena else { return Ok(None) };
         let too_long = TooLong { bytes: blob.len() as u64, arena: arena.arena.capacity };
         let placed = arena.arena.place(arena.reserved, blob.len()).ok_or(too_long)?;
-        arena.write(placed, blob.len(), |words| slots::copy_in(words, blob));
+        arena.write(
+            placed,
+            blob.len(),
+            #[inline(always)]
+            |words| slots::copy_blob_in(words, blob),
+        );
         let flags = Descriptor::of_payload(payload).map_or(0, |source| source.flags);
         Ok(Some(Descriptor { offset: placed.offset, len: blob.len() as u32, flags }))
     }
@@ -438,9 +491,15 @@ mod machines {
             self.head()
         }
 
-        #[inline]
+        fn first_kept(&self) -> u64 {
+            RawReader::oldest(self)
+        }
+
+        #[inline(always)]
         fn read(&mut self, sequence: u64, out: &mut Vec<u8>) -> ReadOutcome {
-            RawReader::read(self, sequence, out).into()
+            let read = self.read_ahead(sequence, self.streak > AHEAD, out);
+            self.streak = if read == RawRead::Record { self.streak + 1 } else { 0 };
+            read.into()
         }
     }
 

@@ -18,7 +18,11 @@ use crate::sync::wakeup::Barrier;
 use crate::sys::clock::monotonic_coarse_ms;
 use crate::sys::futex;
 use crate::sys::shared_memory::{HalfAt, MapOptions, Mapping, RingFile, Rows, WordAt, Words};
-use crate::wire::ring::{ARENA_HEADER_BYTES, Arena, Geometry, HEADER_BYTES, Header, MAGIC, Placed, offset};
+use crate::wire::ring::{ARENA_HEADER_BYTES, Arena, BLOB_ALIGN, Geometry, HEADER_BYTES, Header, MAGIC, Placed, offset};
+
+/// How many records ahead a writer asks for the cache line of a slot. A reader has the line from the lap before, and a store waits
+/// until it is given up. A core waits for about 16 lines at once.
+pub(super) const CLAIM_AHEAD: u64 = 16;
 
 /// The memory of a ring.
 #[derive(Clone, Copy, Debug)]
@@ -105,6 +109,9 @@ impl ArenaWriter {
         }
         let at = (placed.offset & (self.arena.capacity - 1)) as usize / 8;
         fill(&self.data[at..at + len.div_ceil(8)]);
+        if let Some(later) = self.data.get(at + (CLAIM_AHEAD * BLOB_ALIGN / 8) as usize..) {
+            slots::claim_ahead(later);
+        }
     }
 }
 
@@ -217,6 +224,12 @@ impl Writer {
     #[inline(always)]
     pub fn slot(&self, sequence: u64) -> &[AtomicU64] {
         self.slots.row(sequence)
+    }
+
+    /// Asks for the cache line of a later slot. A large ring has left the cache since its last lap.
+    #[inline(always)]
+    pub fn claim_ahead(&self) {
+        slots::claim_ahead(self.slot(self.next.wrapping_add(CLAIM_AHEAD)));
     }
 
     /// Publishes every record below `next`, and wakes sleeping readers.

@@ -295,7 +295,7 @@ pub struct Mirror {
     /// Refuse a source whose ring is larger than this, because the mirror allocates the whole ring at once.
     #[serde(default = "Mirror::geometry_max_default")]
     pub geometry_max: Bytes,
-    /// The most bytes of datagrams that wait behind a gap.
+    /// The most memory for datagrams that wait behind a gap.
     #[serde(default = "Mirror::hold_back_default")]
     pub hold_back: Bytes,
     /// The pause before the first reconnection. It doubles up to `reconnect_max`.
@@ -359,7 +359,7 @@ impl Mirror {
         Bytes(64 << 20)
     }
     fn reconnect_default() -> Span {
-        Span(Duration::from_millis(500))
+        Span(Duration::from_millis(10))
     }
     fn reconnect_max_default() -> Span {
         Span(Duration::from_secs(2))

@@ -256,7 +256,12 @@ impl Out<'_> {
     fn producer_event<T>(&mut self, event: &Received<T>, args: &Args) -> std::io::Result<bool> {
         let (what, details, continues) = match *event {
             Received::Record { .. } | Received::TimedOut => return Ok(true),
-            Received::Died => ("the producer has ended", Value::Null, args.follow),
+            Received::Died => {
+                if !args.follow {
+                    super::warn_of_stopped_mirror(&args.ring);
+                }
+                ("the producer has ended", Value::Null, args.follow)
+            }
             Received::Stalled => ("the producer stalls", Value::Null, true),
             Received::Resumed => ("the producer is back", Value::Null, true),
             Received::Replaced { followed, incarnation } => {
@@ -495,6 +500,7 @@ fn bytes(args: &Args, start: StartAt, out: &mut Out<'_>) -> Result<(), Ended> {
                         return Ok(());
                     }
                     Producer::Died if !args.follow => {
+                        super::warn_of_stopped_mirror(&args.ring);
                         out.marker("the producer has ended", Value::Null)?;
                         return Ok(());
                     }

@@ -5,3 +5,4 @@ pub mod hostile;
 pub mod probes;
 pub mod restart;
 pub mod ringfire;
+mod trains;

@@ -70,6 +70,21 @@ fn blobs_are_read_in_batches() {
 }
 
 #[test]
+fn overwritten_blobs_are_passed_at_once() {
+    let path = Shm::new("blobjump");
+    let mut producer = BlobProducer::<u64>::create(&path, &small(128), 256).expect("made");
+    let open = || BlobConsumer::<u64>::open(&path, StartAt::Oldest, &settings()).expect("a ring");
+    let mut early = open();
+    for index in 1..=100u64 {
+        producer.push(&index, 0, &[1; 64]).expect("short");
+    }
+
+    assert!(early.view(|_| ()).expect("there").is_err());
+    assert_eq!((early.lapped(), early.cursor()), (96, 97));
+    assert_eq!((open().lapped(), open().cursor()), (0, 97));
+}
+
+#[test]
 fn an_overwritten_blob_is_lapped() {
     let path = Shm::new("bloblap");
     let mut producer = BlobProducer::<u64>::create(&path, &small(16), 256).expect("made");

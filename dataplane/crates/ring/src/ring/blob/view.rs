@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use crate::ring::append::append_words;
 use crate::sync::slots;
 use crate::sys::shared_memory::ReadWord;
 
@@ -9,6 +10,7 @@ use crate::sys::shared_memory::ReadWord;
 /// an error.
 #[derive(Clone, Copy, Debug)]
 pub struct BlobView<'a> {
+    /// They can continue to the end of the blob's last cache line.
     pub(super) words: &'a [ReadWord],
     pub(super) bytes: usize,
     pub(super) flags: u32,
@@ -33,7 +35,7 @@ impl BlobView<'_> {
     /// The little-endian word at byte `8 * index`; `None` after the end. Missing bytes of the last word are 0.
     #[inline]
     pub fn word(&self, index: usize) -> Option<u64> {
-        let word = self.words.get(index)?.load(Ordering::Relaxed);
+        let word = self.words.get(index).filter(|_| index < self.bytes.div_ceil(8))?.load(Ordering::Relaxed);
         let inside = self.bytes.saturating_sub(index.checked_mul(8)?).min(8);
         let mask = if inside == 8 { u64::MAX } else { (1 << (8 * inside)) - 1 };
         Some(u64::from_le(word) & mask)
@@ -57,11 +59,9 @@ impl BlobView<'_> {
     }
 
     /// Appends the blob to `out`.
-    #[inline]
+    #[inline(always)]
     pub fn append_to(&self, out: &mut Vec<u8>) {
-        let begin = out.len();
-        out.resize(begin + self.bytes, 0);
-        slots::copy_bytes(self.words, &mut out[begin..]);
+        append_words(self.words, self.bytes, out);
     }
 }
 

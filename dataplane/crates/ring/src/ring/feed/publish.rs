@@ -186,7 +186,7 @@ impl FeedPublisher {
                 let mut arena_bytes = 0;
                 for index in 0..count {
                     let body = bodies.next().expect("the arbiter has counted the messages");
-                    let written = ring.write_short(&FeedMeta { sequence: meta.sequence + index, ..meta }, body);
+                    let written = ring.write_next(&FeedMeta { sequence: meta.sequence + index, ..meta }, 0, body);
                     assert!(written.is_ok(), "the blobs between two rounds fit the arena");
                     arena_bytes += (body.len() as u64).next_multiple_of(BLOB_ALIGN);
                 }

@@ -191,10 +191,17 @@ impl Sealer {
     /// Appends the trailer of the frame that begins at `start` in `out`.
     #[inline]
     pub fn seal(&mut self, out: &mut Vec<u8>, start: usize) {
+        out.extend_from_slice(&[0; TRAILER_BYTES]);
+        self.seal_in_place(&mut out[start..]);
+    }
+
+    /// Writes the trailer over the last bytes of a datagram.
+    #[inline]
+    pub(super) fn seal_in_place(&mut self, datagram: &mut [u8]) {
         self.counter += 1;
-        out.extend_from_slice(&self.counter.to_le_bytes());
-        let tag = self.key.tag(&out[start..]);
-        out.extend_from_slice(&tag.to_le_bytes());
+        let (covered, tag) = datagram.split_last_chunk_mut().expect("room for the trailer");
+        *covered.last_chunk_mut().expect("room for the trailer") = self.counter.to_le_bytes();
+        *tag = self.key.tag(covered).to_le_bytes();
     }
 }
 

@@ -6,6 +6,7 @@
 use core::net::SocketAddr;
 
 use super::auth::{Sealer, TagKey};
+use super::burst::{Burst, Shape, Train};
 use super::{Datagrams, Destination, ReadOutcome, SendOutcome, SourceRing, head_of};
 use crate::units::NANOS_PER_SECOND;
 use crate::wire::mirror::{DATAGRAM_BYTES_MAX, DATAGRAM_BYTES_MIN, HEADER_BYTES, Header, TRAILER_BYTES, kind};
@@ -139,38 +140,19 @@ struct Member {
     listens: bool,
 }
 
-/// Frames that are being sent.
-#[derive(Default)]
-struct Burst {
-    /// The frames, one after the other.
-    bytes: Vec<u8>,
-    /// Where each ends.
-    ends: Vec<usize>,
+/// How far the burst is sent.
+#[derive(Clone, Copy, Default)]
+struct Progress {
     /// The current destination.
     target: usize,
-    /// The bytes for that destination, sealed and copied, and where each frame ends. Empty if it gets `bytes`
-    /// unchanged.
-    sealed: Vec<u8>,
-    sealed_ends: Vec<usize>,
-    prepared: bool,
+    is_prepared: bool,
     /// Datagrams that it has already.
     handed: usize,
 }
 
-impl Burst {
-    fn is_done(&self) -> bool {
-        self.ends.is_empty()
-    }
-
-    fn clear(&mut self) {
-        self.bytes.clear();
-        self.ends.clear();
-        (self.target, self.handed, self.prepared) = (0, 0, false);
-    }
-
-    fn next_target(&mut self) {
-        (self.handed, self.prepared) = (0, false);
-        self.target += 1;
+impl Progress {
+    fn before(target: usize) -> Progress {
+        Progress { target, ..Progress::default() }
     }
 }
 
@@ -181,11 +163,14 @@ pub struct LiveSender {
     members: Vec<Member>,
     /// Bytes of a frame, trailer not included.
     frame_bytes: usize,
+    /// A destination needs trailers.
+    has_trailers: bool,
     /// Longest frame of a single record that the path has not refused.
     single_bytes: usize,
     /// The next sequence to send.
     cursor: u64,
     burst: Burst,
+    progress: Progress,
     /// When the last datagram was sent.
     sent_ns: i64,
     /// Heartbeats since the last record.
@@ -202,9 +187,11 @@ impl LiveSender {
             targets: Vec::new(),
             members: Vec::new(),
             frame_bytes: 0,
+            has_trailers: false,
             single_bytes: DATAGRAM_BYTES_MAX - TRAILER_BYTES,
             cursor: head + 1,
             burst: Burst::default(),
+            progress: Progress::default(),
             sent_ns: now,
             idle_heartbeats: 0,
             waiting_ns: None,
@@ -222,8 +209,8 @@ impl LiveSender {
     /// Sends at most `max` datagrams of new records in `ring`, or a heartbeat when one is due. Returns how many. With
     /// many destinations a burst takes several calls.
     pub fn poll<R: SourceRing>(&mut self, ring: &mut R, now: i64, out: &mut impl Datagrams, max: usize) -> usize {
-        let mut handed = self.hand_over(out, max);
-        if !self.burst.is_done() {
+        let mut handed = self.hand_over(out, max, 0);
+        if !self.burst.is_empty() {
             return handed;
         }
         if !self.has_listeners() {
@@ -231,11 +218,11 @@ impl LiveSender {
         }
         // The group gets the rest of a burst in the form that it began with.
         self.seal_group();
-        while handed < max && self.build(ring, now, max - handed) {
-            handed += self.hand_over(out, max - handed);
+        while handed < max && self.build(ring, now, max) {
+            handed += self.hand_over(out, max, handed);
             self.sent_ns = now;
             self.idle_heartbeats = 0;
-            if !self.burst.is_done() {
+            if !self.burst.is_empty() {
                 return handed;
             }
         }
@@ -243,11 +230,10 @@ impl LiveSender {
             // The last sequence that was sent, not the ring's head. A newer record would be announced before its
             // datagram, and every mirror would ask for it.
             let beat = Header::bare(kind::HEARTBEAT, self.settings.session, self.cursor - 1);
-            self.burst.bytes.extend_from_slice(&beat.encode());
-            self.burst.ends.push(HEADER_BYTES);
+            self.burst.set_bare(&beat, self.has_trailers);
             self.counters.heartbeats += 1;
             self.idle_heartbeats = self.idle_heartbeats.saturating_add(1);
-            handed += self.hand_over(out, max);
+            handed += self.hand_over(out, max, 0);
             self.sent_ns = now;
         }
         handed
@@ -277,16 +263,16 @@ impl LiveSender {
             }
             (Some(at), None) => {
                 // The current destination of a burst stays the current one.
-                if at < self.burst.target {
-                    self.burst.target -= 1;
-                } else if at == self.burst.target {
-                    (self.burst.handed, self.burst.prepared) = (0, false);
+                if at < self.progress.target {
+                    self.progress.target -= 1;
+                } else if at == self.progress.target {
+                    self.progress = Progress::before(at);
                 }
                 self.targets.remove(at);
             }
             (None, None) => self.members.retain(|member| member.id != update.id),
         }
-        if self.burst.is_done() || self.burst.target > 0 {
+        if self.burst.is_empty() || self.progress.target > 0 {
             self.seal_group();
         }
         self.size_frames();
@@ -315,7 +301,7 @@ impl LiveSender {
 
     /// When a heartbeat or a lingering datagram is due.
     pub fn deadline(&self) -> Option<i64> {
-        if !self.has_listeners() || !self.burst.is_done() {
+        if !self.has_listeners() || !self.burst.is_empty() {
             return None;
         }
         match (self.waiting_ns, self.settings.linger) {
@@ -326,7 +312,7 @@ impl LiveSender {
 
     /// Whether datagrams wait for the socket: poll when it is writable.
     pub fn is_blocked(&self) -> bool {
-        !self.burst.is_done()
+        !self.burst.is_empty()
     }
 
     /// The last sequence that was sent, or would have been with a destination.
@@ -346,9 +332,9 @@ impl LiveSender {
 
     /// Every destination gets the same frames: they leave room for a trailer if one needs it.
     fn size_frames(&mut self) {
-        let sealed = self.targets.iter().any(Target::has_trailer);
+        self.has_trailers = self.targets.iter().any(Target::has_trailer);
         let bytes = self.settings.datagram_bytes.clamp(DATAGRAM_BYTES_MIN, DATAGRAM_BYTES_MAX);
-        let bytes = if sealed { bytes.saturating_sub(TRAILER_BYTES).max(DATAGRAM_BYTES_MIN) } else { bytes };
+        let bytes = if self.has_trailers { bytes.saturating_sub(TRAILER_BYTES).max(DATAGRAM_BYTES_MIN) } else { bytes };
         self.frame_bytes = bytes.min(self.single_bytes.max(DATAGRAM_BYTES_MIN));
     }
 
@@ -381,131 +367,110 @@ impl LiveSender {
             return false;
         }
         let copies = usize::from(self.settings.copies.max(1));
-        let frames_max = (max / copies).clamp(1, SEGMENTS_MAX);
-        let bytes_max = DATAGRAM_BYTES_MAX - frames_max * TRAILER_BYTES;
-        let records_max = self.records_per_frame(ring);
-        let mut jumps = 0;
-        let burst = &mut self.burst;
-        let mut first = self.cursor;
-        let mut start = 0;
-        let mut count = 0u16;
-        loop {
-            if count == 0 {
-                first = self.cursor;
-                start = burst.bytes.len();
-                burst.bytes.extend_from_slice(&[0; HEADER_BYTES]);
+        let shape = Shape {
+            session: self.settings.session,
+            frame_bytes: self.frame_bytes,
+            frame_records: self.records_per_frame(ring),
+            frames: (max / copies).clamp(1, SEGMENTS_MAX),
+            copies,
+            has_trailers: self.has_trailers,
+        };
+
+        for _ in 0..JUMPS_MAX {
+            let first = self.cursor;
+            self.burst.begin(shape, first);
+            let jump = self.fill(ring);
+            self.burst.finish();
+            self.counters.records += self.cursor - first;
+
+            // Mirrors see the jump and ask. TCP then brings the records, or reports them as lost.
+            let Some(to) = jump else { break };
+            self.cursor = to.max(self.cursor + 1);
+            if !self.burst.is_empty() {
+                break;
             }
-            let before = burst.bytes.len();
-            match ring.read(self.cursor, &mut burst.bytes) {
-                ReadOutcome::Record => {}
-                ReadOutcome::NotYet => break,
-                ReadOutcome::Lapped { oldest: to } | ReadOutcome::Absent { next: to } => {
-                    // Mirrors see the jump and ask; TCP reports the lost records.
-                    close_frame(burst, start, count, first, self.settings.session);
-                    count = 0;
-                    self.cursor = to.max(self.cursor + 1);
-                    jumps += 1;
-                    if !burst.ends.is_empty() || jumps >= JUMPS_MAX {
-                        break;
-                    }
-                    continue;
-                }
-            }
-            if count > 0 && burst.bytes.len() - start > self.frame_bytes {
-                // It does not fit: it becomes the first record of the next frame, if there may be one.
-                let record_bytes = burst.bytes.len() - before;
-                let room = burst.ends.len() + 1 < frames_max
-                    && burst.bytes.len() + HEADER_BYTES <= bytes_max
-                    && HEADER_BYTES + record_bytes <= self.frame_bytes;
-                if !room {
-                    burst.bytes.truncate(before);
-                    break;
-                }
-                seal_header(burst, start, before, count, first, self.settings.session);
-                burst.bytes.extend_from_slice(&[0; HEADER_BYTES]);
-                burst.bytes.copy_within(before..before + record_bytes, before + HEADER_BYTES);
-                (start, first, count) = (before, self.cursor, 0);
-            } else if count == 0 && burst.bytes.len() - start > self.single_bytes {
-                // Longer than any datagram.
-                burst.bytes.truncate(start);
-                self.counters.oversized_records += 1;
-                self.cursor += 1;
-                jumps += 1;
-                if jumps >= JUMPS_MAX {
-                    break;
-                }
-                continue;
-            }
-            count += 1;
-            self.cursor += 1;
-            self.counters.records += 1;
-            let full = count == records_max || burst.bytes.len() - start >= self.frame_bytes;
-            if full {
-                close_frame(burst, start, count, first, self.settings.session);
-                count = 0;
-                if burst.ends.len() >= frames_max || burst.bytes.len() + self.frame_bytes > bytes_max {
-                    break;
-                }
-            }
-        }
-        if burst.ends.last() != Some(&burst.bytes.len()) {
-            close_frame(burst, start, count, first, self.settings.session);
         }
         self.waiting_ns = None;
-        !burst.is_done()
+        !self.burst.is_empty()
     }
 
-    /// Sends at most `max` datagrams of the burst, destination by destination. Stops when the socket is full.
-    fn hand_over(&mut self, out: &mut impl Datagrams, max: usize) -> usize {
-        let mut total = 0;
-        while !self.burst.is_done() && total < max {
-            let Some(target) = self.targets.get_mut(self.burst.target) else {
+    /// Reads records into the burst. If the next one is lost or fits no datagram, returns where to continue.
+    fn fill<R: SourceRing>(&mut self, ring: &mut R) -> Option<u64> {
+        loop {
+            match ring.read(self.cursor, self.burst.buffer()) {
+                ReadOutcome::Record => {}
+                ReadOutcome::NotYet => return None,
+                ReadOutcome::Lapped { oldest: to } | ReadOutcome::Absent { next: to } => return Some(to),
+            }
+
+            let alone_bytes = self.burst.appended_frame_bytes();
+            if alone_bytes > self.single_bytes {
+                self.counters.oversized_records += 1;
+                return Some(self.cursor + 1);
+            }
+            if !self.burst.take_appended() {
+                return None;
+            }
+            self.cursor += 1;
+
+            // It leaves as IP fragments, which no train can have.
+            if alone_bytes > self.frame_bytes {
+                return None;
+            }
+        }
+    }
+
+    /// Sends the burst, destination by destination, until the socket is full. Of the `max` datagrams of this poll, `used` have left.
+    fn hand_over(&mut self, out: &mut impl Datagrams, max: usize, used: usize) -> usize {
+        let mut total = used;
+        while !self.burst.is_empty() {
+            let Some(target) = self.targets.get_mut(self.progress.target) else {
                 self.burst.clear();
+                self.progress = Progress::default();
                 break;
             };
             let Some(to) = target.to else {
-                self.burst.next_target();
+                self.progress = Progress::before(self.progress.target + 1);
                 continue;
             };
-            let copies = usize::from(self.settings.copies.max(1));
-            let plain = !target.has_trailer() && copies == 1;
-            if !plain && !self.burst.prepared {
+            if total >= max {
+                break;
+            }
+            if !core::mem::replace(&mut self.progress.is_prepared, true) {
                 let sealer = target.sealer.as_mut().filter(|_| target.sealed);
-                prepare(&mut self.burst, sealer, copies);
+                self.burst.prepare(sealer, usize::from(self.settings.copies.max(1)));
             }
-            let Burst { bytes, ends, sealed, sealed_ends, handed, .. } = &mut self.burst;
-            let (bytes, ends) = if plain { (&*bytes, &*ends) } else { (&*sealed, &*sealed_ends) };
-            let group = next_group(bytes, ends, *handed, max - total);
-            let outcome = out.send(to, group.bytes, group.segment_bytes);
-            if outcome == SendOutcome::WouldBlock {
-                return total;
+
+            let train = self.burst.train(self.progress.handed, SEGMENTS_MAX.min(max));
+            let Train { datagrams, datagram_bytes, is_last, .. } = train;
+            // The next poll sends it whole.
+            if total + datagrams > max {
+                break;
             }
-            self.counters.sends += 1;
+            let outcome = out.send(to, train.bytes, train.segment_bytes());
             let taken = match outcome {
-                SendOutcome::SentPart(taken) => taken.min(group.datagrams),
-                _ => group.datagrams,
+                SendOutcome::WouldBlock => break,
+                SendOutcome::SentPart(taken) => taken.min(datagrams),
+                SendOutcome::Sent | SendOutcome::TooLong | SendOutcome::Failed => datagrams,
             };
+            self.counters.sends += 1;
             self.counters.datagrams += taken as u64;
+            self.progress.handed += taken;
             total += taken;
-            *handed += taken;
-            if taken < group.datagrams {
-                return total;
+            if taken < datagrams {
+                break;
             }
-            let done = *handed == ends.len();
-            let (datagrams, datagram_bytes) = (group.datagrams as u64, group.datagram_bytes);
+
             match outcome {
-                SendOutcome::TooLong => self.too_long(datagram_bytes, datagrams),
-                SendOutcome::Failed => self.counters.failed += datagrams,
+                SendOutcome::TooLong => self.too_long(datagram_bytes, datagrams as u64),
+                SendOutcome::Failed => self.counters.failed += datagrams as u64,
                 SendOutcome::Sent | SendOutcome::SentPart(_) | SendOutcome::WouldBlock => {}
             }
-            if done {
-                self.burst.next_target();
-                if self.burst.target >= self.targets.len() {
-                    self.burst.clear();
-                }
+            if is_last {
+                self.progress = Progress::before(self.progress.target + 1);
             }
         }
-        total
+        total - used
     }
 
     /// The path refuses datagrams of this length: later ones are shorter.
@@ -514,73 +479,4 @@ impl LiveSender {
         self.single_bytes = self.single_bytes.min(datagram_bytes.saturating_sub(1 + TRAILER_BYTES));
         self.size_frames();
     }
-}
-
-/// Ends the frame that begins at `start`; removes an empty one.
-fn close_frame(burst: &mut Burst, start: usize, count: u16, first: u64, session: u8) {
-    if count == 0 {
-        burst.bytes.truncate(start);
-        return;
-    }
-    let end = burst.bytes.len();
-    seal_header(burst, start, end, count, first, session);
-}
-
-fn seal_header(burst: &mut Burst, start: usize, end: usize, count: u16, first: u64, session: u8) {
-    let bytes = (end - start - HEADER_BYTES) as u32;
-    let header = Header { kind: kind::DATA, flags: session, count, bytes, sequence: first };
-    burst.bytes[start..start + HEADER_BYTES].copy_from_slice(&header.encode());
-    burst.ends.push(end);
-}
-
-/// Makes the bytes for one destination: each frame with its trailer and its copies, one after the other. So a mirror
-/// has the copy before the next frame shows that the first is missing.
-fn prepare(burst: &mut Burst, mut sealer: Option<&mut Sealer>, copies: usize) {
-    burst.sealed.clear();
-    burst.sealed_ends.clear();
-    let mut start = 0;
-    for &end in &burst.ends {
-        let at = burst.sealed.len();
-        burst.sealed.extend_from_slice(&burst.bytes[start..end]);
-        if let Some(sealer) = sealer.as_deref_mut() {
-            sealer.seal(&mut burst.sealed, at);
-        }
-        let once = burst.sealed.len();
-        burst.sealed_ends.push(once);
-        for _ in 1..copies {
-            burst.sealed.extend_from_within(at..once);
-            burst.sealed_ends.push(burst.sealed.len());
-        }
-        start = end;
-    }
-    burst.prepared = true;
-}
-
-struct GsoBatch<'a> {
-    bytes: &'a [u8],
-    datagrams: usize,
-    datagram_bytes: usize,
-    segment_bytes: Option<u16>,
-}
-
-/// Datagrams from number `from` on that one send can carry, at most `max`: of equal length, except a shorter last one.
-fn next_group<'a>(bytes: &'a [u8], ends: &[usize], from: usize, max: usize) -> GsoBatch<'a> {
-    let start = if from == 0 { 0 } else { ends[from - 1] };
-    let segment = ends[from] - start;
-    let mut to = from + 1;
-    let mut end = ends[from];
-    while to < ends.len() && to - from < SEGMENTS_MAX.min(max) {
-        let length = ends[to] - end;
-        if length > segment || ends[to] - start > DATAGRAM_BYTES_MAX {
-            break;
-        }
-        end = ends[to];
-        to += 1;
-        if length < segment {
-            break;
-        }
-    }
-    let datagrams = to - from;
-    let segment_bytes = if datagrams > 1 { u16::try_from(segment).ok() } else { None };
-    GsoBatch { bytes: &bytes[start..end], datagrams, datagram_bytes: segment, segment_bytes }
 }

@@ -8,6 +8,7 @@ use crate::wire::mirror::SEQUENCE_END;
 use crate::wire::ring::Geometry;
 
 pub mod auth;
+mod burst;
 pub mod datagram_sender;
 mod head_history;
 pub mod receiver;
@@ -53,6 +54,12 @@ pub trait SourceRing {
     /// The oldest sequence that may still be read: `head − capacity + 1`, at least 1.
     fn oldest(&self) -> u64 {
         self.head().saturating_sub(self.geometry().capacity - 1).max(1)
+    }
+
+    /// As [`SourceRing::oldest`], but past the records whose blobs are overwritten. This can take a search.
+    #[doc(hidden)]
+    fn first_kept(&self) -> u64 {
+        self.oldest()
     }
 
     /// Appends record `sequence` to `out` in the form of a DATA frame: the slot's payload (`element_size − 8` bytes), then the blob if there

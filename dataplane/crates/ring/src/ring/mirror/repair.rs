@@ -25,6 +25,10 @@ pub const BACKOFF_DOUBLINGS_MAX: u32 = 5;
 const GONE_MAX: usize = NAKS_MAX;
 /// Most spare buffers for held datagrams.
 const POOL_MAX: usize = 256;
+/// Memory of a held datagram beside its records: 48 bytes in a half-full node of the tree, and the allocator's rounding.
+const OVERHEAD_BYTES: usize = 128;
+/// So much overhead does not count, so that a small limit is one for the records alone.
+const FREE_OVERHEAD_BYTES: usize = 1 << 20;
 /// Longest wait before the first repeat. After 5 s without progress the mirror connects again.
 const WAIT_NS_MAX: i64 = 2 * NANOS_PER_SECOND;
 /// Precision of the age of a gap.
@@ -123,7 +127,13 @@ pub struct RepairState {
     settings: RepairSettings,
     held: BTreeMap<u64, HeldDatagram>,
     held_bytes: usize,
-    held_authoritative: usize,
+    held_records: u64,
+    /// The most records of one entry since the list was last empty. It limits the search for those that overlap a sequence.
+    count_max: u16,
+    /// No held record from here on came by TCP.
+    authoritative_end: u64,
+    /// Each record below this one is written, held, requested or lost. So the search for gaps passes a datagram only once.
+    searched: u64,
     /// One past the highest sequence that was held since the list was last empty.
     frontier: u64,
     /// The highest sequence that the last heartbeat announced.
@@ -167,7 +177,10 @@ impl RepairState {
             settings,
             held: BTreeMap::new(),
             held_bytes: 0,
-            held_authoritative: 0,
+            held_records: 0,
+            count_max: 0,
+            authoritative_end: 0,
+            searched: 0,
             frontier: 0,
             announced: 0,
             outstanding: Vec::with_capacity(NAKS_MAX),
@@ -186,10 +199,10 @@ impl RepairState {
 
     /// A new session begins: deletes all data of the last one.
     pub fn reset(&mut self, trusted: bool) {
-        while let Some((_, held)) = self.held.pop_first() {
-            self.recycle(held.bytes);
+        while let Some(first) = self.first_held() {
+            self.discard(first);
         }
-        (self.held_bytes, self.held_authoritative, self.frontier, self.announced) = (0, 0, 0, 0);
+        (self.searched, self.announced) = (0, 0);
         self.outstanding.clear();
         self.gone.clear();
         self.known.clear();
@@ -208,7 +221,12 @@ impl RepairState {
 
     /// The highest sequence that is held or announced.
     pub(super) fn horizon(&self) -> u64 {
-        self.announced.max(self.frontier.saturating_sub(1))
+        self.announced.max(self.last_held())
+    }
+
+    /// The highest sequence that is held, or 0.
+    pub(super) fn last_held(&self) -> u64 {
+        self.frontier.saturating_sub(1)
     }
 
     /// Where a stream begins that replaces the datagrams: at the first gap without a request. The held datagrams before it stay in use.
@@ -236,7 +254,8 @@ impl RepairState {
         }
         let first = next.max(history_end + 1);
         let records = (self.horizon() + 1).saturating_sub(first);
-        let held: u64 = self.held.range(first..).map(|(_, held)| u64::from(held.count)).sum();
+        let held_history: u64 = self.held.range(..first).map(|(_, held)| u64::from(held.count)).sum();
+        let held = self.held_records - held_history;
         Backlog { age_ns: self.known.age_ns(next, now), records, missing_records: records.saturating_sub(held) }
     }
 
@@ -274,14 +293,13 @@ impl RepairState {
         let end = first + u64::from(count);
         if authoritative {
             self.remove_overlapping(first, end);
-        } else if self.held_authoritative > 0 && self.overlaps_authoritative(first, end) {
+        } else if first < self.authoritative_end && self.overlaps_authoritative(first, end) {
             return EarlyDatagram::Duplicate;
         } else if let Some(held) = self.held.get(&first) {
             if held.count == count && held.bytes == payload {
                 return EarlyDatagram::Duplicate;
             }
-            self.remove(first);
-            self.dirty = true;
+            self.discard(first);
             return EarlyDatagram::Conflict;
         }
         if !self.make_room(first, payload.len()) {
@@ -289,9 +307,16 @@ impl RepairState {
         }
         let mut bytes = self.pool.pop().unwrap_or_default();
         bytes.clear();
+        // A buffer has about the size that counts, also if it comes from a long frame.
+        bytes.shrink_to(payload.len() + OVERHEAD_BYTES);
+        bytes.reserve_exact(payload.len());
         bytes.extend_from_slice(payload);
         self.held_bytes += bytes.len();
-        self.held_authoritative += usize::from(authoritative);
+        self.held_records += u64::from(count);
+        self.count_max = self.count_max.max(count);
+        if authoritative {
+            self.authoritative_end = self.authoritative_end.max(end);
+        }
         // It continues a held one, so there is no new gap. A burst behind one gap needs one search.
         self.dirty |= first != self.frontier;
         self.frontier = self.frontier.max(end);
@@ -311,10 +336,13 @@ impl RepairState {
                 && !self.settings.trusted
                 && !held.authoritative
                 && now - held.since_ns > self.settings.repeat_ns.max(2 * self.answer_ns);
+            if doubted {
+                self.dropped += 1;
+                self.discard(first);
+                continue;
+            }
             let held = self.remove(first);
-            if first + u64::from(held.count) <= next || doubted {
-                self.dropped += u64::from(doubted);
-                self.dirty |= doubted;
+            if first + u64::from(held.count) <= next {
                 self.recycle(held.bytes);
                 continue;
             }
@@ -357,17 +385,25 @@ impl RepairState {
     pub fn announced(&mut self, last: u64) {
         self.dirty |= last > self.announced;
         self.announced = last;
-        if self.settings.trusted {
-            return;
+        if !self.settings.trusted {
+            self.drop_beyond(last);
         }
-        while let Some((&first, held)) = self.held.last_key_value() {
-            if first <= last || held.authoritative {
-                break;
-            }
-            let held = self.remove(first);
-            self.dropped += 1;
-            self.frontier = self.frontier.min(first);
-            self.recycle(held.bytes);
+    }
+
+    /// The datagrams from `jump` on were strays: the source is at `sent`.
+    pub(super) fn forget_jump(&mut self, jump: u64, sent: u64) {
+        self.announced = self.announced.min(sent);
+        self.drop_beyond(jump - 1);
+        self.known.clear();
+    }
+
+    /// Drops the datagrams that begin above `last`, and the requests that they caused.
+    fn drop_beyond(&mut self, last: u64) {
+        while let Some((&first, held)) = self.held.last_key_value()
+            && first > last
+            && !held.authoritative
+        {
+            self.drop_last(first);
         }
         self.forget_asked_beyond();
     }
@@ -380,6 +416,7 @@ impl RepairState {
             asked.last = asked.last.min(horizon);
             asked.first <= horizon
         });
+        self.searched = self.searched.min(horizon.saturating_add(1));
     }
 
     /// The stream announced `last`; unlike [`RepairState::announced`] this may be old.
@@ -463,6 +500,9 @@ impl RepairState {
         if self.outstanding.len() >= NAKS_MAX || records >= NAK_RECORDS_OUTSTANDING_MAX {
             return None;
         }
+        if self.stream_next.is_some_and(|stream_next| next.max(self.searched) >= stream_next) {
+            return None;
+        }
         let (first, last) = self.first_unasked(next)?;
         let wait_ns = self.reorder_wait_ns(now);
         let ripe = if wait_ns == 0 { u64::MAX } else { self.known.head_at(now - wait_ns) };
@@ -480,14 +520,15 @@ impl RepairState {
     }
 
     /// The first missing records that are neither requested nor lost, as many as one NAK has.
-    fn first_unasked(&self, next: u64) -> Option<(u64, u64)> {
-        let mut at = next;
-        let mut held = self.held.iter().peekable();
+    fn first_unasked(&mut self, next: u64) -> Option<(u64, u64)> {
+        let mut at = next.max(self.searched);
+        let mut held = self.held.range(self.reach_of(at)..).peekable();
         loop {
             // `at` is the first sequence without a known state: skip held records there.
             while let Some((first, entry)) = held.next_if(|(first, _)| **first <= at) {
                 at = at.max(first + u64::from(entry.count));
             }
+            self.searched = at;
             let hole_last = match held.peek() {
                 Some((first, _)) => **first - 1,
                 None if at <= self.announced => self.announced,
@@ -509,7 +550,7 @@ impl RepairState {
     /// The first and last missing sequence in first..=last.
     fn missing_within(&self, next: u64, first: u64, last: u64) -> Option<(u64, u64)> {
         let mut low = first.max(next);
-        for (&from, entry) in self.held.range(low.saturating_sub(u64::from(u16::MAX))..) {
+        for (&from, entry) in self.held.range(self.reach_of(low)..) {
             if from > low {
                 break;
             }
@@ -527,43 +568,62 @@ impl RepairState {
         Some((low, high))
     }
 
+    /// The lowest sequence at which a held entry with the record `sequence` can begin.
+    fn reach_of(&self, sequence: u64) -> u64 {
+        sequence.saturating_sub(u64::from(self.count_max))
+    }
+
     fn remove(&mut self, first: u64) -> HeldDatagram {
         let held = self.held.remove(&first).expect("the caller saw it there");
         self.held_bytes -= held.bytes.len();
-        self.held_authoritative -= usize::from(held.authoritative);
+        self.held_records -= u64::from(held.count);
         if self.held.is_empty() {
-            self.frontier = 0;
+            (self.frontier, self.count_max, self.authoritative_end) = (0, 0, 0);
         }
         held
     }
 
+    /// Removes an entry whose records are then missing again.
+    fn discard(&mut self, first: u64) {
+        let held = self.remove(first);
+        self.recycle(held.bytes);
+        self.searched = self.searched.min(first);
+        self.dirty = true;
+    }
+
+    /// Discards the farthest entry, which begins at `first`.
+    fn drop_last(&mut self, first: u64) {
+        self.discard(first);
+        self.dropped += 1;
+        self.frontier = self.held.last_key_value().map_or(0, |(first, held)| first + u64::from(held.count));
+    }
+
+    fn overlapping(&self, first: u64, end: u64) -> impl Iterator<Item = (&u64, &HeldDatagram)> {
+        self.held.range(self.reach_of(first)..end).filter(move |(key, held)| **key + u64::from(held.count) > first)
+    }
+
     fn remove_overlapping(&mut self, first: u64, end: u64) {
-        let from = first.saturating_sub(u64::from(u16::MAX));
-        while let Some(key) =
-            self.held.range(from..end).find(|(key, held)| **key + u64::from(held.count) > first).map(|(&key, _)| key)
-        {
-            let held = self.remove(key);
-            self.dirty = true;
-            self.recycle(held.bytes);
+        loop {
+            let Some((&key, _)) = self.overlapping(first, end).next() else { return };
+            self.discard(key);
         }
     }
 
     fn overlaps_authoritative(&self, first: u64, end: u64) -> bool {
-        let from = first.saturating_sub(u64::from(u16::MAX));
-        self.held.range(from..end).any(|(key, held)| held.authoritative && key + u64::from(held.count) > first)
+        self.overlapping(first, end).any(|(_, held)| held.authoritative)
+    }
+
+    fn has_room(&self, bytes: usize) -> bool {
+        let overhead_bytes = ((self.held.len() + 1) * OVERHEAD_BYTES).saturating_sub(FREE_OVERHEAD_BYTES);
+        self.held.len() < self.settings.datagrams_max
+            && self.held_bytes + bytes + overhead_bytes <= self.settings.bytes_max
     }
 
     /// Drops records farther ahead than `first` until `bytes` more fit.
     fn make_room(&mut self, first: u64, bytes: usize) -> bool {
-        while self.held.len() >= self.settings.datagrams_max || self.held_bytes + bytes > self.settings.bytes_max {
+        while !self.has_room(bytes) {
             match self.held.last_key_value() {
-                Some((&last, _)) if last > first => {
-                    let held = self.remove(last);
-                    self.dropped += 1;
-                    self.dirty = true;
-                    self.frontier = self.frontier.min(last);
-                    self.recycle(held.bytes);
-                }
+                Some((&last, _)) if last > first => self.drop_last(last),
                 _ => return false,
             }
         }

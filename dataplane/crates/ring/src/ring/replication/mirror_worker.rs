@@ -112,6 +112,8 @@ pub(crate) struct MirrorWorker {
     poll_number: u64,
     stale_poll: Option<u64>,
     pause: Duration,
+    /// The earliest time for the next return to the shortest pause.
+    pause_reset_at: i64,
     /// The last connection was ended so that the next is made at once.
     hurried: bool,
     /// How many connections were ended so in a row.
@@ -142,6 +144,7 @@ impl MirrorWorker {
         MirrorWorker {
             receiver: Receiver::new(parts.settings.clone(), host, parts.seed),
             pause: parts.reconnect,
+            pause_reset_at: i64::MIN,
             parts,
             link: ConnectionState::Waiting(i64::MIN),
             source: None,
@@ -343,7 +346,7 @@ impl MirrorWorker {
     /// The state machine ends the connection.
     fn close(&mut self, now: i64, reason: CloseReason) {
         if self.receiver.waits_for_ring() {
-            self.pause = self.parts.reconnect.min(NO_RING_PAUSE);
+            self.pause = self.pause.min(NO_RING_PAUSE);
             return self.lost(now, Ok("the source has no ring yet"));
         }
         // The next connection can continue where this one could not, so it follows at once.
@@ -429,8 +432,7 @@ impl MirrorWorker {
         if status.live != self.was_live {
             self.was_live = status.live;
             if status.live {
-                // A session that delivers resets the pauses.
-                (self.live_since, self.pause) = (Some(now), self.parts.reconnect);
+                self.live_since = Some(now);
                 let untold = self.errors.clear();
                 crate::log::info!(
                     mirror = self.parts.name,
@@ -443,6 +445,10 @@ impl MirrorWorker {
                     "mirroring"
                 );
             }
+        }
+        // A session that delivers resets the pauses. But a source that ends each session at once must not fill the log.
+        if status.live && self.pause != self.parts.reconnect && now >= self.pause_reset_at {
+            (self.pause, self.pause_reset_at) = (self.parts.reconnect, now + STEADY_NS);
         }
         if status.silent != self.was_silent && status.live {
             self.was_silent = status.silent;

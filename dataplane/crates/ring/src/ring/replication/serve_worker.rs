@@ -245,7 +245,7 @@ impl ServeWorker {
     }
 
     fn accepted(&mut self, turn: &mut Turn<'_>, result: i32) {
-        self.state.accepts_failed += u64::from(result < 0);
+        self.state.accepts_failed += u64::from(result < 0 && self.stopping.is_none());
         let Some((socket, peer)) = self.listener.accepted(turn.ring) else { return };
         if self.parts.once && self.served_one {
             return;

@@ -368,7 +368,8 @@ pub struct Feed {
     /// ring for each core, which is faster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub publish_core: Option<String>,
-    /// Records in the ring; a power of two.
+    /// Records in the ring; a power of two. Without this key and `publish_huge_pages`, sluice raises the default towards `publish_arena` ÷ 64,
+    /// at most to 1,048,576, as far as the file system has room for twice its rings.
     #[serde(default = "Feed::publish_capacity_default")]
     pub publish_capacity: u64,
     /// Bytes of the ring's arena, which has the bodies of the messages; a power of two. On a file system of 32 to 64 MiB, the default is 16 MiB.

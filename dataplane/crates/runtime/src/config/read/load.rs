@@ -60,7 +60,7 @@ pub fn load(path: &Path) -> Result<Config, ConfigError> {
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub fn load_here(path: &Path) -> Result<Config, ConfigError> {
-    load_with(path, |text| super::arena::fitted(parse(text)?, text))
+    load_with(path, |text| super::ring_sizes::fitted(parse(text)?, text))
 }
 
 fn load_with(path: &Path, parse: fn(&str) -> Result<Config, toml::de::Error>) -> Result<Config, ConfigError> {

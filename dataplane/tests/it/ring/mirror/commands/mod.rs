@@ -3,6 +3,7 @@
 
 mod arguments;
 mod delivery;
+mod feeds;
 mod losses;
 mod restarts;
 mod ring_ends;

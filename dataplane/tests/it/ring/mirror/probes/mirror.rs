@@ -57,6 +57,58 @@ fn datagrams_far_ahead_fill_a_bounded_part_of_memory_and_poison_nothing() {
     assert_eq!(pair.written(), ring.head());
 }
 
+/// The datagram of one record, with the trailer that the source of `pair` uses without a key.
+fn datagram_maker(pair: &mut Pair) -> impl Fn(u64, u64) -> Vec<u8> + use<> {
+    let mut wire = Wire::default();
+    pair.now += 10 * MS;
+    pair.sender.poll_datagrams(pair.now, &mut wire, 1);
+    let (_, heartbeat) = wire.0.pop().expect("a heartbeat");
+
+    move |history, sequence| {
+        let flags = Header::decode(&heartbeat).expect("a header").flags;
+        let header = Header { kind: kind::DATA, flags, count: 1, bytes: FIXED_PAYLOAD_BYTES as u32, sequence };
+        [&header.encode()[..], &record(history, sequence, false), &heartbeat[HEADER_BYTES..]].concat()
+    }
+}
+
+#[test]
+fn only_the_memory_limits_the_held_datagrams() {
+    let mirror = MirrorSettings { held_bytes_max: 2 << 20, ..MirrorSettings::default() };
+    let mut pair = Pair::new(unicast_serve(), mirror, &source(1024, 4));
+    let datagram = datagram_maker(&mut pair);
+
+    // An outage has lasted five rings.
+    (5_000..30_000).for_each(|sequence| pair.receiver.on_datagram(SOURCE_UDP, &datagram(1, sequence), pair.now));
+    assert_eq!(pair.receiver.status(pair.now).held_datagrams, (3 << 20) / (FIXED_PAYLOAD_BYTES + 128));
+}
+
+#[test]
+fn stray_datagrams_with_the_right_trailer_never_reach_the_copy() {
+    for (strays, is_busy) in [(1, false), (1, true), (3, false), (3, true)] {
+        let ring = source(1024, 4);
+        let mut pair = Pair::new(unicast_serve(), MirrorSettings::default(), &ring);
+        let datagram = datagram_maker(&mut pair);
+        for sequence in 5_000..5_000 + strays {
+            pair.receiver.on_datagram(SOURCE_UDP, &datagram(99, sequence), pair.now);
+        }
+
+        // A busy source sends no heartbeat.
+        if !is_busy {
+            pair.settle();
+        }
+        for _ in 0..6_000 {
+            ring.produce(1, 1);
+            assert_eq!(pair.step(), None);
+            pair.now += MS / 5;
+        }
+
+        pair.assert_true();
+        let counters = pair.receiver.counters();
+        assert_eq!((pair.written(), counters.gaps), (ring.head(), 0), "{strays}, {is_busy}");
+        assert!(counters.naks < 10, "{strays}, {is_busy}: {counters:?}");
+    }
+}
+
 #[test]
 fn a_poisoned_hold_back_does_not_win_over_a_busy_source() {
     let ring = source(1024, 4);

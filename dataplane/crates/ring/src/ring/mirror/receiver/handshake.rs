@@ -168,9 +168,9 @@ impl<H: MirrorHost> Receiver<H> {
                 self.first = first;
                 self.ring_end = None;
                 self.counters.rings += 1;
-                // The mirror was running when this ring began, and has asked for all of it.
+                // The mirror has waited for this ring, or has copied an earlier one. So it has asked for all of it.
                 let awaited = self.awaits_ring && !matches!(self.settings.start, Start::Sequence(_));
-                if self.session.reports && if self.begun { self.start_over } else { awaited } {
+                if self.session.reports && (self.start_over || (awaited && !self.begun)) {
                     self.count_missed_beginning(first, geometry.is_sparse());
                 }
             }

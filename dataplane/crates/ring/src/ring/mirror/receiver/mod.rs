@@ -122,7 +122,7 @@ impl<H: MirrorHost> Receiver<H> {
     /// The TCP connection to `source` is open.
     pub fn connected(&mut self, source: SocketAddr, now: i64) {
         let start = match self.settings.start {
-            _ if self.begun && self.start_over => Start::Oldest,
+            _ if self.start_over => Start::Oldest,
             _ if self.begun => Start::Resume,
             Start::Latest if self.awaits_ring => Start::Resume,
             start => start,

@@ -170,8 +170,8 @@ impl<H: MirrorHost> Receiver<H> {
             }
             return true;
         }
-        // The source does not have the records of a gap that large any more: it reports them as lost when asked.
-        if !authoritative && first - next > self.geometry.capacity {
+        if !authoritative && self.may_be_stray(first) {
+            self.session.jump = Some(self.session.jump.map_or(first, |jump| jump.min(first)));
             self.repair.announced_at_least(end - 1);
             self.counters.held_refused += 1;
             return false;
@@ -195,6 +195,26 @@ impl<H: MirrorHost> Receiver<H> {
             }
         }
         false
+    }
+
+    /// Whether a datagram begins more than a ring beyond all that the source is known to have sent. Only a key protects its sequence
+    /// number. If the number is right, the repair brings its records.
+    fn may_be_stray(&self, first: u64) -> bool {
+        let known = self.known_head().max(self.repair.last_held());
+        // After a long outage, the second datagram confirms the first one.
+        let is_confirmed = self.session.opener.is_some() && first == self.repair.horizon() + 1;
+        first.saturating_sub(known + 1) > self.geometry.capacity && !is_confirmed && self.session.keys.is_none()
+    }
+
+    /// A later datagram has `sequence`. If that is far below the jump, the source has not jumped.
+    #[cold]
+    fn check_jump(&mut self, jump: u64, sequence: u64) {
+        if jump <= self.known_head() {
+            self.session.jump = None;
+        } else if jump.saturating_sub(sequence) > self.geometry.capacity / 2 {
+            self.session.jump = None;
+            self.repair.forget_jump(jump, sequence);
+        }
     }
 
     /// Writes held records that continue the ring, and skips lost ones.
@@ -334,6 +354,9 @@ impl<H: MirrorHost> Receiver<H> {
         };
         self.session.heard_ns = Some(now);
         (self.session.datagram_ns, self.session.lone_heartbeats) = (Some(now), 0);
+        if let Some(jump) = self.session.jump {
+            self.check_jump(jump, header.sequence);
+        }
         match header.kind {
             kind::DATA => self.data_datagram(&header, frame, now),
             kind::HEARTBEAT if header.sequence < SEQUENCE_END => {

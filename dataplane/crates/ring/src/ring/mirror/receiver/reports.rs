@@ -139,9 +139,10 @@ impl<H: MirrorHost> Receiver<H> {
 
     /// An earlier process has left a copy. If its ring has ended at this source meanwhile, the mirror continues as if it had waited.
     pub(super) fn end_history_of_file(&mut self, file: &ResumePoint) {
+        self.incarnation = file.incarnation;
         let Some(ended) = self.session.ended.iter().find(|ended| ended.incarnation == file.incarnation) else { return };
         let records = (ended.last + 1).saturating_sub(file.next);
-        (self.incarnation, self.awaits_ring) = (file.incarnation, true);
+        self.awaits_ring = true;
         self.count_gap(records);
     }
 

@@ -10,7 +10,8 @@ use crate::units::{NANOS_PER_MILLI, NANOS_PER_SECOND};
 /// source has all of them and also older ones that the mirror requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Start {
-    /// After the last sequence of the local ring. Without a ring, with the first record after the connection.
+    /// After the last sequence of the local ring. If the source has a new ring, with its oldest record. Without a local ring, with the
+    /// first record after the connection.
     #[default]
     Latest,
     /// With the oldest record of the source.
@@ -34,7 +35,7 @@ pub struct MirrorSettings {
     pub key: Option<PresharedKey>,
     /// Largest ring file that a source may need.
     pub ring_bytes_max: u64,
-    /// Most datagrams held while records before them are missing.
+    /// Most datagrams held while records before them are missing. By default, only their bytes are limited.
     pub held_datagrams_max: usize,
     /// Most bytes of held datagrams.
     pub held_bytes_max: usize,
@@ -62,7 +63,7 @@ impl Default for MirrorSettings {
             extension: true,
             key: None,
             ring_bytes_max: 4 << 30,
-            held_datagrams_max: 8192,
+            held_datagrams_max: usize::MAX,
             held_bytes_max: 64 << 20,
             nak_repeat_ns: 20 * NANOS_PER_MILLI,
             datagrams_from: Vec::new(),

@@ -76,7 +76,7 @@ impl<R: SourceRing> Sender<R> {
         }
         session.delivery = select(&self.settings, hello.flags, session.peer);
         let head = head_of(ring);
-        let (mut first, ahead) = begin_at(hello.wanted, head, ring.oldest().min(head + 1));
+        let (mut first, ahead) = begin_at(hello.wanted, head, ring.first_kept().min(head + 1));
         // A hub's ring can begin anywhere. The sequences before its first record are no loss.
         if hello.wanted == WANT_OLDEST
             && ring.geometry().is_sparse()

@@ -58,7 +58,11 @@ impl SourceRing for ServedRing {
         }
     }
 
-    #[inline]
+    fn first_kept(&self) -> u64 {
+        self.reader().map_or_else(|| self.oldest(), RawReader::first_kept)
+    }
+
+    #[inline(always)]
     fn read(&mut self, sequence: u64, out: &mut Vec<u8>) -> ReadOutcome {
         match self {
             ServedRing::Open(reader) => SourceRing::read(&mut **reader, sequence, out),

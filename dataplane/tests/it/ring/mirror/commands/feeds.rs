@@ -1,0 +1,116 @@
+//! What a feed's day asks of a mirror: long bodies, a new ring in the morning, and restarts under load.
+
+use std::net::TcpListener;
+
+use sluice::ring::BlobProducer;
+use sluice::ring::raw::RawReader;
+
+use super::*;
+use crate::support::command::sluice_line;
+use crate::support::wait::together;
+
+fn await_head(ring: &Path, head: u64) {
+    until("the ring's head", || RawReader::open(ring, false).ok().filter(|ring| ring.head() == head));
+}
+
+#[test]
+fn overwritten_bodies_are_one_gap() {
+    together(Way::ALL, |way| {
+        let (ring, copy, late_copy) = (Shm::new("source"), Shm::new("copy"), Shm::new("late"));
+        let settings = RingSettings { capacity: CAPACITY, ..RingSettings::default() };
+        let mut source = BlobProducer::<u64>::create(&ring, &settings, 64 * 1024).expect("a ring");
+        let mut push = |count| (0..count).for_each(|number| drop(source.push(&number, 0, &[1; 50])));
+        let bind = tcp_address();
+        let server = serve(&ring, &bind, &way.serve());
+        let flags = [way.mirror(), &["--json"]].concat();
+        let mirrored = mirror(&bind, &copy, "oldest", &flags);
+        push(10);
+        await_head(&copy, 10);
+
+        server.signal(Signal::SIGSTOP);
+        let state = || std::fs::read_to_string(format!("/proc/{}/stat", server.pid())).ok();
+        until("the server is paused", || state().filter(|state| state.contains(") T ")));
+        push(10_000);
+        server.signal(Signal::SIGCONT);
+
+        // A new copy begins with the oldest whole record.
+        let late = mirror(&bind, &late_copy, "oldest", &flags);
+        for (mirrored, copy, gaps) in [(mirrored, &copy, 1), (late, &late_copy, 0)] {
+            await_head(copy, 10_010);
+            let status = mirrored.terminate_json();
+            assert!(status["gaps"] == gaps && status["records"].as_u64() >= Some(1_024), "{way:?}: {status}");
+        }
+    });
+}
+
+#[test]
+fn a_restarted_mirror_copies_a_new_ring_from_its_beginning_or_counts_it() {
+    let (ring, copy, bind) = (Shm::new("source"), Shm::new("copy"), tcp_address());
+    for (day, early, lost) in [(1, 0, 0), (2, 500, 0), (3, CAPACITY + 7, 7)] {
+        let mut source = Source::create(&ring, CAPACITY, day);
+        source.push(early, 0);
+        let server = serve(&ring, &bind, &["--json".into()]);
+        let mirrored = mirror(&bind, &copy, "latest", &["--json"]);
+        await_head(&copy, early);
+        source.push(100, 0);
+        await_head(&copy, early + 100);
+
+        drop(source);
+        assert_eq!(server.terminate_json()["accepts_failed"], 0);
+        let status = mirrored.terminate_json();
+        assert!(status["records"] == early + 100 - lost && status["gap_records"] == lost, "day {day}: {status}");
+    }
+}
+
+/// Pauses of 10, 20, 40 and 80 ms end before one of 2.5 s does. Those from 500 ms on would take 5.5 s.
+#[test]
+fn the_first_new_connections_come_soon() {
+    let (quick_copy, slow_copy) = (Shm::new("copy"), Shm::new("copy"));
+    let [quick, slow] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").expect("a port"));
+    let address = |listener: &TcpListener| listener.local_addr().expect("bound").to_string();
+
+    let _default = Sluice::start(&["ring", "mirror", &address(&quick), quick_copy.text()]);
+    let first = quick.accept().expect("a connection");
+    let _slow = Sluice::start(&["ring", "mirror", &address(&slow), slow_copy.text(), "--reconnect-ms", "2500"]);
+    drop((slow.accept().expect("a connection"), first));
+
+    quick.incoming().take(4).for_each(drop);
+    slow.set_nonblocking(true).expect("a setting");
+    assert!(slow.accept().is_err());
+}
+
+#[test]
+fn readers_of_a_copy_say_that_only_the_mirror_has_stopped() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let (ring, copy, bind) = (Shm::new("source"), Shm::new("copy"), tcp_address());
+    let mut source = Source::create_kept(&ring, CAPACITY, 1, true);
+    source.push(10, 0);
+    let _server = serve(&ring, &bind, &[]);
+    let mirrored = mirror(&bind, &copy, "oldest", &[]);
+    await_head(&copy, 10);
+    mirrored.terminate();
+    drop(source);
+
+    for (path, is_copy) in [(copy.text(), true), (ring.text(), false)] {
+        for line in [format!("ring tail {path} --from oldest"), format!("ring record {path} --out {is_copy}")] {
+            let output = sluice_line(folder.path(), &line);
+            let has_warning = String::from_utf8_lossy(&output.stderr).contains("the mirror has stopped");
+            assert!(output.status.success() && has_warning == is_copy, "{line}: {output:?}");
+        }
+    }
+}
+
+#[test]
+fn a_played_feed_has_a_slot_for_each_body() {
+    let folder = tempfile::tempdir().expect("a directory");
+    for line in ["feed generate --protocol deep --messages 9k --out a.pcapng", "feed arbitrate a.pcapng --out store"] {
+        assert!(sluice_line(folder.path(), line).status.success(), "{line}");
+    }
+
+    for (flags, slots) in [(&[][..], 1 << 17), (&["--capacity", "65536"], 1 << 16)] {
+        let ring = Shm::new("played");
+        let words = ["ring", "play", "store", ring.text(), "--readers", "1", "--arena", "8MiB"];
+        let _player = Sluice::start_in(folder.path(), &[&words, flags].concat());
+        assert_eq!(until("the ring", || RawReader::open(&ring, false).ok()).geometry().capacity, slots);
+    }
+}
