@@ -1,7 +1,7 @@
 //! `cargo xtask bench peers`: compares sluice with programs of Debian and crates of the registry, in one session, in shuffled order.
 //!
-//! Captures use two tap devices (`bench/peers/live.py`), and rings two processes (`bench/peers`, a workspace of its own). Ledgers use
-//! two namespaces (`bench/peers/ledger.py`). These programs print a line for each trial. This command makes a record
+//! Captures use two tap devices (`bench/peers/live.py`), and rings two processes (`bench/peers`, a workspace of its own). Mirrors and
+//! ledgers use two namespaces (`bench/peers/mirrors.py` and `ledger.py`). These programs print a line for each trial. This command makes a record
 //! of them. Each table of the page comes from the newest record that has it.
 
 use std::io::{BufRead, BufReader};
@@ -28,7 +28,7 @@ pub struct Args {
     /// Run only these parts, with commas between them: sustained (one core behind a stand-in card, beside DPDK),
     /// live (highest rate and receive cost of all capture programs), paced (the
     /// same at a low rate), keys (sluice with other keys), compilers (loss on a busy host), delay (from the wire to a reader), rings,
-    /// ledgers. The page keeps the other tables.
+    /// mirrors, ledgers. The page keeps the other tables.
     #[arg(long, value_parser = parts(), value_delimiter = ',')]
     only: Vec<String>,
     /// Number of trials for each cell of the tables; ledgers get half as many. The page shows the number.
@@ -58,7 +58,7 @@ pub struct Args {
     render: bool,
 }
 
-const PARTS: [&str; 8] = ["sustained", "live", "paced", "keys", "compilers", "delay", "rings", "ledgers"];
+const PARTS: [&str; 9] = ["sustained", "live", "paced", "keys", "compilers", "delay", "rings", "mirrors", "ledgers"];
 /// Earlier names of parts, and the parts that they select.
 const OLD_PARTS: [(&str, &[&str]); 2] = [("raw", &["live", "paced", "compilers"]), ("stages", &["keys"])];
 /// The name of each record has this after its day and commit.
@@ -95,11 +95,16 @@ pub fn run(args: Args) -> Result<(), String> {
     let (mut trials, mut about) = (Vec::new(), Vec::new());
     let tap_parts: Vec<&str> = page::TAP_TABLES.into_iter().filter(|part| wanted(part)).collect();
     let captures = !tap_parts.is_empty();
-    if (captures || wanted("ledgers")) && !shell::is_root() {
-        return Err("captures and ledgers need root (namespaces, XDP): run as root, or use --only rings".into());
+    if (captures || wanted("mirrors") || wanted("ledgers")) && !shell::is_root() {
+        return Err(
+            "captures, mirrors and ledgers need root (namespaces, XDP): run as root, or use --only rings".into()
+        );
     }
     let sluice = if captures || wanted("ledgers") { program(&args, &mut record)? } else { PathBuf::new() };
-    let rings = if wanted("rings") { Some(build_rings(!args.without_aeron, &mut about)?) } else { None };
+    let mut build =
+        |part, package, table| wanted(part).then(|| build(package, table, !args.without_aeron, &mut about)).transpose();
+    let rings = build("rings", "sluice-bench-peers", "ring")?;
+    let mirrors = build("mirrors", "sluice-bench-mirrors", "mirror")?;
     let measure = || {
         if captures {
             read_trials(&mut capture_command(&args, &sluice, &tap_parts), "live", &mut trials, &mut about)?;
@@ -107,8 +112,12 @@ pub fn run(args: Args) -> Result<(), String> {
         if wanted("ledgers") {
             read_trials(&mut ledger_command(&args, &sluice), "ledger", &mut trials, &mut about)?;
         }
-        rings
-            .map_or(Ok(()), |program| read_trials(&mut rings_command(&args, &program), "ring", &mut trials, &mut about))
+        if let Some(built) = mirrors {
+            read_trials(&mut mirrors_command(&args, &built), "mirror", &mut trials, &mut about)?;
+        }
+        rings.map_or(Ok(()), |built| {
+            read_trials(&mut rings_command(&args, &built.program), "ring", &mut trials, &mut about)
+        })
     };
     let ((), idleness) = host::measured(!args.short, measure)?;
     record["load_before"] = json!(idleness.load_before);
@@ -178,28 +187,45 @@ fn rings_command(args: &Args, program: &Path) -> Command {
     rings
 }
 
-/// Builds the ring benchmark, with Aeron if its build works in time.
-fn build_rings(aeron: bool, about: &mut Vec<Value>) -> Result<PathBuf, String> {
+fn mirrors_command(args: &Args, built: &Built) -> Command {
+    let mut python = live::script("peers/mirrors.py", &built.program);
+    match args.short {
+        true => python.args(["--milliseconds", "50", "--rounds", "2"]),
+        false => python.args(["--rounds", &args.rounds.to_string()]),
+    };
+    if !built.has_aeron {
+        python.args(["--without", "Aeron"]);
+    }
+    python
+}
+
+struct Built {
+    program: PathBuf,
+    has_aeron: bool,
+}
+
+/// Builds the program of a table, with Aeron if its build works in time.
+fn build(package: &str, table: &str, aeron: bool, about: &mut Vec<Value>) -> Result<Built, String> {
     let target = shell::target_folder().join("bench-peers-rings");
     let cargo = |features: &[&str]| {
         let mut cargo = shell::cargo(&["build", "--quiet", "--release", "--manifest-path", "bench/peers/Cargo.toml"]);
-        cargo.args(features).env("CARGO_TARGET_DIR", &target);
+        cargo.args(["-p", package]).args(features).env("CARGO_TARGET_DIR", &target);
         cargo
     };
-    let program = target.join("release/sluice-bench-peers");
+    let program = target.join("release").join(package);
     if aeron {
         match within(&mut cargo(&["--features", "aeron"]), AERON_PATIENCE) {
-            Ok(()) => return Ok(program),
+            Ok(()) => return Ok(Built { program, has_aeron: true }),
             Err(why) => {
                 eprintln!("peers: without Aeron: {why}");
-                about.push(json!({"table": "ring", "lacking": {"aeron": why}}));
+                about.push(json!({"table": table, "lacking": {"aeron": why}}));
             }
         }
     } else {
-        about.push(json!({"table": "ring", "lacking": {"aeron": "not requested"}}));
+        about.push(json!({"table": table, "lacking": {"aeron": "not requested"}}));
     }
     shell::run(&mut cargo(&[]))?;
-    Ok(program)
+    Ok(Built { program, has_aeron: false })
 }
 
 /// Runs a command and kills it after `patience`.

@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::bench::stats::{self, Verdict};
 
 /// The figures of a trial that a record keeps.
-const FIGURES: [&str; 31] = [
+const FIGURES: [&str; 32] = [
     "frames_per_second",
     "messages_per_second",
     "frame_bytes",
@@ -40,6 +40,7 @@ const FIGURES: [&str; 31] = [
     "p999_ns",
     "longest_ns",
     "records_per_second",
+    "tcp_percent",
 ];
 /// A trial has too few ledgers for a p99. So this figure is not the median of the trials, but the p99 of all their ledgers.
 const LAST_BYTE_P99: &str = "last_byte_p99_ms";
