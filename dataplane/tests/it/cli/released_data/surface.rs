@@ -5,6 +5,21 @@ use std::path::Path;
 
 use super::{FIFTH, FIRST, FOURTH, Released, SECOND, SIXTH, THIRD};
 
+/// The released lines whose defaults have changed on purpose, and their present form. CHANGELOG.md has each of them.
+const NEW_DEFAULTS: [(&str, &str); 3] = [
+    // A core that only records naps.
+    ("key core[].idle: string, default \"park\"", "key core[].idle: string"),
+    // A feed's ring must outlast a mirror's repair or reconnection.
+    (
+        "flag sluice ring play --capacity: takes a value, default 65536",
+        "flag sluice ring play --capacity: takes a value",
+    ),
+    (
+        "key ring.mirror[].reconnect: string, default \"500ms\", min 1ms, max 1day",
+        "key ring.mirror[].reconnect: string, default \"10ms\", min 1ms, max 1day",
+    ),
+];
+
 #[test]
 fn released_configurations_are_accepted() {
     for commit in [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH] {
@@ -33,10 +48,8 @@ fn has_every_line_of(commit: &str) {
     // An argument or a key that has become optional breaks no command line and no file.
     let is_optional =
         |line: &str| today.contains(line.trim_end_matches(": required").replace(", required", "").as_str());
-    // The one default that has changed on purpose: a core that only records naps. CHANGELOG.md has it.
-    let is_idle =
-        |line: &str| line == "key core[].idle: string, default \"park\"" && today.contains("key core[].idle: string");
-    let is_there = |line: &str| today.contains(line) || is_optional(line) || is_idle(line);
+    let has_new_default = |line: &str| NEW_DEFAULTS.iter().any(|(old, new)| line == *old && today.contains(new));
+    let is_there = |line: &str| today.contains(line) || is_optional(line) || has_new_default(line);
     let missing: Vec<&str> = list.lines().filter(|line| !line.starts_with('#') && !is_there(line)).collect();
     assert_eq!(missing, [""; 0], "{commit}");
 }
