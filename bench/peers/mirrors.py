@@ -12,7 +12,14 @@ import tempfile
 from pathlib import Path
 from typing import NamedTuple
 
-from live import ATTEMPTS, ELSEWHERE_PERCENT_MAX, STEAL_PERCENT_MAX, Trial, host_seconds, say
+from live import (
+    ATTEMPTS,
+    ELSEWHERE_PERCENT_MAX,
+    STEAL_PERCENT_MAX,
+    Trial,
+    host_seconds,
+    say,
+)
 from tap import traffic
 from tap.wire import MEMORY, PROGRAM_CPU, SENDER_CPU, enter_namespaces, run
 
