@@ -79,8 +79,6 @@ pub(super) struct Heard {
     recent: usize,
     messages: u64,
     jumps: u64,
-    /// Packets with a lower number than the next one: after a restart, or as duplicates.
-    steps_back: u64,
     early: HashMap<u64, Prints>,
     /// The numbers without a bit of `mask`. So two groups have samples of the same numbers, wherever each begins.
     spread: HashMap<u64, Prints>,
@@ -127,7 +125,7 @@ impl Survey {
             _ => heard.enter(segment, capture_ns),
         };
         let span = &mut heard.spans[heard.recent];
-        let (expected, salt) = (span.next, span.salt);
+        let (jumps, salt) = (is_new || segment.first > span.next, span.salt);
         (span.low, span.high, span.last_ns) = (span.low.min(segment.first), span.high.max(end), capture_ns);
         if segment.count == 0 {
             return;
@@ -138,12 +136,9 @@ impl Survey {
         if to_sample < u64::from(segment.count) || heard.early.len() < SAMPLES_MAX {
             heard.sample(segment, salt, if self.is_second_file { Side::B } else { side }, capture_ns);
         }
-        if is_new || segment.first != expected {
-            let count = if is_new || segment.first > expected { &mut heard.jumps } else { &mut heard.steps_back };
-            if *count < JUMPS_MAX {
-                *count += 1;
-                self.note_jump(at, segment);
-            }
+        if jumps && heard.jumps < JUMPS_MAX {
+            heard.jumps += 1;
+            self.note_jump(at, segment);
         }
     }
 
@@ -187,7 +182,6 @@ impl Survey {
             recent: 0,
             messages: 0,
             jumps: 0,
-            steps_back: 0,
             early,
             spread,
             mask: 0,
@@ -198,10 +192,12 @@ impl Survey {
 
     #[cold]
     fn note_jump(&mut self, at: usize, segment: &Segment<'_>) {
-        // No group hands over at the beginning of a numbering, unless it has sent a start message with the number 0.
-        let continues = |span: &Span| span.next == segment.first && span.low < segment.first;
+        // No group hands over at the beginning of a numbering.
+        if segment.first <= segment.session.protocol.first_number() {
+            return;
+        }
         for (other, heard) in self.heard.iter().enumerate().filter(|(other, _)| *other != at) {
-            if heard.messages > 0 && heard.span(&segment.session).is_some_and(continues) {
+            if heard.messages > 0 && heard.span(&segment.session).is_some_and(|span| span.next == segment.first) {
                 *self.handovers.entry((other, at)).or_default() += 1;
             }
         }
@@ -247,12 +243,10 @@ impl Survey {
         let (alike, unlike) = one.compare(other);
         let (turns, jumps) = (self.turns(a, b), one.jumps.min(other.jumps));
         let most_jumps = one.jumps.max(other.jumps);
-        let has_restart = one.steps_back + other.steps_back > 0;
         match () {
             () if alike > unlike => Relation::Copies,
-            // After a restart, one number has two messages. The turns outweigh that if they explain the jumps of both groups.
+            // After a restart, one number has two messages. Only many turns outweigh that.
             () if turns >= 8 && 4 * turns >= 3 * most_jumps => Relation::FirstCopies,
-            () if turns > 0 && 2 * turns >= most_jumps && has_restart => Relation::FirstCopies,
             () if unlike > 0 => Relation::Differ,
             () if turns > 0 && 2 * turns >= jumps => Relation::FirstCopies,
             () if self.hands_over(a, b) || self.hands_over(b, a) => Relation::Handover,
