@@ -14,6 +14,9 @@ pub const MAP_COUNTERS: &str = "COUNTERS";
 /// Name of the array of 64-bit words that user space maps.
 #[doc(hidden)]
 pub const MAP_SHARED: &str = "SHARED";
+/// The program no longer reads this word of [`MAP_SHARED`]. The libraries of earlier releases name it.
+#[doc(hidden)]
+pub const SHARED_TAI_AHEAD: u32 = 0;
 /// Index in [`MAP_SHARED`] of a word that is not 0 once the sockets must get no more frames.
 #[doc(hidden)]
 pub const SHARED_RELEASED: u32 = 1;
