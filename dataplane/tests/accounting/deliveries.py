@@ -134,12 +134,10 @@ def _on_tai(vendor: Vendor) -> Iterator[Breach]:
 def _first_copies(vendor: Vendor) -> Iterator[Breach]:
     random = Random(vendor.feed.name)
     winners = [(packet, SIDES[random.random() < 0.1]) for packet in vendor.sent]
-    # A short file with a restart has too few turns to show which groups belong together.
-    flags = *vendor.protocol, *(f"--pair={group(channel, 'A')},{group(channel, 'B')}" for channel in CHANNELS)
     for file in vendor.deliver("first", winners, by_group=False):
-        vendor.sandbox.run("feed", "arbitrate", file, *flags, "--fingerprints", 4096, "--out", "own")
+        vendor.sandbox.run("feed", "arbitrate", file, *vendor.protocol, "--fingerprints", 4096, "--out", "own")
 
-    for subject in ("./first", *flags), ("./own",):
+    for subject in ("./first", *vendor.protocol), ("./own",):
         code, text = vendor.check(*subject)
         if code != 0 or "3 channels" not in text:
             yield "files of first copies split a channel", text

@@ -7,6 +7,7 @@ mod clocks;
 pub mod known;
 mod sets;
 mod survey;
+mod turns;
 
 use core::net::{IpAddr, SocketAddr};
 use std::collections::BTreeMap;

@@ -7,6 +7,7 @@ use foldhash::{HashMap, HashSet};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::clocks::Times;
+use super::turns::FirstPackets;
 use crate::feed::fingerprint::fingerprint;
 use crate::units::{NANOS_PER_SECOND, Side};
 use crate::wire::framing::cut::is_blank;
@@ -79,6 +80,9 @@ pub(super) struct Heard {
     recent: usize,
     messages: u64,
     jumps: u64,
+    /// Packets with a lower number than the next one: after a restart, or as duplicates.
+    steps_back: u64,
+    first_packets: FirstPackets,
     early: HashMap<u64, Prints>,
     /// The numbers without a bit of `mask`. So two groups have samples of the same numbers, wherever each begins.
     spread: HashMap<u64, Prints>,
@@ -125,20 +129,24 @@ impl Survey {
             _ => heard.enter(segment, capture_ns),
         };
         let span = &mut heard.spans[heard.recent];
-        let (jumps, salt) = (is_new || segment.first > span.next, span.salt);
+        let (expected, salt) = (span.next, span.salt);
         (span.low, span.high, span.last_ns) = (span.low.min(segment.first), span.high.max(end), capture_ns);
         if segment.count == 0 {
             return;
         }
         span.next = end;
         heard.messages += u64::from(segment.count);
+        heard.first_packets.note(segment, salt, capture_ns);
         let to_sample = segment.first.wrapping_add(salt).wrapping_neg() & heard.mask;
         if to_sample < u64::from(segment.count) || heard.early.len() < SAMPLES_MAX {
             heard.sample(segment, salt, if self.is_second_file { Side::B } else { side }, capture_ns);
         }
-        if jumps && heard.jumps < JUMPS_MAX {
-            heard.jumps += 1;
-            self.note_jump(at, segment);
+        if is_new || segment.first != expected {
+            let count = if is_new || segment.first > expected { &mut heard.jumps } else { &mut heard.steps_back };
+            if *count < JUMPS_MAX {
+                *count += 1;
+                self.note_jump(at, segment);
+            }
         }
     }
 
@@ -182,6 +190,8 @@ impl Survey {
             recent: 0,
             messages: 0,
             jumps: 0,
+            steps_back: 0,
+            first_packets: FirstPackets::default(),
             early,
             spread,
             mask: 0,
@@ -192,12 +202,10 @@ impl Survey {
 
     #[cold]
     fn note_jump(&mut self, at: usize, segment: &Segment<'_>) {
-        // No group hands over at the beginning of a numbering.
-        if segment.first <= segment.session.protocol.first_number() {
-            return;
-        }
+        // No group hands over at the beginning of a numbering, unless it has sent a start message with the number 0.
+        let continues = |span: &Span| span.next == segment.first && span.low < segment.first;
         for (other, heard) in self.heard.iter().enumerate().filter(|(other, _)| *other != at) {
-            if heard.messages > 0 && heard.span(&segment.session).is_some_and(|span| span.next == segment.first) {
+            if heard.messages > 0 && heard.span(&segment.session).is_some_and(continues) {
                 *self.handovers.entry((other, at)).or_default() += 1;
             }
         }
@@ -243,10 +251,17 @@ impl Survey {
         let (alike, unlike) = one.compare(other);
         let (turns, jumps) = (self.turns(a, b), one.jumps.min(other.jumps));
         let most_jumps = one.jumps.max(other.jumps);
+        let has_handover = self.handovers.contains_key(&(a, b)) || self.handovers.contains_key(&(b, a));
+        let across_restart = match has_handover && one.sides == other.sides {
+            true => one.first_packets.handovers_across_restart(&other.first_packets),
+            false => None,
+        };
         match () {
             () if alike > unlike => Relation::Copies,
-            // After a restart, one number has two messages. Only many turns outweigh that.
+            // After a restart, one number has two messages. Many turns outweigh that, and so does the order of the packets.
             () if turns >= 8 && 4 * turns >= 3 * most_jumps => Relation::FirstCopies,
+            () if across_restart.is_some_and(|handovers| !handovers.contains(&0)) => Relation::FirstCopies,
+            () if across_restart.is_some() && !(one.begins_file && other.begins_file) => Relation::Handover,
             () if unlike > 0 => Relation::Differ,
             () if turns > 0 && 2 * turns >= jumps => Relation::FirstCopies,
             () if self.hands_over(a, b) || self.hands_over(b, a) => Relation::Handover,
