@@ -106,6 +106,11 @@ pub fn run(args: Args) -> Outcome {
         (taken.missed, what, overwritten),
         // No later message of their streams showed the loss.
         (if taken.missed == 0 { short.lapped } else { 0 }, "record", overwritten),
+        (
+            if taken.missed > 0 && short.lapped > taken.missed { short.lapped } else { 0 },
+            "record",
+            "of the ring missed in all, so the end of a run can lack more messages",
+        ),
         (short.unknown, "record", "not stored, because this version does not know their kind"),
         (faults, "fault", "of the feed's parts, named above"),
         (unread, "record", "of the ring not read before the signal ended the recording"),
