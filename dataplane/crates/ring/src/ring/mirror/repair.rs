@@ -119,6 +119,7 @@ pub(super) struct Backlog {
     /// Those that had a datagram, and those of them that are not held.
     pub(super) records: u64,
     pub(super) missing_records: u64,
+    pub(super) held_bytes: usize,
 }
 
 /// Held datagrams and requested records.
@@ -256,7 +257,12 @@ impl RepairState {
         let records = (self.horizon() + 1).saturating_sub(first);
         let held_history: u64 = self.held.range(..first).map(|(_, held)| u64::from(held.count)).sum();
         let held = self.held_records - held_history;
-        Backlog { age_ns: self.known.age_ns(next, now), records, missing_records: records.saturating_sub(held) }
+        Backlog {
+            age_ns: self.known.age_ns(next, now),
+            records,
+            missing_records: records.saturating_sub(held),
+            held_bytes: self.held().1,
+        }
     }
 
     /// A datagram has brought the missing record `sequence`. If a later one came before it, the path reorders.

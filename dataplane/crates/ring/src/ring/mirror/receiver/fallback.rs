@@ -31,6 +31,8 @@ const PAUSE_NS_MAX: i64 = 60 * NANOS_PER_SECOND;
 const TRIAL_NS: i64 = 2 * NANOS_PER_SECOND;
 /// TCP gets this long to reach half the rate of the datagrams. CUBIC needs 7 s for 10 Mbit/s at a round trip of 140 ms (RFC 9438, 4.2).
 const STREAM_WINDOW_NS: i64 = 8 * NANOS_PER_SECOND;
+/// TCP carries at most this much in a round trip: Linux's default limit of a send buffer (`tcp_wmem` in ip-sysctl.rst).
+const STREAM_WINDOW_BYTES: usize = 4 << 20;
 
 /// Why TCP replaces the datagrams.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -154,7 +156,7 @@ impl Fallback {
         if let Some(share) = self.repair_share(seen, now).filter(|&share| share > 0.5) {
             return Some((FallbackCause::Repairs, share));
         }
-        let Backlog { age_ns, records, missing_records } = seen.backlog;
+        let Backlog { age_ns, records, missing_records, held_bytes } = seen.backlog;
         let loss = missing_records as f64 / records.max(1) as f64;
         // A short ring is overwritten before the usual time is over.
         let patience_ns = match seen.head.saturating_sub(seen.next) > seen.capacity / 4 {
@@ -162,7 +164,11 @@ impl Fallback {
             false => PATIENCE_NS.max(PATIENCE_ROUND_TRIPS * seen.round_trip_ns),
         };
         let loses_much = age_ns > patience_ns && missing_records >= NARROW_RECORDS && loss >= NARROW_LOSS;
-        let is_behind = match self.tcp_is_slower_until_ns.is_some_and(|until_ns| now < until_ns) {
+
+        // The held datagrams have arrived since the oldest record went missing, so they show the rate of the path.
+        let round_trips = age_ns as f64 / seen.round_trip_ns.max(1) as f64;
+        let outruns_tcp = held_bytes as f64 > round_trips * STREAM_WINDOW_BYTES as f64;
+        let is_behind = match outruns_tcp || self.tcp_is_slower_until_ns.is_some_and(|until_ns| now < until_ns) {
             true => loses_much && loss > 0.5,
             false => loses_much || age_ns > PATIENCE_NS_MAX.max(patience_ns),
         };
@@ -204,5 +210,46 @@ impl Fallback {
             self.tcp_is_slower_until_ns = Some(now + PAUSE_NS_MAX);
         }
         is_slower
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The route after a stalled mirror has lost `lost_ms` of a feed, and has held the datagrams of another 0.6 s.
+    fn route_after_stall(rate: u64, round_trip_ms: i64, lost_ms: u64) -> Route {
+        /// A message of IEX TOPS in a datagram.
+        const RECORD_BYTES: usize = 96;
+
+        let age_ns = 600 * NANOS_PER_MILLI;
+        let held_records = rate * 600 / 1_000;
+        let missing_records = rate * lost_ms / 1_000;
+        let records = held_records + missing_records;
+        let seen = Observation {
+            next: 1,
+            head: records,
+            copy_age_ns: age_ns,
+            records: 0,
+            repaired_records: 0,
+            backlog: Backlog { age_ns, records, missing_records, held_bytes: held_records as usize * RECORD_BYTES },
+            round_trip_ns: round_trip_ms * NANOS_PER_MILLI,
+            capacity: 1 << 20,
+            lone_heartbeats: 0,
+            datagram_ns: Some(age_ns),
+            are_datagrams_silent: false,
+        };
+
+        let mut fallback = Fallback::new(0, 0);
+        fallback.check(&seen, age_ns);
+        fallback.route()
+    }
+
+    #[test]
+    fn tcp_replaces_only_datagrams_that_it_can_match() {
+        assert_eq!(route_after_stall(1_000_000, 140, 80), Route::Datagrams);
+        assert_eq!(route_after_stall(100_000, 140, 80), Route::Stream);
+        assert_eq!(route_after_stall(1_000_000, 10, 80), Route::Stream);
+        assert_eq!(route_after_stall(1_000_000, 140, 700), Route::Stream);
     }
 }

@@ -9,6 +9,7 @@ use super::status::Transport;
 use crate::ring::mirror::auth::TrailerError;
 use crate::ring::mirror::repair::EarlyDatagram;
 use crate::ring::mirror::{CloseReason, InjectedBug, MirrorRing};
+use crate::units::NANOS_PER_MILLI;
 use crate::units::NANOS_PER_SECOND;
 use crate::wire::mirror::reports::{DATA_STREAMED, HEAD, Head};
 use crate::wire::mirror::{
@@ -19,6 +20,9 @@ use crate::wire::mirror::{
 const OUTBOX_BYTES_MAX: usize = 8 << 10;
 /// No path delays a datagram or its copy by so much more than the others. A later one counts as replayed.
 const LATE_NS_MAX: i64 = NANOS_PER_SECOND;
+
+/// A source sends its heartbeats on TCP much further apart: 200 ms by default.
+const HEARTBEAT_PAUSE_NS_MIN: i64 = NANOS_PER_MILLI;
 
 impl<H: MirrorHost> Receiver<H> {
     pub(super) fn on_live_frame(&mut self, header: &Header, payload: &[u8], now: i64) -> Result<(), CloseReason> {
@@ -72,7 +76,10 @@ impl<H: MirrorHost> Receiver<H> {
                     return Err(CloseReason::SequenceLimit);
                 }
                 self.counters.heartbeats += 1;
-                self.session.lone_heartbeats = self.session.lone_heartbeats.saturating_add(1);
+                // Heartbeats that have waited in the socket, as while a large ring was made, count as one.
+                if self.session.heartbeat_ns.replace(now).is_none_or(|before| now - before >= HEARTBEAT_PAUSE_NS_MIN) {
+                    self.session.lone_heartbeats = self.session.lone_heartbeats.saturating_add(1);
+                }
                 let gone = header.flags & heartbeat_flag::NO_PRODUCER != 0;
                 self.session.producer_gone = gone && self.session.ext.is_some();
                 let has_ended = self.session.producer_gone && header.flags & heartbeat_flag::MAY_GROW == 0;

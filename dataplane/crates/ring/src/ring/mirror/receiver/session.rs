@@ -70,6 +70,8 @@ pub(super) struct Session {
     pub(super) datagram_transport: Option<Transport>,
     /// Heartbeats on TCP since the last datagram.
     pub(super) lone_heartbeats: u32,
+    /// When the last heartbeat on TCP was read.
+    pub(super) heartbeat_ns: Option<i64>,
     /// The lowest sequence to which datagrams have jumped by more than a ring, until TCP confirms it.
     pub(super) jump: Option<u64>,
     /// The records of the last stream that replaced the datagrams.
@@ -114,6 +116,7 @@ impl Session {
             fallback: Fallback::default(),
             datagram_transport: None,
             lone_heartbeats: 0,
+            heartbeat_ns: None,
             jump: None,
             streamed: 0..0,
         }
