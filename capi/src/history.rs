@@ -18,6 +18,8 @@ use crate::{Failure, call, code, path, text};
 const OLDEST: u64 = 0;
 const LATEST: u64 = u64::MAX - 1;
 const NEW: u64 = u64::MAX;
+/// `SLUICE_FOREVER`.
+const FOREVER: i64 = -1;
 
 /// `sluice_history_options` of the header.
 #[derive(Clone, Copy)]
@@ -39,7 +41,8 @@ pub struct History {
     wait: Wait,
     /// Keys of the latest streams, by their numbers.
     names: BTreeMap<u32, CString>,
-    warning: Option<CString>,
+    /// Each text that `sluice_history_warning` has returned, with its number of lines. They stay valid until the close.
+    warnings: Vec<(usize, CString)>,
 }
 
 /// `sluice_history_open` of the header.
@@ -106,9 +109,7 @@ unsafe fn open(
         };
         let reader = reader(ring, store, begin, stream, cursor, options.manual != 0)?;
         let wait = if options.spin != 0 { Wait::Spin } else { Wait::default() };
-        let warnings = [reader.reader().warnings(), reader.reader().store_warnings()].concat();
-        let warning = CString::new(warnings.join("; ")).ok().filter(|text| !text.is_empty());
-        *feed = Box::into_raw(Box::new(History { reader, wait, names: BTreeMap::new(), warning }));
+        *feed = Box::into_raw(Box::new(History { reader, wait, names: BTreeMap::new(), warnings: Vec::new() }));
         Ok(code::OK)
     });
     opened.unwrap_or_else(|code| code)
@@ -147,8 +148,8 @@ pub unsafe extern "C" fn sluice_history_read(feed: *mut History, message: *mut M
         if message.is_null() {
             return Err(Failure::argument("the message is NULL"));
         }
-        // A number below 0 waits without end.
-        let timeout = u64::try_from(timeout_ns).map_or(Duration::MAX, Duration::from_nanos);
+        let timeout =
+            if timeout_ns == FOREVER { Duration::MAX } else { Duration::from_nanos(timeout_ns.max(0) as u64) };
         let record = match reader.recv(*wait, timeout).map_err(failure)? {
             Received::Record { record, .. } => record,
             Received::TimedOut => return Ok(code::EMPTY),
@@ -204,8 +205,34 @@ pub unsafe extern "C" fn sluice_history_save(feed: *mut History) -> c_int {
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn sluice_history_warning(feed: *mut History) -> *const c_char {
     // SAFETY: as the caller promises.
-    let feed = unsafe { feed.as_ref() };
-    feed.and_then(|feed| feed.warning.as_ref()).map_or(std::ptr::null(), |text| text.as_ptr())
+    let Some(History { reader, warnings, .. }) = (unsafe { feed.as_mut() }) else { return std::ptr::null() };
+
+    let lines = [reader.reader().warnings(), reader.reader().store_warnings()];
+    let count = lines[0].len() + lines[1].len();
+    if count > warnings.last().map_or(0, |(known, _)| *known) {
+        warnings.push((count, CString::new(lines.concat().join("; ").replace('\0', "?")).unwrap_or_default()));
+    }
+    warnings.last().map_or(std::ptr::null(), |(_, text)| text.as_ptr())
+}
+
+/// `sluice_history_is_live` of the header.
+///
+/// # Safety
+/// `feed` is an open feed or NULL, used by this thread alone.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn sluice_history_is_live(feed: *const History) -> c_int {
+    // SAFETY: as the caller promises.
+    unsafe { feed.as_ref() }.map_or(0, |feed| feed.reader.reader().is_live().into())
+}
+
+/// `sluice_history_lag` of the header.
+///
+/// # Safety
+/// `feed` is an open feed or NULL, used by this thread alone.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn sluice_history_lag(feed: *const History) -> u64 {
+    // SAFETY: as the caller promises.
+    unsafe { feed.as_ref() }.map_or(0, |feed| feed.reader.reader().lag())
 }
 
 /// `sluice_history_close` of the header.

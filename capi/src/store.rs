@@ -2,7 +2,9 @@
 
 use std::ffi::{CString, c_char, c_int};
 
-use sluice::store::{Answer, FLAG_LATE_FILL, NO_TIME, QueryResult, RecordKind, Selection, StoreError, clock_name};
+use sluice::store::{
+    Answer, FLAG_LATE_FILL, LateWatch, NO_TIME, QueryResult, RecordKind, Selection, StoreError, clock_name,
+};
 use sluice::wire::feed_record::{FeedMeta, StampOrigin};
 
 use crate::message::Message;
@@ -16,6 +18,11 @@ pub struct Store {
     names: Vec<CString>,
     /// The text that `sluice_store_warning` has returned last.
     warning: CString,
+    late_watch: LateWatch,
+    /// The warning about the first late message of the selection.
+    late: Option<String>,
+    /// A copy of the last body, which is aligned to 8 as those of the other readers are.
+    body: Vec<u64>,
 }
 
 /// `sluice_store_open` of the header.
@@ -32,6 +39,9 @@ pub unsafe extern "C" fn sluice_store_open(name: *const c_char) -> *mut Store {
             is_selected: false,
             names: Vec::new(),
             warning: CString::default(),
+            late_watch: LateWatch::default(),
+            late: None,
+            body: Vec::new(),
         })))
     });
     opened.unwrap_or(std::ptr::null_mut())
@@ -82,6 +92,8 @@ unsafe fn select(store: *mut Store, stream: *const c_char, mut selection: Select
         })?;
         let name = |stream: &sluice::store::StreamInfo| CString::new(stream.key.as_str()).unwrap_or_default();
         (store.is_selected, store.names) = (true, store.answer.streams().iter().map(name).collect());
+        store.late_watch = LateWatch::new(store.answer.streams().iter().map(|stream| stream.key.as_str()));
+        store.late = None;
         Ok(code::OK)
     });
     begun.unwrap_or_else(|code| code)
@@ -108,6 +120,16 @@ pub unsafe extern "C" fn sluice_store_read(store: *mut Store, message: *mut Mess
             None => return Ok(code::EMPTY),
         };
         let header = &found.header;
+        if let Some(text) = store.late_watch.note(found.stream, header) {
+            store.late = Some(format!("{text}: for sequence order, use the history reader with the ring \"\""));
+        }
+
+        let (words, rest) = found.body.as_chunks();
+        let mut last_word = [0; 8];
+        last_word[..rest.len()].copy_from_slice(rest);
+        store.body.clear();
+        store.body.extend(words.iter().chain([&last_word]).map(|word| u64::from_ne_bytes(*word)));
+
         // The body of a gap is its last sequence.
         let is_data = matches!(header.kind, RecordKind::Message | RecordKind::Raw);
         let filled = Message {
@@ -127,7 +149,7 @@ pub unsafe extern "C" fn sluice_store_read(store: *mut Store, message: *mut Mess
             zero: [0; 6],
             last: header.sequence_last(found.body),
             stream: store.names.get(found.stream).map_or(c"".as_ptr(), |name| name.as_ptr()),
-            body: found.body.as_ptr(),
+            body: store.body.as_ptr().cast(),
             bytes: if is_data { found.body.len() } else { 0 },
         };
         // SAFETY: room for a message, as the caller promises.
@@ -146,7 +168,8 @@ pub unsafe extern "C" fn sluice_store_warning(store: *mut Store) -> *const c_cha
     let warning = call(|| {
         // SAFETY: the caller promises that `store` is NULL or open, and that no other thread uses it.
         let Some(store) = unsafe { store.as_mut() }.filter(|store| store.is_selected) else { return Ok(None) };
-        store.warning = CString::new(store.answer.warnings().join("; ").replace('\0', "?")).unwrap_or_default();
+        let lines = Vec::from_iter(store.answer.warnings().into_iter().chain(store.late.clone()));
+        store.warning = CString::new(lines.join("; ").replace('\0', "?")).unwrap_or_default();
         Ok((!store.warning.is_empty()).then_some(store.warning.as_ptr()))
     });
     warning.ok().flatten().unwrap_or(std::ptr::null())

@@ -1,8 +1,10 @@
-// The test of the C++ classes: damage, a deleted ring file, and fork. Prints what is wrong.
+// The test of the C++ classes: damage, timeouts, record types, a deleted ring file, and fork. Prints what is wrong.
 // Usage: check_classes RING STORE DAMAGED_STORE MESSAGES
+#include <array>
 #include <csignal>
 #include <iostream>
 #include <sys/wait.h>
+#include <vector>
 
 #include <sluice.hpp>
 
@@ -90,6 +92,49 @@ static void check_deleted(const std::string &ring) {
             expect(reader->read(got, 60s) == SLUICE_RECORD && got == number, "each record comes once, in order");
 }
 
+static void check_habits(const std::string &ring, const std::string &store) {
+    auto ticks = std::make_unique<Writer>(ring);
+    std::vector<Reader> readers;
+    readers.emplace_back(ring);
+    readers.emplace_back(ring);
+
+    std::uint64_t record = 0;
+    expect(readers[0].read(record, -1ms) == SLUICE_EMPTY, "a passed deadline does not wait");
+    expect(sluice_read(&readers[0].ring(), &record, -2) == SLUICE_EMPTY, "nor does it in C");
+
+    ticks.reset();
+    expect(readers[1].read(record, std::chrono::hours::max()) == SLUICE_STOPPED, "the longest timeout waits");
+    ticks = std::make_unique<Writer>(ring);
+    ticks->write(7);
+    expect(comes([&] { return readers[0].poll(record) == SLUICE_REPLACED; }), "a poll notices a restart");
+    expect(readers[0].poll(record) == SLUICE_RECORD && record == 7, "a poll reads the new ring");
+
+    sluice::History blind(ring + "-unseen", store, SLUICE_NEW);
+    sluice_message message;
+    expect(blind.read(message, -1ms) == SLUICE_EMPTY, "a history does not wait either");
+    expect(blind.warning().find("-unseen") != std::string::npos && !blind.is_live(), "a history names a missing ring");
+    expect(sluice::History("", store).lag() > 1000, "the store counts as lag");
+
+    for (sluice::Store all(store); all.read(message);)
+        expect(reinterpret_cast<std::uintptr_t>(message.body) % 8 == 0, "a stored body is aligned");
+}
+
+static void check_types(const std::string &ring) {
+    using Quote = std::array<char, 56>;
+    using OldReader = sluice::Ring<std::array<char, 48>>;
+    {
+        sluice::Writer<Quote> unnamed(ring);
+        expect(throws<sluice::Error>([&] { OldReader old(ring); }), "a smaller record is refused");
+    }
+
+    sluice_writer_options options{};
+    options.type_name = "Quote";
+    options.align = 8;
+    sluice::Writer<Quote> named(ring, options);
+    expect(throws<sluice::Error>([&] { OldReader old(ring, SLUICE_OLDEST, "Quote"); }), "also with a name");
+    expect(!throws<sluice::Error>([&] { sluice::Ring<Quote>(ring, SLUICE_OLDEST, "Quote"); }), "a packed type fits");
+}
+
 static void check_child_that_exits(const std::string &ring) {
     writer = std::make_unique<Writer>(ring);
     pid_t child = fork();
@@ -133,6 +178,8 @@ static void check_child_that_stays(const std::string &ring, bool writes) {
 int main(int count, char **words) try {
     if (count != 5) return 2;
     check_readers(words[2], words[3], std::stoull(words[4]));
+    check_habits(words[1], words[2]);
+    check_types(words[1]);
     check_deleted(words[1]);
     check_child_that_exits(words[1]);
     check_child_that_stays(words[1], false);

@@ -4,6 +4,7 @@
  *     ./count_gaps /dev/shm/deep
  */
 #include <inttypes.h>
+#include <signal.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -26,6 +27,12 @@ static void finish(struct stream *stream) {
     memset(stream, 0, sizeof *stream);
 }
 
+static volatile sig_atomic_t stops;
+
+static void stop(int number) {
+    stops = number;
+}
+
 int main(int count, char **words) {
     sluice_feed feed;
     sluice_message message;
@@ -38,9 +45,12 @@ int main(int count, char **words) {
     /* The reader may start before the producer. */
     while ((got = sluice_feed_open(&feed, words[1], SLUICE_OLDEST)) == SLUICE_E_NOT_YET)
         sluice_pause(1000000);
-    while (got >= 0 && got != SLUICE_STOPPED) {
+
+    /* A strategy would read on after SLUICE_STOPPED, which a restart usually gives first. */
+    signal(SIGTERM, stop);
+    while (got >= 0 && got != SLUICE_STOPPED && !stops) {
         struct stream *stream;
-        got = sluice_feed_read(&feed, &message, SLUICE_FOREVER);
+        got = sluice_feed_read(&feed, &message, 100000000);
         if (got != SLUICE_RECORD || message.stream_index >= STREAMS) continue;
         stream = &streams[message.stream_index];
         /* Another stream can get the index of one that has ended. */

@@ -4,6 +4,7 @@
  *     ./print_feed /dev/shm/deep
  */
 #include <inttypes.h>
+#include <signal.h>
 #include <stdio.h>
 
 #include <sluice.h>
@@ -34,6 +35,12 @@ static void print(const sluice_message *message) {
     }
 }
 
+static volatile sig_atomic_t stops;
+
+static void stop(int number) {
+    stops = number;
+}
+
 int main(int count, char **words) {
     sluice_feed feed;
     sluice_message message;
@@ -45,8 +52,11 @@ int main(int count, char **words) {
     /* The reader may start before the producer. */
     while ((got = sluice_feed_open(&feed, words[1], SLUICE_OLDEST)) == SLUICE_E_NOT_YET)
         sluice_pause(1000000);
-    while (got >= 0 && got != SLUICE_STOPPED) {
-        got = sluice_feed_read(&feed, &message, SLUICE_FOREVER);
+
+    /* A strategy would read on after SLUICE_STOPPED, which a restart usually gives first. */
+    signal(SIGTERM, stop);
+    while (got >= 0 && got != SLUICE_STOPPED && !stops) {
+        got = sluice_feed_read(&feed, &message, 100000000);
         if (got == SLUICE_RECORD) print(&message);
         if (got == SLUICE_LAPPED) fprintf(stderr, "too slow: %" PRIu64 " records lost\n", feed.ring.missing);
         if (got == SLUICE_REPLACED) fprintf(stderr, "the producer was restarted\n");

@@ -5,10 +5,17 @@
  *     ./read_history /dev/shm/deep /var/lib/sluice/deep deep.cursor
  */
 #include <inttypes.h>
+#include <signal.h>
 #include <stdio.h>
 #include <string.h>
 
 #include <sluice/history.h>
+
+static volatile sig_atomic_t stops;
+
+static void stop(int number) {
+    stops = number;
+}
 
 int main(int count, char **words) {
     sluice_history_options options;
@@ -24,8 +31,12 @@ int main(int count, char **words) {
     /* The reader may start before the producer. */
     while ((got = sluice_history_open(&feed, words[1], words[2], SLUICE_OLDEST, &options)) == SLUICE_E_NOT_YET)
         sluice_pause(1000000);
-    while (got >= 0 && got != SLUICE_STOPPED) {
-        got = sluice_history_read(feed, &message, SLUICE_FOREVER);
+    if (sluice_history_warning(feed)) fprintf(stderr, "%s\n", sluice_history_warning(feed));
+
+    /* A strategy would read on after SLUICE_STOPPED, which a restart usually gives first. */
+    signal(SIGTERM, stop);
+    while (got >= 0 && got != SLUICE_STOPPED && !stops) {
+        got = sluice_history_read(feed, &message, 100000000);
         if (got != SLUICE_RECORD) continue;
         if (message.kind == SLUICE_MESSAGE)
             printf("%s %" PRIu64 " %" PRId64 " %zu\n", message.stream, message.sequence, message.capture_ns,

@@ -1,4 +1,4 @@
-/* Prints the messages of a store. It needs the library: install the package sluice-dev.
+/* Prints the messages of a store in sequence order. It needs the library: install the package sluice-dev.
  *
  *     cc -std=c11 -O2 examples/c/read_store.c $(pkg-config --cflags --libs sluice) -o read_store
  *     ./read_store DIR
@@ -6,25 +6,29 @@
 #include <inttypes.h>
 #include <stdio.h>
 
-#include <sluice/store.h>
+#include <sluice/history.h>
 
 int main(int count, char **words) {
-    sluice_store *store;
+    sluice_history *store;
     sluice_message message;
-    int got;
+    int got, is_damaged = 0;
     if (count != 2) {
         fprintf(stderr, "usage: read_store DIR\n");
         return 2;
     }
-    store = sluice_store_open(words[1]);
-    got = store ? sluice_store_select(store, NULL, INT64_MIN, INT64_MAX) : SLUICE_E_SYSTEM;
-    while (got == SLUICE_OK && (got = sluice_store_read(store, &message)) == SLUICE_RECORD) {
+    /* Without a ring, it stops at the end of the store. */
+    got = sluice_history_open(&store, "", words[1], SLUICE_OLDEST, NULL);
+    while (got >= 0 && (got = sluice_history_read(store, &message, SLUICE_FOREVER)) == SLUICE_RECORD) {
+        if (message.kind == SLUICE_GAP) {
+            fprintf(stderr, "missing: %s %" PRIu64 " to %" PRIu64 "\n", message.stream, message.sequence, message.last);
+            is_damaged |= message.flags & SLUICE_NOT_HELD;
+        }
         if (message.kind == SLUICE_MESSAGE)
             printf("%s %" PRIu64 " %" PRId64 " %zu\n", message.stream, message.sequence, message.capture_ns,
                    message.bytes);
-        got = SLUICE_OK;
     }
+    if (sluice_history_warning(store)) fprintf(stderr, "%s\n", sluice_history_warning(store));
     if (got < 0) fprintf(stderr, "%s\n", sluice_last_error());
-    sluice_store_close(store);
-    return got < 0;
+    sluice_history_close(store);
+    return got < 0 || is_damaged;
 }

@@ -2,9 +2,12 @@
 // same CURSOR, it continues there. It reads on after damage, and then ends with 3. CMakeLists.txt builds it.
 //
 //     ./read_history /dev/shm/deep /var/lib/sluice/deep deep.cursor
+#include <csignal>
 #include <iostream>
 
 #include <sluice.hpp>
+
+static volatile std::sig_atomic_t stops;
 
 int main(int count, char **words) try {
     if (count != 4) {
@@ -15,9 +18,13 @@ int main(int count, char **words) try {
     options.cursor = words[3];
     options.on_damage = sluice::OnDamage::Skip;
     sluice::History feed(words[1], words[2], SLUICE_OLDEST, options);
+    if (!feed.warning().empty()) std::cerr << feed.warning() << '\n';
     sluice_message message;
+
+    // A strategy would read on after SLUICE_STOPPED, which a restart usually gives first.
+    std::signal(SIGTERM, [](int) { stops = 1; });
     int got;
-    while ((got = feed.read(message)) != SLUICE_STOPPED) {
+    while (!stops && (got = feed.read(message, std::chrono::milliseconds(100))) != SLUICE_STOPPED) {
         if (got != SLUICE_RECORD) continue;
         if (message.kind == SLUICE_MESSAGE)
             std::cout << message.stream << ' ' << message.sequence << ' ' << message.bytes << '\n';

@@ -3,11 +3,14 @@
 //     c++ -std=c++17 -O2 -Iinclude examples/cpp/side_delay.cpp -o side_delay
 //     ./side_delay /dev/shm/deep
 #include <algorithm>
+#include <csignal>
 #include <iostream>
 #include <map>
 #include <vector>
 
 #include <sluice.hpp>
+
+static volatile std::sig_atomic_t stops;
 
 int main(int count, char **words) try {
     if (count != 2) {
@@ -17,8 +20,11 @@ int main(int count, char **words) try {
     sluice::Feed feed(words[1]);
     sluice_message message;
     std::map<char, std::vector<std::int64_t>> delays;
+
+    // A strategy would read on after SLUICE_STOPPED, which a restart usually gives first.
+    std::signal(SIGTERM, [](int) { stops = 1; });
     int got;
-    while ((got = feed.read(message)) != SLUICE_STOPPED) {
+    while (!stops && (got = feed.read(message, std::chrono::milliseconds(100))) != SLUICE_STOPPED) {
         if (got != SLUICE_RECORD || message.kind != SLUICE_MESSAGE) continue;
         auto &side = delays[static_cast<char>('A' + message.side)];
         side.push_back(message.send_ns == SLUICE_NO_TIME ? 0 : message.capture_ns - message.send_ns);

@@ -182,6 +182,7 @@ def feed(
     store: the store of the same feed. Records that the ring no longer has come from the store. Every message comes
         once, in order. Messages that neither has are a gap with `not_held`, or without `events` a `LossWarning`.
         Without a ring, the loop yields what the store has. "oldest" is then the oldest record in the store.
+        A path without a ring gives an `AmbiguousWarning`: for a backtest, leave out the path.
 
     These need `store`:
 

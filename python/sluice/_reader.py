@@ -212,9 +212,9 @@ def is_in_event_loop() -> bool:
 
 def deadline(timeout: float | None) -> float:
     """Return the end of a wait on the monotonic clock."""
-    if timeout is not None and not timeout >= 0:
-        raise ValueError(f"timeout = {timeout}, but a timeout is a number of seconds, 0 or more")
-    return math.inf if timeout is None else time.monotonic() + timeout
+    if timeout is not None and math.isnan(timeout):
+        raise ValueError(f"timeout = {timeout}, but a timeout is a number of seconds")
+    return math.inf if timeout is None else time.monotonic() + max(timeout, 0)
 
 
 def check_size(size: int) -> None:

@@ -168,11 +168,23 @@ impl Source {
         matches!(self, Source::Past(reader, _) if reader.reader().is_behind())
     }
 
-    /// Arguments that are probably mistakes.
-    pub fn doubts(&self) -> Vec<String> {
+    /// Whether the past is over. Without a store there is none.
+    pub fn is_live(&self) -> bool {
+        !matches!(self, Source::Past(reader, _) if !reader.reader().is_live())
+    }
+
+    pub fn lag(&self) -> u64 {
         match self {
-            Source::Ring(_) => Vec::new(),
-            Source::Past(reader, _) => reader.reader().warnings().to_vec(),
+            Source::Ring(ring) => ring.lag(),
+            Source::Past(reader, _) => reader.reader().lag(),
+        }
+    }
+
+    /// Arguments that are probably mistakes, and repaired messages that come late.
+    pub fn doubts(&self) -> &[String] {
+        match self {
+            Source::Ring(_) => &[],
+            Source::Past(reader, _) => reader.reader().warnings(),
         }
     }
 

@@ -13,10 +13,10 @@ pub const PART: Duration = Duration::from_millis(50);
 /// Time between two checks for a ring that does not exist yet.
 pub const RETRY_AFTER: Duration = Duration::from_millis(5);
 
-/// A time in seconds, as Python gives it.
+/// A time in seconds, as Python gives it. A negative one is a deadline that has passed.
 pub fn seconds(seconds: f64) -> PyResult<Duration> {
-    Duration::try_from_secs_f64(seconds)
-        .map_err(|_| wrong(format!("timeout = {seconds}, but a timeout is a number of seconds, 0 or more")))
+    Duration::try_from_secs_f64(if seconds < 0.0 { 0.0 } else { seconds })
+        .map_err(|_| wrong(format!("timeout = {seconds}, but a timeout is a number of seconds")))
 }
 
 /// The time since a reading of [`clock::monotonic_ns`].

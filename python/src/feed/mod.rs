@@ -81,6 +81,18 @@ impl Feed {
         Ok(self.state.lock(py)?.losses.lapped)
     }
 
+    /// Whether the past is over: the reader has left the store, and has caught up with the ring. Always true without a store.
+    #[getter]
+    fn is_live(&self, py: Python<'_>) -> PyResult<bool> {
+        Ok(self.state.lock(py)?.source.as_ref().is_some_and(Source::is_live))
+    }
+
+    /// Published records that the reader has not read yet. In the store, this is an estimate.
+    #[getter]
+    fn lag(&self, py: Python<'_>) -> PyResult<u64> {
+        Ok(self.state.lock(py)?.source.as_ref().map_or(0, Source::lag))
+    }
+
     /// The number of gaps so far.
     #[getter]
     fn gaps(&self, py: Python<'_>) -> PyResult<u64> {
@@ -149,7 +161,7 @@ impl Feed {
     /// Arguments that are probably mistakes: one text for each.
     #[pyo3(name = "_doubts")]
     fn doubts(&self, py: Python<'_>) -> PyResult<Vec<String>> {
-        Ok(self.state.lock(py)?.source.as_ref().map(Source::doubts).unwrap_or_default())
+        Ok(self.state.lock(py)?.new_doubts().unwrap_or_default())
     }
 
     /// Ends each loop. With `is_replaced` they raise an error.
@@ -196,7 +208,7 @@ impl Feed {
                 }
                 Step::Failed(error) if error.is_loss() => return Err(self.reports.damage(py, error.to_string())),
                 Step::Failed(error) => return Err(exception(error)),
-                Step::Opened(doubts) => {
+                Step::Doubts(doubts) => {
                     for text in doubts {
                         py.import("sluice._reports")?.call_method1("ambiguous", (text,))?;
                     }

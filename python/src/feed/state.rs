@@ -30,8 +30,8 @@ pub enum Step<T> {
     Got(T),
     /// The text of a warning. A record that came with it is kept for the next attempt, because a warning can be an exception.
     Loss(String),
-    /// The feed was opened only now. Arguments that are probably mistakes.
-    Opened(Vec<String>),
+    /// See [`Source::doubts`].
+    Doubts(Vec<String>),
     /// A record that the program does not want.
     Again,
     /// No record came in time.
@@ -117,6 +117,7 @@ pub struct State {
     /// The names are those of the producer before.
     has_old_names: bool,
     is_stopped: bool,
+    reported_doubts: usize,
 }
 
 impl State {
@@ -136,6 +137,7 @@ impl State {
             reports: VecDeque::new(),
             has_old_names: false,
             is_stopped: false,
+            reported_doubts: 0,
         }
     }
 
@@ -168,6 +170,9 @@ impl State {
         }
         if let Some(report) = self.reports.pop_front() {
             return Ok(report.step());
+        }
+        if let Some(doubts) = self.new_doubts() {
+            return Ok(Step::Doubts(doubts));
         }
         self.update_names();
         let Some(source) = self.source.as_mut().filter(|_| !self.is_stopped) else {
@@ -213,6 +218,9 @@ impl State {
         }
         if let Some(report) = self.reports.pop_front() {
             return Ok(report.step());
+        }
+        if let Some(doubts) = self.new_doubts() {
+            return Ok(Step::Doubts(doubts));
         }
         self.update_names();
         let Some(source) = self.source.as_mut().filter(|_| !self.is_stopped) else {
@@ -300,6 +308,13 @@ impl State {
         finished
     }
 
+    /// The doubts of the source that the program has not got yet.
+    pub fn new_doubts(&mut self) -> Option<Vec<String>> {
+        let new = &self.source.as_ref()?.doubts()[self.reported_doubts..];
+        self.reported_doubts += new.len();
+        (!new.is_empty()).then(|| new.to_vec())
+    }
+
     fn update_names(&mut self) {
         if std::mem::take(&mut self.has_old_names) {
             self.names = Names::default();
@@ -325,9 +340,8 @@ impl State {
             py.detach(|| clock::sleep(part.min(RETRY_AFTER)));
             return Ok(Step::Nothing);
         };
-        let doubts = source.doubts();
         self.begin(source);
-        Ok(Step::Opened(doubts))
+        Ok(Step::Again)
     }
 
     /// No more records come. Reports those that were lost behind the last one.

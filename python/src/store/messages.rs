@@ -6,7 +6,7 @@ use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyString};
 use sluice::history::ring_key;
 use sluice::store::scan::Damage;
-use sluice::store::{FLAG_LATE_FILL, RecordKind};
+use sluice::store::{FLAG_LATE_FILL, LateWatch, RecordKind};
 
 use super::parts::{Failure, Part, Parts};
 use super::rows::{KINDS, Row, Rows};
@@ -31,12 +31,15 @@ struct State {
     at: usize,
     /// Gaps for a part that was skipped.
     skipped: VecDeque<Message>,
+    late_watch: LateWatch,
 }
 
 /// The result of one attempt to read.
 enum Step {
     Got(Message),
     Again,
+    /// The next message is the first late one.
+    Late(String),
     Failed(Failure),
     End,
 }
@@ -54,6 +57,10 @@ impl Messages {
             match step {
                 Step::Got(message) => return Ok(Some(message)),
                 Step::Again => {}
+                Step::Late(text) => {
+                    let text = format!("{text}: for sequence order, use sluice.feed(store=...)");
+                    py.import("sluice._reports")?.call_method1("ambiguous", (text,))?;
+                }
                 Step::Failed(Failure::Damage(text)) => return Err(self.reports.damage(py, text)),
                 Step::Failed(Failure::Host(text)) => return Err(failed(text)),
                 Step::End => return Ok(None),
@@ -70,8 +77,9 @@ impl Messages {
 
 impl Messages {
     pub fn new(parts: Parts<Rows>, keys: Vec<String>, reports: Reports) -> Messages {
+        let late_watch = LateWatch::new(keys.iter().map(String::as_str));
         let keys = keys.into_iter().map(|key| (key, None)).collect();
-        let state = State { parts: Some(parts), keys, rows: Rows::default(), at: 0, skipped: VecDeque::new() };
+        let state = State { parts: Some(parts), keys, rows: Rows::default(), at: 0, skipped: VecDeque::new(), late_watch };
         Messages { state: Turns::new(state), reports }
     }
 }
@@ -83,6 +91,9 @@ impl State {
             return Step::Got(gap);
         }
         if let Some(row) = self.rows.rows.get(self.at) {
+            if let Some(text) = self.late_watch.note(row.stream, &row.header) {
+                return Step::Late(text);
+            }
             self.at += 1;
             let (key, name) = &mut self.keys[row.stream];
             return match row.header.kind {

@@ -83,7 +83,6 @@ pub fn run(args: Args) -> Outcome {
         return Err(Failure { message: what, exit: Exit::Host });
     }
     let mut answer = args.records.open(&args.store, &Default::default()).map_err(refused)?;
-    let overtaken = answer.overtaken_runs().map_err(|error| failure(error.into()))?;
 
     let default_capacity = if is_feed(&answer) { default_capacity(&args.ring, args.arena) } else { SLOTS_MIN };
     let settings = PlaySettings {
@@ -134,11 +133,6 @@ pub fn run(args: Args) -> Outcome {
             "left out, of gaps before the first played record: select them with --sequence",
         ),
         (left_out.messages, "message", "missing in the store: the ring has a gap in their place"),
-        (
-            overtaken,
-            "repaired run",
-            "played after newer messages: \"sluice feed arbitrate STORE --out NEW\" makes a copy in order",
-        ),
         (played.damage, "part", "of the store could not be read: \"sluice store verify\" names the damage"),
     ] {
         if count > 0 {
@@ -152,8 +146,6 @@ pub fn run(args: Args) -> Outcome {
         eprintln!("sluice: ring play: interrupted before the last record");
     } else if !is_whole && !args.partial {
         eprintln!("sluice: ring play: the replay is incomplete; --partial accepts this");
-    } else if overtaken > 0 && !args.partial {
-        eprintln!("sluice: ring play: the replay is out of order; --partial accepts this");
     }
-    Ok(if played.finished && ((is_whole && overtaken == 0) || args.partial) { Exit::Done } else { Exit::Damage })
+    Ok(if played.finished && (is_whole || args.partial) { Exit::Done } else { Exit::Damage })
 }

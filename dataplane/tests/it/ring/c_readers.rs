@@ -159,7 +159,6 @@ fn c_examples_print_what_the_rust_reader_reads() {
     printers.extend(as_cpp);
     let ring = Shm::new("c-feed");
     let path = ring.to_str().expect("ASCII");
-    let Some(manual) = compile(folder.path(), C, &manual_program(folder.path(), path)) else { return };
     let mut publisher = FeedPublisher::new(PublishSettings {
         path: ring.to_path_buf(),
         capacity: 4_096,
@@ -180,7 +179,7 @@ fn c_examples_print_what_the_rust_reader_reads() {
     }
     publish(&mut publisher, &keys, 1..1_000);
     let follower = FeedFollower::open(&ring, StartAt::Oldest, &ConsumerSettings::default()).expect("a feed");
-    let programs = [&printers, &counters, &delays, &manual];
+    let programs = [&printers, &counters, &delays];
     let start = |programs: &Vec<PathBuf>| programs.iter().map(|program| start(program, &[path])).collect();
     let running: Vec<Vec<Child>> = programs.map(start).into();
     wait_for_readers(&ring, running.iter().flatten());
@@ -207,19 +206,15 @@ fn c_examples_print_what_the_rust_reader_reads() {
     let first_of_a = expected.lines().filter(|line| line.starts_with("message") && line.contains(" A ")).count();
     let line = format!("side A: first for {first_of_a} messages, median delay 0 ns");
     assert!(texts[2].iter().all(|text| text.lines().next() == Some(&*line)), "{:?}, not {line}", texts[2]);
-    let last = format!("{}/r0 0: 0 bytes", keys[0]);
-    let records = expected.lines().count();
-    assert!(texts[3].iter().all(|text| text.lines().last() == Some(&*last) && text.lines().count() >= records));
 }
 
-/// The first program of docs/c.md, for this ring.
-fn manual_program(folder: &Path, ring: &str) -> String {
-    let page = std::fs::read_to_string(root().join("docs/c.md")).expect("the manual");
-    let program = page.split("```c\n").nth(1).and_then(|rest| rest.split("```").next()).expect("a program");
-    let path = folder.join("manual.c");
-    assert!(program.contains("/dev/shm/deep"));
-    std::fs::write(&path, program.replace("/dev/shm/deep", ring)).expect("room");
-    path.to_str().expect("UTF-8").into()
+#[test]
+fn the_cpp_header_needs_no_exceptions_and_passes_strict_warnings() {
+    let flags = ["-fsyntax-only", "-fno-exceptions", "-Wformat=2", "-Wold-style-cast", "-Wshadow"];
+    match Command::new(CPP.0).args(CPP.1).args(WARNINGS).args(flags).arg(root().join("include/sluice.hpp")).status() {
+        Ok(status) => assert!(status.success()),
+        Err(error) => support::skip(&format!("no c++ on this host: {error}"), true),
+    }
 }
 
 fn first_difference<'a>(left: &'a str, right: &'a str) -> String {

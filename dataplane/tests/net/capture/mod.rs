@@ -10,6 +10,7 @@ mod nic_clock;
 mod other_program;
 pub mod recover;
 pub mod restart;
+mod strategies;
 pub mod timestamps;
 mod two_ports;
 pub mod vlan;

@@ -5,6 +5,7 @@
 
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
+/// The kind of a feed's record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum FeedRecord {
@@ -102,6 +103,9 @@ impl FeedMeta {
     /// Of a repeated stream begin: the feed has marked the stream's end. `sequence` is the number after its last message.
     #[doc(hidden)]
     pub const FLAG_END_MARK: u16 = 8;
+    /// Of a stream begin: a restarted capture continues this run at the end of its store. The ring before can have had more of it.
+    #[doc(hidden)]
+    pub const FLAG_CONTINUED: u16 = 16;
 }
 
 #[cfg(test)]

@@ -30,7 +30,7 @@ use self::unsent::Unsent;
 pub use self::report_request::ReportRequest as ReportDesk;
 use super::received::{MissingMessages, RxItem};
 use super::stats::ArbiterCounter;
-use crate::feed::arbiter::Arbiter;
+use crate::feed::arbiter::{Arbiter, StoredRuns};
 use crate::feed::arbiter::output::StoreItem;
 use crate::feed::arbiter::publish::Publisher;
 use crate::feed::bursts::Bursts;
@@ -142,9 +142,10 @@ struct Outlet {
     losses: LinkSender<Loss>,
     /// Events that found the link to the store full. No message may pass them, because the store must know a stream before its messages.
     unsent: Unsent,
-    /// The groups of the stream that begins next, and whether the store gets them.
+    /// The groups of the stream that begins next.
     groups: StreamGroups,
-    sends_groups: bool,
+    /// The runs that the store had at the start. Only such a store gets the groups.
+    stored: Option<StoredRuns>,
     /// For each stream, the range that it is losing now.
     open_losses: Vec<Option<Loss>>,
     losing: bool,
@@ -218,7 +219,7 @@ impl ArbiterWorker {
             losses: parts.losses,
             unsent: Unsent::new(parts.arbiter.settings().streams_max),
             groups: StreamGroups::default(),
-            sends_groups: false,
+            stored: None,
             stream_groups: vec![StreamGroups::default(); parts.arbiter.settings().streams_max],
             open_losses: vec![None; parts.arbiter.settings().streams_max],
             losing: false,
@@ -264,9 +265,9 @@ impl ArbiterWorker {
         self
     }
 
-    /// Whether the store gets the groups of each stream.
-    pub(super) fn with_groups(mut self, is_sent: bool) -> ArbiterWorker {
-        self.outlet.sends_groups = is_sent;
+    /// The runs of the store that it continues.
+    pub(super) fn with_stored_runs(mut self, stored: Option<StoredRuns>) -> ArbiterWorker {
+        self.outlet.stored = stored;
         self
     }
 

@@ -576,7 +576,7 @@ impl<'a> Builder<'a> {
             publisher,
         })
         .with_requests(links.missing)
-        .with_groups(stored.is_some())
+        .with_stored_runs(stored.cloned())
         .with_unplaced_rate(config.unplaced_rate.0);
         self.workers.push((config.core.clone(), Box::new(worker)));
         Ok(())

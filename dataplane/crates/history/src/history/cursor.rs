@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use self::trail::Trail;
+use super::disk_thread::DiskThread;
 use super::position::Beginning;
 use super::reader::without_record;
 use super::whole::HistoryReader;
@@ -25,7 +26,7 @@ const SAVE_EVERY_NS: i64 = NANOS_PER_SECOND;
 /// Who decides when the position is written.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum Save {
-    /// The reader: each second, and when it is dropped. A record counts as processed when the caller asks for the next one.
+    /// The reader: each second on another thread, and when it is dropped. A record counts as processed when the caller asks for the next one.
     #[default]
     EachSecond,
     /// The caller, with [`CursorReader::save`] or [`CursorReader::save_through`].
@@ -35,6 +36,8 @@ pub enum Save {
 /// A cursor file, and the lock of its owner.
 struct CursorFile {
     path: PathBuf,
+    /// Does the periodic writes. It is dropped before the lock.
+    thread: Option<DiskThread<io::Result<()>>>,
     lock: ProcessLock,
 }
 
@@ -59,10 +62,31 @@ impl CursorFile {
             let what = format!("is in use by {who}: close that reader, or give each reader its own file");
             io::Error::new(io::ErrorKind::ResourceBusy, what)
         })?;
-        Ok((CursorFile { path: path.into(), lock }, Position::read(path)?))
+        Ok((CursorFile { path: path.into(), thread: None, lock }, Position::read(path)?))
     }
 
-    fn write(&self, position: &Position) -> Result<(), HistoryError> {
+    /// Whether a periodic write is still running. `waits`: wait for its end.
+    fn is_writing(&mut self, waits: bool) -> Result<bool, HistoryError> {
+        self.thread.take_if(|thread| !thread.is_alive());
+        let Some(thread) = &mut self.thread else { return Ok(false) };
+        thread.result(waits).transpose().map_err(|source| failed(&self.path, source))?;
+        Ok(thread.is_busy())
+    }
+
+    /// Writes the position on another thread, if this process can have one.
+    fn begin_write(&mut self, position: Position) -> Result<(), HistoryError> {
+        if self.thread.is_none() && self.lock.is_owned() {
+            self.thread = DiskThread::spawn("sluice-cursor").ok();
+        }
+        let Some(thread) = &mut self.thread else { return self.write(&position) };
+        let path = self.path.clone();
+        thread.start(move || position.write(&path));
+        Ok(())
+    }
+
+    fn write(&mut self, position: &Position) -> Result<(), HistoryError> {
+        // This write replaces the earlier one, so an error of that no longer matters.
+        _ = self.is_writing(true);
         if !self.lock.is_owned() {
             let what = "belongs to the process that opened the reader: open the reader after the fork";
             return Err(failed(&self.path, io::Error::new(io::ErrorKind::ResourceBusy, what)));
@@ -87,7 +111,7 @@ pub struct CursorReader {
     written_ns: i64,
     /// Records were returned, and do not count as processed yet.
     is_processing: bool,
-    /// Records were processed since the last write.
+    /// Records were processed since the last write, or that write has not ended yet.
     is_behind: bool,
     /// The file has [`Beginning::Live`], and no message has come yet.
     awaits_first: bool,
@@ -110,11 +134,11 @@ impl CursorReader {
     ) -> Result<CursorReader, HistoryError> {
         let opened =
             file.map(|path| CursorFile::open(&anchored(path)).map_err(|source| failed(path, source))).transpose()?;
-        let (file, mut written) = opened.map_or((None, None), |(file, written)| (Some(file), written));
+        let (mut file, mut written) = opened.map_or((None, None), |(file, written)| (Some(file), written));
         let after = written.clone().map(Begin::After);
         let reader = HistoryReader::open(ring, store, after.as_ref().unwrap_or(begin), settings)?;
-        let last = written.clone().filter(|position| position.begin.is_none());
-        if let Some(file) = file.as_ref().filter(|_| written.is_none()) {
+        let last = reader.position();
+        if let Some(file) = file.as_mut().filter(|_| written.is_none()) {
             file.write(written.insert(reader.first_position(begin)?))?;
         }
         Ok(CursorReader {
@@ -148,7 +172,7 @@ impl CursorReader {
         loop {
             let due = self.due(|| now_ns);
             if due.is_some_and(|due| due.is_zero()) {
-                self.write()?;
+                self.begin_write()?;
                 now_ns = clock::monotonic_ns();
                 continue;
             }
@@ -158,7 +182,9 @@ impl CursorReader {
                 Received::Record { .. } => break,
                 Received::TimedOut if part < left => now_ns = clock::monotonic_ns(),
                 event => {
-                    if self.save == Save::EachSecond && event != Received::TimedOut {
+                    if self.save == Save::EachSecond
+                        && matches!(event, Received::Died | Received::Replaced { followed: false, .. })
+                    {
                         // The caller may stop here. After an error the position is written later.
                         _ = self.write();
                     }
@@ -199,7 +225,7 @@ impl CursorReader {
     fn note_first(&mut self) {
         let Received::Record { record, .. } = self.reader.current() else { return };
         self.awaits_first = !matches!(record.record, Some(FeedRecord::Message | FeedRecord::Gap));
-        if let (Some(file), Some(position), Some(key)) = (&self.file, &mut self.written, record.stream)
+        if let (Some(file), Some(position), Some(key)) = (&mut self.file, &mut self.written, record.stream)
             && !self.awaits_first
             && Some(record.meta.capture_ns) <= position.from_ns.max(Some(position.capture_ns))
             && position.begin_stream(key, record.meta.sequence)
@@ -235,12 +261,21 @@ impl CursorReader {
     /// The cursor file cannot be written.
     pub fn save(&mut self) -> Result<(), HistoryError> {
         self.confirm();
-        self.write()?;
+        self.write().map(|()| self.note_saved())
+    }
+
+    /// As [`CursorReader::save`], but it does not wait for the disk. A later call reports an error.
+    #[doc(hidden)]
+    pub fn begin_save(&mut self) -> Result<(), HistoryError> {
+        self.confirm();
+        self.begin_write().map(|()| self.note_saved())
+    }
+
+    fn note_saved(&mut self) {
         self.saved = self.returned;
         if let Some(trail) = &mut self.trail {
             *trail = Trail::new(self.reader.position(), self.returned);
         }
-        Ok(())
     }
 
     /// The number of records returned so far. It is the ticket of the last one for [`CursorReader::save_through`].
@@ -259,7 +294,7 @@ impl CursorReader {
         if ticket == self.returned {
             return self.save();
         }
-        let Some(file) = self.file.as_ref().filter(|_| ticket > self.saved) else { return Ok(()) };
+        let Some(file) = self.file.as_mut().filter(|_| ticket > self.saved) else { return Ok(()) };
         if ticket > self.returned {
             let what = format!("record {ticket} cannot be saved: the reader has returned only {}", self.returned);
             return Err(failed(&file.path, io::Error::new(io::ErrorKind::InvalidInput, what)));
@@ -276,6 +311,12 @@ impl CursorReader {
     /// Whether the next call of [`CursorReader::recv`] neither waits nor uses a file.
     pub fn is_at_hand(&self) -> bool {
         self.reader.is_at_hand() && self.due(clock::monotonic_ns).is_none_or(|due| !due.is_zero())
+    }
+
+    /// From now on, the reader continues with each new ring, as with [`ConsumerSettings::following`](crate::ring::ConsumerSettings::following).
+    /// This also works after [`Received::Replaced`], which then comes again with `followed`.
+    pub fn follow(&mut self) {
+        self.reader.follow();
     }
 
     /// Whether it reads the store now.
@@ -299,16 +340,40 @@ impl CursorReader {
         })
     }
 
-    fn write(&mut self) -> Result<(), HistoryError> {
+    /// The position after the last processed record, unless the file has it.
+    fn unwritten(&self) -> Option<Position> {
+        let mut position = self.file.as_ref().filter(|_| self.is_behind).and_then(|_| self.reader.confirmed())?;
+        position.arrival = self.reader.read_to().filter(|_| !self.is_processing);
+        (self.written.as_ref() != Some(&position)).then_some(position)
+    }
+
+    /// As [`CursorFile::is_writing`]. After an error, the position is written again.
+    fn is_writing(&mut self, waits: bool) -> Result<bool, HistoryError> {
+        self.file.as_mut().map_or(Ok(false), |file| file.is_writing(waits)).inspect_err(|_| self.written = None)
+    }
+
+    fn begin_write(&mut self) -> Result<(), HistoryError> {
         self.written_ns = clock::monotonic_ns();
-        if let Some(file) = self.file.as_ref().filter(|_| self.is_behind)
-            && let Some(mut position) = self.reader.confirmed()
-        {
-            position.arrival = self.reader.read_to().filter(|_| !self.is_processing);
-            if self.written.as_ref() != Some(&position) {
-                file.write(&position)?;
+        if self.is_writing(false)? {
+            return Ok(());
+        }
+
+        match (self.unwritten(), &mut self.file) {
+            (Some(position), Some(file)) => {
+                file.begin_write(position.clone())?;
                 self.written = Some(position);
             }
+            _ => self.is_behind = false,
+        }
+        Ok(())
+    }
+
+    fn write(&mut self) -> Result<(), HistoryError> {
+        self.written_ns = clock::monotonic_ns();
+        _ = self.is_writing(true);
+        if let (Some(position), Some(file)) = (self.unwritten(), &mut self.file) {
+            file.write(&position)?;
+            self.written = Some(position);
         }
         self.is_behind = false;
         Ok(())

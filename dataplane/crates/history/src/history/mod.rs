@@ -17,6 +17,7 @@ use crate::wire::tri::{
 #[cfg(feature = "capture")]
 pub mod answer;
 mod cursor;
+mod disk_thread;
 mod fills;
 mod identity;
 #[cfg(feature = "capture")]

@@ -17,11 +17,9 @@ use super::{HistoryError, published, ring_key};
 use crate::ring::inspect::inspect;
 use crate::ring::producer::READERS_DEFAULT;
 use crate::ring::{BytesProducer, RecordLayout, RingError, RingSettings};
-#[cfg(feature = "cli")]
-use crate::store::Answer;
 use crate::store::scan::Damage;
 use crate::store::{
-    FLAG_LAPPED, FoundRecord, NO_TIME, Query, QueryResult, Reader, RecordKind, Select, StoreError, StreamInfo,
+    Answer, FLAG_LAPPED, FoundRecord, NO_TIME, QueryResult, Reader, RecordKind, Select, Selection, StreamInfo,
 };
 use crate::sys::clock;
 use crate::sys::net::packet_socket::{Pace, wait};
@@ -83,24 +81,6 @@ pub struct LeftOut {
     pub messages: u64,
     /// The first damaged parts.
     pub damage: Vec<Damage>,
-}
-
-/// The results of a query.
-trait Results {
-    fn next(&mut self) -> Result<Option<QueryResult<'_>>, StoreError>;
-}
-
-impl Results for Query<'_> {
-    fn next(&mut self) -> Result<Option<QueryResult<'_>>, StoreError> {
-        self.step()
-    }
-}
-
-#[cfg(feature = "cli")]
-impl Results for Answer {
-    fn next(&mut self) -> Result<Option<QueryResult<'_>>, StoreError> {
-        self.step()
-    }
 }
 
 /// A store, and the selection of its records.
@@ -171,7 +151,7 @@ fn sources(Input { streams, only, .. }: &Input) -> Result<(Vec<Option<Source>>, 
     Ok((sources, first.map_or(of_feed, |(_, records)| records)))
 }
 
-/// Publishes the records of `select` in a new ring at `path`. Late fills take the place of their gap; raw frames are left out. Messages
+/// Publishes the records of `select` in a new ring at `path`. Late fills and repaired runs come in their place; raw frames are left out. Messages
 /// that the store should have and cannot give become a gap with [`FeedMeta::FLAG_NOT_HELD`]. The records of another ring get new
 /// sequences, without gaps. Calls `each` every 20 ms with the number of messages. It returns `false` to stop.
 ///
@@ -184,20 +164,24 @@ pub fn play(
     settings: &PlaySettings,
     each: &mut dyn FnMut(u64) -> bool,
 ) -> Result<Played, HistoryError> {
-    let (only, sequences) = match select {
-        Select::Sequence { stream, first, last } => (Some(stream), (first, last)),
-        Select::Time { stream, .. } => (stream, (0, u64::MAX)),
-        Select::All | Select::Arrival { .. } => (None, (0, u64::MAX)),
-    };
-    let input = Input {
-        parts: vec![store.path().into()],
-        streams: store.streams().to_vec(),
-        first_ns: store.times().map_or(0, |(first, _)| first),
-        only,
-        sequences,
-        is_by_time: matches!(select, Select::Time { .. }),
-    };
-    let (played, left_out) = play_results(&mut store.query(select), &input, path, settings, each)?;
+    let key = |stream: usize| store.streams().get(stream).map(|info| info.key.clone());
+    let mut selection = Selection::default();
+    match select {
+        Select::All => {}
+        Select::Arrival { first, last } => selection.arrival = Some((first, last)),
+        Select::Sequence { stream, first, last } => {
+            selection.stream = key(stream);
+            selection.sequence = Some((first, last));
+        }
+        Select::Time { from, to, stream } => {
+            selection.stream = stream.and_then(key);
+            selection.time = Some((from, to));
+        }
+    }
+
+    let mut answer = Answer::open(store.path(), &selection)?;
+    let (played, left_out) =
+        play_answer(&mut answer, (selection.sequence, selection.time.is_some()), path, settings, each)?;
     // Earlier releases dropped messages before the store without a trace.
     let damage = played.damage.max(u64::from(left_out.messages > 0));
     Ok(Played { damage: damage + left_out.late_fills, ..played })
@@ -211,7 +195,6 @@ pub fn is_feed(answer: &Answer) -> bool {
 }
 
 /// As [`play`], for the answer to a user's query. `sequences` and `is_by_time` describe its selection.
-#[cfg(feature = "cli")]
 #[doc(hidden)]
 pub fn play_answer(
     answer: &mut Answer,
@@ -228,16 +211,8 @@ pub fn play_answer(
         sequences: sequences.unwrap_or((0, u64::MAX)),
         is_by_time,
     };
-    play_results(answer, &input, path, settings, each)
-}
+    answer.order_runs()?;
 
-fn play_results(
-    results: &mut impl Results,
-    input: &Input,
-    path: &Path,
-    settings: &PlaySettings,
-    each: &mut dyn FnMut(u64) -> bool,
-) -> Result<(Played, LeftOut), HistoryError> {
     let ring_settings = RingSettings {
         capacity: settings.capacity,
         lossless: settings.pace == Pace::Flat,
@@ -247,7 +222,7 @@ fn play_results(
         heartbeat: true,
         ..RingSettings::default()
     };
-    let (sources, records) = sources(input)?;
+    let (sources, records) = sources(&input)?;
     let ring = BytesProducer::create_like(path, &ring_settings, &records, settings.arena_bytes)?;
     let mut stage = Stage::new(ring, settings.capacity, settings.arena_bytes);
     let readers = || match inspect(path) {
@@ -281,7 +256,7 @@ fn play_results(
         left_out: LeftOut::default(),
         stopped: false,
     };
-    player.play(results, input, &sources)?;
+    player.play(answer, &input, &sources)?;
     Ok((player.played, player.left_out))
 }
 
@@ -301,12 +276,7 @@ struct Player<'a> {
 }
 
 impl Player<'_> {
-    fn play(
-        &mut self,
-        results: &mut impl Results,
-        input: &Input,
-        sources: &[Option<Source>],
-    ) -> Result<(), HistoryError> {
+    fn play(&mut self, answer: &mut Answer, input: &Input, sources: &[Option<Source>]) -> Result<(), HistoryError> {
         let (lowest, highest) = input.sequences;
         let by_key: HashMap<&str, usize> = input.streams.iter().map(|info| info.key.as_str()).zip(0..).collect();
         let mut holes = Holes::new(sources.len(), input.sequences, input.is_by_time);
@@ -314,7 +284,7 @@ impl Player<'_> {
         let mut gaps_from = vec![lowest; sources.len()];
         let mut records = 0_u64;
         while !self.stopped
-            && let Some(result) = results.next()?
+            && let Some(result) = answer.step()?
         {
             records += 1;
             if records.is_multiple_of(RECORDS_PER_CHECK) {
@@ -336,6 +306,10 @@ impl Player<'_> {
                 Some(Source::Feed(_)) if header.kind == RecordKind::Lost => {
                     holes.lose(found.stream, header.sequence, Some(header.sequence_last(found.body)));
                 }
+                // A repair has begun the stream again, only to add late fills.
+                Some(Source::Feed(_))
+                    if header.kind == RecordKind::StreamBegin
+                        && holes.is_open_beyond(found.stream, header.sequence) => {}
                 Some(Source::Feed(key)) => {
                     if let Some(range) = holes.pass(found.stream, &header, found.body) {
                         self.not_held(found.stream, (key, info), range, header.capture_ns)?;

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use crate::store::parts::PARTS_MAX;
 use crate::sys::durable::{self, Durability};
 
-/// Largest file: 5,120 streams with keys of 256 bytes.
-const FILE_BYTES_MAX: u64 = 2 << 20;
+/// Largest file: 9,216 streams with keys of 256 bytes.
+const FILE_BYTES_MAX: u64 = 4 << 20;
 /// Most streams in a position: as many as a ring can have. Only the newest are stored.
 pub(super) const STREAMS_MAX: usize = 4_096;
 /// The version of the file's format. Readers ignore keys that they do not know, so a new key needs no new version.
@@ -27,7 +27,7 @@ pub(super) const ENDED_MAX: usize = 1_024;
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Position {
     version: u32,
-    /// The stream of the last message or gap that the reader returned.
+    /// The stream of the last message or gap that the reader returned. A repaired run that came before its place in the store does not count.
     pub stream: String,
     /// Its sequence; for a gap, the last one.
     pub sequence: u64,
@@ -47,6 +47,9 @@ pub struct Position {
     /// With parts: the streams that ended last, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) ended: Vec<StreamPosition>,
+    /// The streams whose repaired records come before the reader reaches them in the store, also those that have ended.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) repaired: Vec<StreamPosition>,
     /// With parts: streams that the position does not have begin at this capture time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) from_ns: Option<i64>,
@@ -98,6 +101,8 @@ pub(super) struct Move {
     /// The next sequence of the stream.
     pub next: u64,
     pub moved: Moved,
+    /// The stream belongs in [`Position::repaired`].
+    pub is_repaired: bool,
 }
 
 /// The effect of a record on its stream.
@@ -133,7 +138,7 @@ impl Position {
     pub(super) fn begin_stream(&mut self, key: &str, next: u64) -> bool {
         let is_new = self.streams.iter().all(|stream| stream.key != key);
         if is_new {
-            self.apply(&Move { key: key.into(), next, moved: Moved::Begun });
+            self.apply(&Move { key: key.into(), next, moved: Moved::Begun, is_repaired: false });
         }
         is_new
     }
@@ -145,7 +150,9 @@ impl Position {
     }
 
     pub(super) fn set_checkpoint(&mut self, Checkpoint { parts, from_ns }: Checkpoint) {
-        (self.version, self.parts, self.from_ns) = (VERSION_PARTS, parts, from_ns);
+        self.version = self.version.max(VERSION_PARTS);
+        self.parts = parts;
+        self.from_ns = from_ns;
     }
 
     pub(super) fn has_parts(&self) -> bool {
@@ -153,8 +160,15 @@ impl Position {
     }
 
     /// Continues by one record.
-    pub(super) fn apply(&mut self, Move { key, next, moved }: &Move) {
+    pub(super) fn apply(&mut self, Move { key, next, moved, is_repaired }: &Move) {
         self.arrival = None;
+        if *is_repaired {
+            match self.repaired.iter_mut().rfind(|stream| stream.key == **key) {
+                Some(stream) => stream.next = *next,
+                None => self.repaired.push(StreamPosition { key: key.to_string(), next: *next }),
+            }
+        }
+
         let open = self.streams.iter().rposition(|stream| stream.key == **key);
         if self.has_parts() && (open.is_none() || matches!(moved, Moved::Ended)) {
             self.ended.retain(|stream| stream.key != **key);
@@ -173,6 +187,9 @@ impl Position {
             }
         }
         if let Moved::Passed { capture_ns, digest } = *moved {
+            if self.begin.take().is_some() {
+                self.version = if self.parts.is_empty() { VERSION } else { VERSION_PARTS };
+            }
             (**key).clone_into(&mut self.stream);
             (self.sequence, self.capture_ns, self.digest) = (next.saturating_sub(1), capture_ns, digest);
         }

@@ -16,6 +16,8 @@ mod losses;
 mod order;
 mod part;
 mod past;
+mod repaired;
+mod survey;
 
 use std::collections::{HashSet, VecDeque};
 use std::path::PathBuf;
@@ -28,12 +30,14 @@ use self::live::Live;
 use self::order::Order;
 use self::part::{Part, Store};
 use self::past::Detour;
+use self::survey::Surveyor;
 use super::identity::{digest, protocol_of};
 use super::position::{Checkpoint, Move};
 use super::streams::{Extent, Streams, Verdict};
 use super::{DISORDER_NS, HistoryError, Position};
 use crate::ring::feed::follow::Followed;
 use crate::ring::{ConsumerSettings, Received, StartAt, Wait};
+use crate::store::RepairedRuns;
 use crate::wire::feed_record::FeedRecord;
 
 /// The places in the parts are noted after so many records. A reader that continues at older places only reads some records again.
@@ -109,6 +113,12 @@ pub struct Reader<H: Host> {
     order: Option<Order>,
     settings: HistorySettings,
     store: Store,
+    surveyor: Surveyor,
+    /// `None` once all repaired runs were returned.
+    repaired: Option<Box<RepairedRuns>>,
+    has_warned_of_order: bool,
+    /// It has reached the newest record of the ring since it was in the store.
+    has_caught_up: bool,
     live: Live<H>,
     streams: Streams,
     /// The prefix of the keys of the feed's streams, because a store can also have other feeds.
@@ -161,6 +171,7 @@ impl<H: Host> Reader<H> {
         if let Some(fault) = self.faults.pop_front() {
             return Err(fault);
         }
+        self.streams.keeps_anchor = false;
         let step = match self.in_store {
             _ if !self.ready.is_empty() => self.step_ready()?,
             _ if now_ns >= self.store.check_ns => self.check_part(now_ns)?,
@@ -367,6 +378,24 @@ impl<H: Host> Reader<H> {
             || (self.in_store && self.store.has_more())
             || self.store.parts.iter().any(is_in_doubt)
             || self.awaits_store(now_ns)
+    }
+
+    /// Whether it has caught up with the ring, and has not needed the store since then.
+    pub(super) fn is_live(&self) -> bool {
+        !self.in_store && (self.has_caught_up || self.live.unread() == 0)
+    }
+
+    /// The unread records of the ring, or of the store if that has more.
+    pub(super) fn lag(&self) -> u64 {
+        let parts = self.store.all().filter(|_| self.in_store);
+        self.live.unread().max(parts.map(|records| records.end().saturating_sub(records.next_arrival())).sum())
+    }
+
+    /// From now on, it waits for a missing ring. Returns the ring, which must follow its producer too.
+    pub(super) fn follow(&mut self) -> Option<&mut H::Ring> {
+        self.settings.ring.follow = true;
+        self.live.await_ring();
+        self.live.ring.as_mut()
     }
 
     pub(super) fn ring(&self) -> Option<&H::Ring> {

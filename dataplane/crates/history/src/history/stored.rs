@@ -32,7 +32,7 @@ pub(super) struct Stored {
     pub header: RecordHeader,
     pub stamp_source: StampSource,
     pub clock_epoch: u8,
-    arrival: u64,
+    pub arrival: u64,
     body: Range<usize>,
 }
 
@@ -327,8 +327,18 @@ impl StoredRecords {
 
     /// Adds the records that were written since.
     pub fn refresh(&mut self) -> Result<(), StoreError> {
-        let first = self.first;
         let refreshed = self.reader.refresh();
+        self.note_refresh(refreshed)
+    }
+
+    /// As [`StoredRecords::refresh`], with a reader of the same part that another thread has refreshed. `newer` gets the old one.
+    pub fn swap_reader(&mut self, newer: &mut Reader) -> Result<(), StoreError> {
+        std::mem::swap(&mut self.reader, newer);
+        self.note_refresh(Ok(()))
+    }
+
+    fn note_refresh(&mut self, refreshed: Result<(), StoreError>) -> Result<(), StoreError> {
+        let first = self.first;
         self.take_totals();
         self.is_incomplete = refreshed.is_err();
         if self.is_incomplete {

@@ -26,6 +26,8 @@ struct Stream {
     continued_ns: Option<i64>,
     ended: bool,
     wanted: bool,
+    /// Its records come before the reader reaches them in the store. So a position has it also after its end.
+    is_repaired: bool,
     /// [`Streams::uses`] when its key came last.
     used: u64,
     confirmed: Confirmed,
@@ -90,6 +92,10 @@ pub(super) struct Streams {
     digests: (Option<u32>, Option<u32>),
     /// How often the caller has confirmed the returned records.
     confirmations: u64,
+    /// The current record is a repaired one, and does not show the reader's place in the store.
+    pub keeps_anchor: bool,
+    /// Stands in for `anchor` while the reader has returned only such records.
+    beginning: Option<Position>,
 }
 
 impl Streams {
@@ -122,6 +128,7 @@ impl Streams {
             continued_ns: None,
             ended: false,
             wanted,
+            is_repaired: false,
             used,
             confirmed,
         };
@@ -141,7 +148,7 @@ impl Streams {
         }
         let is_anchor = |index| self.anchor.iter().chain(&self.confirmed).any(|anchor| anchor.stream == index);
         let rank = |(&index, stream): (&usize, &Stream)| {
-            (is_anchor(index), stream.wanted && !stream.ended, stream.used, index)
+            (is_anchor(index), stream.is_repaired || (stream.wanted && !stream.ended), stream.used, index)
         };
         let mut ranked: Vec<_> = self.all.iter().map(rank).collect();
         ranked.sort_unstable_by_key(|rank| Reverse(*rank));
@@ -212,7 +219,9 @@ impl Streams {
 
     /// Notes the digest of the last returned message.
     pub fn note_digest(&mut self, digest: u32) {
-        self.digests.0 = Some(digest);
+        if !self.keeps_anchor {
+            self.digests.0 = Some(digest);
+        }
     }
 
     /// How the last returned record has changed the position.
@@ -221,12 +230,13 @@ impl Streams {
             FeedRecord::StreamBegin => Moved::Begun,
             FeedRecord::StreamEnd => Moved::Ended,
             FeedRecord::SideState => return None,
+            FeedRecord::Message | FeedRecord::Gap if self.keeps_anchor => Moved::Begun,
             FeedRecord::Message | FeedRecord::Gap => {
                 Moved::Passed { capture_ns: record.capture_ns, digest: self.digests.0 }
             }
         };
         let stream = self.all.get(&record.stream)?;
-        Some(Move { key: stream.key.clone(), next: stream.next?, moved })
+        Some(Move { key: stream.key.clone(), next: stream.next?, moved, is_repaired: stream.is_repaired })
     }
 
     pub fn is_wanted(&self, index: usize) -> bool {
@@ -245,6 +255,24 @@ impl Streams {
         let index = self.index_of(key);
         let stream = self.stream_mut(index);
         (stream.next, stream.begun, stream.ended) = (Some(next), true, true);
+    }
+
+    /// Continues a repaired stream at `next`, unless it has come further. `is_kept`: positions name it.
+    pub fn continue_repaired(&mut self, key: &str, next: Option<u64>, is_kept: bool) {
+        let index = self.index_of(key);
+        self.stream_mut(index).is_repaired = is_kept;
+        if let Some(next) = next.filter(|_| next > self.next(index)) {
+            self.ended_at(key, next);
+        }
+    }
+
+    pub fn set_beginning(&mut self, position: Position) {
+        self.beginning = position.begin.is_some().then_some(position);
+    }
+
+    /// The capture time of the last returned message, unless a gap has followed it.
+    pub fn message_ns(&self) -> Option<i64> {
+        self.anchor.filter(|anchor| anchor.kind == FeedRecord::Message).map(|anchor| anchor.capture_ns)
     }
 
     /// The first sequence of a record that was not returned yet. After a crash, the gap of the next process can begin earlier.
@@ -308,14 +336,16 @@ impl Streams {
                 }
                 (stream.next, stream.ended) = (Some(record.last.saturating_add(1)), false);
                 stream.first.get_or_insert(record.first);
-                (self.anchor, self.digests.0) = (Some(*record), None);
+                if !self.keeps_anchor {
+                    (self.anchor, self.digests.0) = (Some(*record), None);
+                }
             }
         }
     }
 
     /// The present position.
     pub fn position(&self) -> Option<Position> {
-        self.position_at(self.anchor?, self.digests.0, |stream| (stream.next, stream.ended))
+        self.position_at(self.anchor, self.digests.0, |stream| (stream.next, stream.ended))
     }
 
     /// The caller has processed all returned records.
@@ -326,7 +356,7 @@ impl Streams {
 
     /// The position after the last confirmed record.
     pub fn confirmed(&self) -> Option<Position> {
-        self.position_at(self.confirmed?, self.digests.1, |stream| match stream.confirmed {
+        self.position_at(self.confirmed, self.digests.1, |stream| match stream.confirmed {
             Confirmed { at, next, ended } if at == self.confirmations => (next, ended),
             _ => (stream.next, stream.ended),
         })
@@ -335,10 +365,19 @@ impl Streams {
     /// A position from the last record, and from the next sequence of each stream and whether it has ended.
     fn position_at(
         &self,
-        last: Extent,
+        last: Option<Extent>,
         digest: Option<u32>,
         state: impl Fn(&Stream) -> (Option<u64>, bool),
     ) -> Option<Position> {
+        let repaired = self.all.values().filter(|stream| stream.is_repaired);
+        let repaired =
+            repaired.filter_map(|stream| Some(StreamPosition { key: stream.key.to_string(), next: state(stream).0? }));
+        let Some(last) = last else {
+            let mut position = self.beginning.clone()?;
+            position.repaired = repaired.collect();
+            return Some(position);
+        };
+
         let open = self.all.values().filter_map(|stream| match state(stream) {
             (Some(next), false) => Some(StreamPosition { key: stream.key.to_string(), next }),
             _ => None,
@@ -347,6 +386,7 @@ impl Streams {
         streams.drain(..streams.len().saturating_sub(STREAMS_MAX));
         let mut position = Position::new(self.all[&last.stream].key.to_string(), last.last, last.capture_ns, streams);
         position.digest = digest;
+        position.repaired = repaired.collect();
         Some(position)
     }
 

@@ -22,6 +22,8 @@ struct RealHost;
 impl Host for RealHost {
     type Ring = FeedFollower;
 
+    const IS_REAL: bool = true;
+
     fn open(&self, path: &Path, start: StartAt, settings: &ConsumerSettings) -> Result<FeedFollower, RingError> {
         FeedFollower::open(path, start, settings)
     }
@@ -61,7 +63,7 @@ impl Host for RealHost {
 /// `ring_sequence` of 0 means that the record comes from the store.
 ///
 /// Late fills that the store has take the place of their gap. A reader that keeps up with the ring returns the gap, because its late
-/// fills do not exist yet. Side states come only from the ring.
+/// fills do not exist yet. Side states come only from the ring. A run that was repaired before the reader was opened comes in its place.
 ///
 /// The ring and the store can have parts. The order is then exact within each stream, and the past is merged by capture time.
 pub struct HistoryReader(Box<Reader<RealHost>>);
@@ -172,6 +174,22 @@ impl HistoryReader {
         self.0.position()
     }
 
+    /// From now on, the reader continues with each new ring, as with [`ConsumerSettings::following`](crate::ring::ConsumerSettings::following).
+    /// This also works after [`Received::Replaced`], which then comes again with `followed`.
+    pub fn follow(&mut self) {
+        self.0.follow().into_iter().for_each(FeedFollower::follow);
+    }
+
+    /// Whether the past is over: the reader has caught up with the ring, and has not needed the store since then.
+    pub fn is_live(&self) -> bool {
+        self.0.is_live()
+    }
+
+    /// The published records that the reader has not returned yet. In the store, this is an estimate.
+    pub fn lag(&self) -> u64 {
+        self.0.lag()
+    }
+
     /// Whether it reads the store now.
     pub fn is_in_store(&self) -> bool {
         self.0.in_store
@@ -193,7 +211,8 @@ impl HistoryReader {
         self.0.fills_left_out
     }
 
-    /// Arguments of [`HistoryReader::open`] that are probably mistakes, for example a stream that no key contains. One line for each.
+    /// Arguments of [`HistoryReader::open`] that are probably mistakes, such as a ring that does not exist. One line for each.
+    /// The reader adds a line when repaired messages come after newer ones.
     pub fn warnings(&self) -> &[String] {
         &self.0.warnings
     }

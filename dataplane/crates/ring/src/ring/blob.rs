@@ -483,6 +483,7 @@ impl<M: Record> BlobConsumer<M> {
                 SlotRead::Newer(seen) => SlotState::Newer(seen),
             };
             if !self.reader.missed(miss) {
+                self.reader.note_empty_poll();
                 return None;
             }
         }
@@ -556,6 +557,10 @@ impl<M: Record> BlobConsumer<M> {
     /// The ring's incarnation; 0 if its producer writes none.
     pub fn incarnation(&self) -> u64 {
         self.reader.view.incarnation
+    }
+
+    pub(super) fn keep_following(&mut self) {
+        self.reader.keep_following();
     }
 
     /// The memory of the ring.

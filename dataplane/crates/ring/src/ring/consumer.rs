@@ -3,6 +3,7 @@
 mod expected;
 mod moved;
 mod pace;
+mod polls;
 
 use std::marker::PhantomData;
 use std::path::{Path, PathBuf};
@@ -11,6 +12,7 @@ use std::time::Duration;
 pub(super) use self::expected::ExpectedRing;
 use self::moved::Move;
 use self::pace::Pace;
+use self::polls::Polls;
 use super::error::RingError;
 use super::mapping::{AHEAD, MappedRing, WritablePart};
 use super::producer::Record;
@@ -66,6 +68,9 @@ pub struct ConsumerSettings {
     /// The reader may sleep on the ring's futex. This maps the header's page writable.
     pub sleeps: bool,
     /// When another producer replaces the ring, continue with the new one. [`Received::Replaced`] comes first.
+    ///
+    /// A program that only polls, and calls neither `recv` nor `producer`, follows too: the reader's `incarnation` then changes.
+    /// Only `recv` can report a new ring with other records.
     pub follow: bool,
     /// Map every page before the first record is read.
     pub prefault: bool,
@@ -74,6 +79,13 @@ pub struct ConsumerSettings {
 impl Default for ConsumerSettings {
     fn default() -> Self {
         ConsumerSettings { name: "consumer".into(), register: true, sleeps: true, follow: false, prefault: true }
+    }
+}
+
+impl ConsumerSettings {
+    /// The default settings, for a reader that continues when its producer is restarted.
+    pub fn following() -> ConsumerSettings {
+        ConsumerSettings { follow: true, ..ConsumerSettings::default() }
     }
 }
 
@@ -98,7 +110,7 @@ pub enum Received<T> {
     /// Another ring is at the path, and every record of the old one was read. Returned once. The new ring is another history:
     /// its sequences begin again.
     Replaced {
-        /// Whether the reader is attached to the new ring now, at its oldest record. If not, call [`RingConsumer::follow`].
+        /// Whether the reader is attached to the new ring now, at its oldest record. If not, call the reader's `follow`.
         followed: bool,
         /// The incarnation of the reader's ring; 0 if the producer writes none.
         incarnation: u64,
@@ -138,6 +150,7 @@ pub(super) struct Reader {
     pub skipped: u64,
     is_sparse: bool,
     empty_polls: u32,
+    polls: Polls,
     /// The reader prefetches from this sequence on. Each empty poll moves it.
     behind_from: u64,
     registration: Option<Registration>,
@@ -172,6 +185,7 @@ impl Reader {
             lapped: 0,
             skipped: 0,
             empty_polls: 0,
+            polls: Polls::default(),
             behind_from: 0,
             registration: None,
             moving: Move::NotTried,
@@ -316,6 +330,7 @@ impl Reader {
 
     /// Waits a moment after an empty poll. `Some` ends the wait.
     pub fn idle<T>(&mut self, waiting: &mut Waiting) -> Result<Option<Received<T>>, RingError> {
+        self.polls.is_watched = true;
         match waiting.turn(&self.view, self.cursor, self.watch.due_ns()) {
             WaitStep::Poll => Ok(None),
             WaitStep::TimedOut => Ok(Some(Received::TimedOut)),
@@ -377,7 +392,16 @@ impl Reader {
         Ok(self.view.incarnation)
     }
 
+    /// Sets [`ConsumerSettings::follow`]. A new ring that was reported already is reported again, when the reader has followed.
+    pub fn keep_following(&mut self) {
+        self.settings.follow = true;
+        if self.reported == Producer::Replaced {
+            self.reported = Producer::Died;
+        }
+    }
+
     pub fn producer(&mut self) -> Producer {
+        self.polls.is_watched = true;
         let (now_ns, due_ns) = (monotonic_ns(), self.watch.due_ns());
         let found = self.watch.check(&self.view, now_ns);
         // Between two checks, a file that the writer has left says nothing about the producer.
@@ -446,6 +470,18 @@ fn open_view(path: &Path, settings: &ConsumerSettings, expected: &ExpectedRing) 
 
 /// Reads the records of a ring. A ring can have any number of readers, and they do not slow each other down. Only a lossless producer
 /// waits for readers, and only for registered ones.
+///
+/// ```
+/// # use sluice_ring as sluice;
+/// use sluice::ring::{ConsumerSettings, RingConsumer, RingProducer, RingSettings, StartAt};
+///
+/// let path = std::path::PathBuf::from(format!("/dev/shm/prices-{}", std::process::id()));
+/// let mut producer = RingProducer::<u64>::create(&path, &RingSettings::default())?;
+/// let mut reader = RingConsumer::<u64>::open(&path, StartAt::Oldest, &ConsumerSettings::following())?;
+/// producer.push(&10_025);
+/// assert_eq!(reader.try_recv(), Some(10_025));
+/// # Ok::<(), sluice::ring::RingError>(())
+/// ```
 #[derive(Debug)]
 pub struct RingConsumer<T> {
     reader: Reader,
@@ -484,6 +520,7 @@ impl<T: Record> RingConsumer<T> {
                 }
                 SlotRead::Older if !self.reader.is_sparse => {
                     self.reader.end_streak();
+                    self.reader.note_empty_poll();
                     return None;
                 }
                 SlotRead::Older => SlotState::Older,
@@ -491,6 +528,7 @@ impl<T: Record> RingConsumer<T> {
                 SlotRead::Newer(seen) => SlotState::Newer(seen),
             };
             if !self.reader.missed(miss) {
+                self.reader.note_empty_poll();
                 return None;
             }
         }

@@ -32,10 +32,13 @@ mod old_paths;
 pub use old_paths::*;
 
 pub use crate::ring::producer_liveness::Producer;
+#[doc(inline)]
+pub use crate::wire::feed_record::{FeedMeta, FeedRecord, StampOrigin};
 pub use blob::{BlobConsumer, BlobProducer, BlobRecord, BlobView};
 pub use bytes::{BytesConsumer, BytesProducer, RecordLayout, RecordType};
 pub use consumer::{ConsumerSettings, Received, RingConsumer, StartAt};
 pub use error::RingError;
+pub use feed::follow::{FeedFollower, Followed};
 pub use producer::{InlineSender, Record, RingProducer, RingSettings, fills_lines};
 pub use raw::{RawReader, RawWriter};
 pub use wait::Wait;

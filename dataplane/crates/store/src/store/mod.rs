@@ -63,6 +63,8 @@ pub use parts::has_parts;
 pub use parts::list as parts_of;
 #[doc(inline)]
 pub use read::answer::{Answer, Selection};
+#[doc(hidden)]
+pub use read::answer::{LateWatch, RepairedRuns, UsualRecord};
 #[cfg(feature = "capture")]
 #[doc(inline)]
 pub use read::export;

@@ -10,7 +10,6 @@ use crate::cli::ring::{history_failure, inspect_first};
 use crate::cli::store::interrupt::Interrupt;
 use crate::cli::{Exit, Failure};
 use crate::history::{Begin, CursorReader, HistoryError, HistorySettings, ReturnedGaps, Save};
-use crate::ring::feed::part_files::has_ring_parts;
 use crate::ring::{ConsumerSettings, Received, StartAt, Wait};
 use crate::sys::clock;
 use crate::units::{NANOS_PER_SECOND, counted};
@@ -39,19 +38,9 @@ fn failed(error: HistoryError) -> Ended {
 /// Opens the feed. With `--follow`, waits for its store. Then the output begins with its first record.
 fn open(args: &Args, store: &Path) -> Result<CursorReader, Ended> {
     let (path, began) = (args.ring.display(), clock::monotonic_ns());
-    match inspect_first(&args.ring) {
-        Ok(found) if !is_feed(&found) => {
-            let message = format!("ring tail: {path} is not the ring of a feed: leave out --store");
-            return Err(Ended::Ring(Failure::usage(message)));
-        }
-        Err(error) if error.is_not_yet() && args.follow => {
-            eprintln!("sluice: waiting for a writer to make the ring {path}; reading the store meanwhile");
-        }
-        Err(error) if error.is_not_yet() && has_ring_parts(&args.ring) => {
-            eprintln!("sluice: {error}: reading only the store")
-        }
-        Err(error) if error.is_not_yet() => eprintln!("sluice: there is no ring {path}: reading only the store"),
-        _ => {}
+    if inspect_first(&args.ring).is_ok_and(|found| !is_feed(&found)) {
+        let message = format!("ring tail: {path} is not the ring of a feed: leave out --store");
+        return Err(Ended::Ring(Failure::usage(message)));
     }
     let ring = ConsumerSettings { name: "sluice ring tail".into(), follow: args.follow, ..ConsumerSettings::default() };
     let settings = HistorySettings { ring, stream: args.stream.clone(), ..HistorySettings::default() };
@@ -65,6 +54,8 @@ fn open(args: &Args, store: &Path) -> Result<CursorReader, Ended> {
                         eprintln!("sluice: waiting for a capture to make the store {}", store.display());
                     }
                     begin = if let Begin::Ring(_) = begin { Begin::Oldest } else { begin };
+                } else if !std::mem::replace(&mut waits, true) {
+                    eprintln!("sluice: waiting for a writer to make the ring {path}");
                 }
                 clock::sleep(WRITER_EVERY);
             }
@@ -78,7 +69,6 @@ fn open(args: &Args, store: &Path) -> Result<CursorReader, Ended> {
 
 /// Prints the arguments that are probably mistakes, and the store's warnings.
 fn warn(args: &Args, reader: &CursorReader) {
-    reader.reader().warnings().iter().for_each(|warning| eprintln!("sluice: ring tail: {warning}"));
     reader.reader().store_warnings().iter().for_each(|warning| eprintln!("sluice: warning: {warning}"));
     if let First::At(StartAt::Sequence(sequence)) = args.from
         && let Ok(time) = values::time_range(&sequence.to_string())
@@ -91,6 +81,20 @@ fn warn(args: &Args, reader: &CursorReader) {
     }
 }
 
+/// Prints the reader's warnings after the first `printed` ones.
+fn print_new_warnings(reader: &CursorReader, printed: &mut usize) {
+    for warning in &reader.reader().warnings()[*printed..] {
+        eprintln!("sluice: ring tail: {warning}");
+        *printed += 1;
+    }
+}
+
+/// As [`save`], without a wait for the disk.
+fn begin_save(reader: &mut CursorReader, out: &mut Out<'_>) -> Result<(), Ended> {
+    out.out.flush()?;
+    reader.begin_save().map_err(failed)
+}
+
 /// Flushes the output, then writes the position.
 fn save(reader: &mut CursorReader, out: &mut Out<'_>) -> Result<(), Ended> {
     out.out.flush()?;
@@ -100,6 +104,8 @@ fn save(reader: &mut CursorReader, out: &mut Out<'_>) -> Result<(), Ended> {
 /// Prints the feed until its producer ends, a limit is reached or a signal comes.
 pub(super) fn feed(args: &Args, store: &Path, out: &mut Out<'_>) -> Result<(), Ended> {
     let mut reader = open(args, store)?;
+    let mut warnings = 0;
+    print_new_warnings(&reader, &mut warnings);
     warn(args, &reader);
     let has_ring = reader.reader().has_ring();
     let interrupt = Interrupt::watch().map_err(Ended::Ring)?;
@@ -109,7 +115,7 @@ pub(super) fn feed(args: &Args, store: &Path, out: &mut Out<'_>) -> Result<(), E
         let now = clock::monotonic_ns();
         if now - saved_at >= CURSOR_EVERY_NS {
             saved_at = now;
-            save(&mut reader, out)?;
+            begin_save(&mut reader, out)?;
         }
         match reader.recv(Wait::Futex { spins: 0 }, WAIT) {
             Ok(Received::Record { record, .. }) => {
@@ -121,10 +127,11 @@ pub(super) fn feed(args: &Args, store: &Path, out: &mut Out<'_>) -> Result<(), E
                 if is_live {
                     out.out.flush()?;
                 }
+                print_new_warnings(&reader, &mut warnings);
                 (records, idle_since) = (records + 1, now);
             }
             Ok(Received::TimedOut) => {
-                save(&mut reader, out)?;
+                begin_save(&mut reader, out)?;
                 if is_over(args.idle, idle_since) && !reader.reader().is_behind() {
                     break;
                 }

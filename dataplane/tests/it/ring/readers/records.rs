@@ -286,3 +286,25 @@ fn readers_make_no_pages() {
     assert_eq!(reader.try_recv(), None);
     assert!(pages() <= 4, "read: {} pages", pages());
 }
+
+#[test]
+fn a_reader_that_only_polls_follows_a_restart() {
+    let path = Shm::new("polls");
+    let old = RingProducer::<u64>::create(&path, &small(8)).expect("made");
+    let mut reader = RingConsumer::<u64>::open(&path, StartAt::Oldest, &ConsumerSettings::following()).expect("a ring");
+    drop(old);
+
+    let mut new = RingProducer::<u64>::create(&path, &small(8)).expect("made");
+    new.push(&7);
+    assert_eq!(crate::support::wait::until("a record comes", || reader.try_recv()), 7);
+    assert_eq!(reader.incarnation(), new.incarnation());
+}
+
+#[test]
+fn a_smaller_record_is_refused_without_a_signature() {
+    let path = Shm::new("smaller");
+    let record = sluice::ring::RecordType { bytes: 56, align: 8, name: None };
+    let _producer = sluice::ring::BytesProducer::create(&path, &small(8), &record, None).expect("made");
+    let error = RingConsumer::<[u64; 6]>::open(&path, StartAt::Oldest, &settings()).expect_err("another size");
+    assert!(matches!(error, RingError::Element { found: 64, wanted: 56, .. }), "{error}");
+}

@@ -5,6 +5,7 @@ mod damage;
 mod identity;
 mod order;
 mod parts;
+mod repaired;
 mod ringless;
 mod signals;
 

@@ -67,34 +67,3 @@ fn a_lap_is_a_loss_until_a_repair_covers_its_time() {
         assert_eq!(found, code, "{errors}");
     }
 }
-
-/// A repair has added the end of Monday's run after the next run began.
-fn repaired_after_a_restart() -> (Site, Stream) {
-    let site = Site::new();
-    let later = Stream { key: "moldudp64/SESSION001/r1", ..SECOND_DAY };
-    site.segment(FIRST_DAY).messages(1..=10).end(10).close();
-    site.segment(later).messages(21..=30).close();
-    site.segment(FIRST_DAY).messages(11..=20).end(20).close();
-    (site, later)
-}
-
-#[test]
-fn a_reader_stays_in_the_store_until_it_has_passed_a_repair() {
-    let ((site, later), ring) = (repaired_after_a_restart(), Shm::new("past-repaired"));
-    let _publisher = later.publish(&ring, 21..=40);
-    site.expect(ring.text(), &["--from", "oldest"], 0, "1..10 21..30 11..20 31..40");
-    site.expect(ring.text(), &["--from", "2024-03-16T00:00:00Z"], 0, "21..40");
-
-    site.expect(ring.text(), &["--from", "oldest", "--cursor", &site.cursor, "--count", "16"], 0, "1..10 21..25");
-    site.expect(ring.text(), &["--cursor", &site.cursor], 0, "26..30 11..20 31..40");
-}
-
-#[test]
-fn a_replay_says_that_a_repaired_run_came_late() {
-    let (site, _) = repaired_after_a_restart();
-    for (more, code) in [(&[][..], 3), (&["--partial"], 0), (&["--time", "2024-03-15"], 0)] {
-        let ring = Shm::new("past-overtaken");
-        let played = sluice(&[&["ring", "play", site.path(), ring.text(), "--rate", "10000"], more].concat());
-        assert_eq!(played.status.code(), Some(code), "{played:?}");
-    }
-}

@@ -166,11 +166,15 @@ impl Sink for Outlet {
         }
         let capture_ns = self.event_ns();
         if let Some(publisher) = &mut self.publisher {
+            let stored = self.stored.as_ref().and_then(|runs| runs.get()?.get(key));
+            if stored.is_some_and(|stored| stored.run == run && stored.next <= base && !stored.is_compared) {
+                publisher.set_continued();
+            }
             publisher.stream_begin(stream, key, run, base, capture_ns);
         }
         self.flush_packing();
         for (side, group) in (0..).zip(self.groups) {
-            if let Some(group) = group.filter(|_| self.sends_groups) {
+            if let Some(group) = group.filter(|_| self.stored.is_some()) {
                 self.stage(Staged::Event(StoreItem::group(*key, Side(side), group)));
             }
         }

@@ -47,6 +47,10 @@ pub trait Publisher: Send {
     /// A stream begins; nothing below `base` will come. Before anything else of the stream.
     fn stream_begin(&mut self, stream: StreamId, key: &SessionKey, run: u32, base: u64, capture_ns: i64);
 
+    /// The stream that begins next continues a run at the end of the store.
+    #[doc(hidden)]
+    fn set_continued(&mut self) {}
+
     /// The next message of its stream.
     fn message(&mut self, message: &PublishedMessage<'_>);
 

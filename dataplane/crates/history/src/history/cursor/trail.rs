@@ -63,7 +63,7 @@ impl Trail {
         while self.ticket < ticket {
             self.advance();
         }
-        Ok((!self.position.stream.is_empty()).then(|| self.position.clone()))
+        Ok((!self.position.stream.is_empty() || self.position.begin.is_some()).then(|| self.position.clone()))
     }
 }
 
@@ -77,7 +77,12 @@ mod tests {
         let (mut trail, key) = (Trail::new(None, 0), std::sync::Arc::<str>::from("a/r0"));
         assert_eq!(trail.after(0).expect("known"), None);
         for next in 2..=RECORDS_MAX as u64 + 3 {
-            trail.add(Some(Move { key: key.clone(), next, moved: Moved::Passed { capture_ns: 1, digest: None } }));
+            trail.add(Some(Move {
+                key: key.clone(),
+                next,
+                moved: Moved::Passed { capture_ns: 1, digest: None },
+                is_repaired: false,
+            }));
         }
         assert_eq!(trail.moves.len(), RECORDS_MAX);
         assert!(size_of::<Option<Move>>() <= 48);

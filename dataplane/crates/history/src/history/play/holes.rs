@@ -43,6 +43,11 @@ impl Holes {
         }
     }
 
+    /// Whether the stream has passed this sequence, and has not ended.
+    pub(super) fn is_open_beyond(&self, stream: usize, sequence: u64) -> bool {
+        !self.streams[stream].has_ended && Some(sequence) < self.streams[stream].next
+    }
+
     /// Passes a record that is no late fill. Returns the missing sequences before it.
     pub(super) fn pass(&mut self, stream: usize, header: &RecordHeader, body: &[u8]) -> Option<(u64, u64)> {
         match header.kind {

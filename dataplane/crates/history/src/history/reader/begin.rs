@@ -9,6 +9,7 @@ use super::identity::{Check, protocols_without_ring, refused};
 use super::live::Live;
 use super::order::Order;
 use super::part::{OWN, Store};
+use super::survey::Surveyor;
 use super::{Begin, HistorySettings, Host, Reader, note_protocol};
 use crate::history::fills::is_late;
 use crate::history::identity::{listed, protocol_of};
@@ -119,14 +120,28 @@ impl<H: Host> Reader<H> {
         let (follower, seen, absent) = match is_named.then(|| attach(&host, ring, begin, exact, &settings.ring)) {
             Some(Ok((follower, seen))) => (Some(follower), seen, None),
             Some(Err(error)) if !error.is_not_yet() => return Err(error.into()),
-            absent => (None, Seen::default(), absent.and_then(Result::err).filter(|_| settings.ring.follow)),
+            absent => (None, Seen::default(), absent.and_then(Result::err)),
         };
+        let warnings = Vec::from_iter(absent.as_ref().map(|error| match settings.ring.follow {
+            true => format!(
+                "waiting for a writer to make the ring {}; reading the store meanwhile, whose messages come late",
+                ring.display()
+            ),
+            false if host.has_parts(ring) => format!("{error}: reading only the store"),
+            false => format!("there is no ring {}: reading only the store", ring.display()),
+        }));
+        let absent = absent.filter(|_| settings.ring.follow);
+
         let is_in_ring = follower.is_some() && exact.is_some();
         let only = settings.stream.as_deref().map(|text| StreamName::new(store, text)).transpose()?;
         let mut reader = Reader {
             host,
             order: (!has_parts).then(|| Order { needs_store: !is_in_ring, ..Order::default() }),
             store: Store::new(store),
+            surveyor: Surveyor::default(),
+            repaired: None,
+            has_warned_of_order: false,
+            has_caught_up: false,
             live: Live::new(ring, follower, absent.is_some(), is_in_ring),
             streams: Streams::new(only),
             settings,
@@ -149,7 +164,7 @@ impl<H: Host> Reader<H> {
             inherited: None,
             not_held: 0,
             fills_left_out: 0,
-            warnings: Vec::new(),
+            warnings,
             store_warnings: Vec::new(),
             head: Head::default(),
             body: Vec::new(),
@@ -163,6 +178,7 @@ impl<H: Host> Reader<H> {
             }
             _ => reader.begin(begin, &seen)?,
         }
+        reader.find_repaired(given, begin)?;
         reader.note_coverage(begin);
         reader.saved.1 = reader.from_ns;
         Ok(reader)

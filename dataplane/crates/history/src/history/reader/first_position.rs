@@ -79,14 +79,19 @@ impl<H: Host> Reader<H> {
             if has_sequence {
                 let digest = record.gap_last.is_none().then(|| digest(record.body));
                 let next = record.gap_last.unwrap_or(first).saturating_add(1);
-                position.apply(&Move { key: key.into(), next, moved: Moved::Passed { capture_ns, digest } });
+                position.apply(&Move {
+                    key: key.into(),
+                    next,
+                    moved: Moved::Passed { capture_ns, digest },
+                    is_repaired: false,
+                });
             } else if record.record == Some(FeedRecord::StreamBegin) && record.meta.flags & FeedMeta::FLAG_REPEATED == 0
             {
                 position.begin_stream(key, first);
             } else if record.record == Some(FeedRecord::StreamEnd)
                 && let Some(open) = position.streams.iter().find(|stream| stream.key == key)
             {
-                position.apply(&Move { key: key.into(), next: open.next, moved: Moved::Ended });
+                position.apply(&Move { key: key.into(), next: open.next, moved: Moved::Ended, is_repaired: false });
             }
             true
         })?;

@@ -12,6 +12,9 @@ pub trait Host {
     /// A reader of the published feed.
     type Ring;
 
+    /// Whether time passes by itself. Otherwise the reader waits for its other thread, so that a seed replays a run.
+    const IS_REAL: bool = false;
+
     /// Attaches to a ring.
     ///
     /// # Errors

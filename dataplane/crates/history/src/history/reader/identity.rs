@@ -121,7 +121,7 @@ impl<H: Host> Reader<H> {
         let fit = refreshed.and_then(|()| self.compare(&sample));
         let is_live = !self.store.is_closed();
         self.check.is_absent = matches!(fit, Ok(Fit::Absent(_)));
-        // With parts, the comparison also runs in the ring, so it must end.
+        // With parts, the reader returns to the store often, so the comparison must end.
         let may_wait = !has_waited || (!self.has_parts() && !self.check.is_absent);
         let result = match fit {
             // The store may grow beyond the time of the sample.

@@ -115,6 +115,17 @@ impl<H: Host> Live<H> {
         self.lag() > 0
     }
 
+    /// The records in the ring and among the copies.
+    pub fn unread(&self) -> u64 {
+        self.lag().saturating_add(self.copied.len() as u64)
+    }
+
+    pub fn await_ring(&mut self) {
+        if self.ring.is_none() && !self.path.as_os_str().is_empty() {
+            self.attach_ns = Some(0);
+        }
+    }
+
     pub fn awaits_ring(&self) -> bool {
         self.attach_ns.is_some()
     }
@@ -209,6 +220,7 @@ impl<H: Host> Reader<H> {
             self.copy_ahead(now_ns)?;
             return self.step_copied();
         }
+        self.has_caught_up = self.has_caught_up || !self.live.has_unread();
         self.forget_old();
         let until_check = Duration::from_nanos((self.store.check_ns - now_ns).max(0) as u64);
         let seen = match self.fresh(wait, timeout.min(until_check), now_ns)? {

@@ -103,7 +103,7 @@ impl<H: Host> Reader<H> {
     }
 
     /// The capture time at which a reader begins with this sequence, if the store has it.
-    fn time_of(&mut self, sequence: u64) -> Option<i64> {
+    pub(super) fn time_of(&mut self, sequence: u64) -> Option<i64> {
         let key = self.streams.key(self.before_store?.0)?;
         let times = self.store.parts.iter_mut().filter_map(|part| {
             let records = part.records.as_mut()?;

@@ -8,6 +8,7 @@ use crate::history::position::PartPosition;
 use crate::history::ring_key;
 use crate::history::stored::StoredRecords;
 use crate::store::read::moved_streams;
+use crate::store::scan::Damage;
 use crate::store::{Segment, StoreError, parts};
 use crate::units::NANOS_PER_MILLI;
 use crate::wire::tri::RangeClass;
@@ -45,6 +46,8 @@ pub(super) struct Part {
     pub is_in_damage: bool,
     /// [`Part::newest_ns`] before the last refresh of all parts.
     pub compared_ns: Option<i64>,
+    /// Its directory was there at the last refresh.
+    pub exists: bool,
     peek_ns: i64,
 }
 
@@ -60,6 +63,7 @@ impl Part {
             goal: None,
             is_in_damage: false,
             compared_ns: None,
+            exists: false,
             peek_ns: 0,
         }
     }
@@ -80,9 +84,10 @@ impl Part {
 
     /// A part without a directory is missing, and the others can still be read.
     fn unless_gone(&mut self, result: Result<(), StoreError>) -> Result<(), StoreError> {
+        self.exists = result.is_ok() || self.path.is_dir();
         match result {
             Err(StoreError::NoStore(_)) => Ok(()),
-            Err(error) if error.is_not_found() && self.saved.part.is_some() && !self.path.is_dir() => {
+            Err(error) if error.is_not_found() && self.saved.part.is_some() && !self.exists => {
                 self.records = None;
                 Ok(())
             }
@@ -167,7 +172,7 @@ impl Part {
     /// The present place.
     pub fn position(&self) -> PartPosition {
         let Some(records) = &self.records else {
-            return if self.path.is_dir() { PartPosition::of_empty(self.saved.part) } else { self.saved };
+            return if self.exists { PartPosition::of_empty(self.saved.part) } else { self.saved };
         };
         let Some(read_to) = records.read_to() else { return self.saved };
         // Damage can stand before the first record.
@@ -224,8 +229,7 @@ impl Store {
     }
 
     /// Adds new parts. Returns a text for each part that is missing and each stream that is doubled, once.
-    pub fn list(&mut self) -> Result<Vec<String>, StoreError> {
-        let (paths, missing) = parts::list(&self.path)?;
+    pub fn list(&mut self, paths: &[PathBuf], missing: Vec<Damage>) -> Result<Vec<String>, StoreError> {
         self.part(None)?;
         for path in &paths[1..] {
             self.part(parts::number_of(path))?;

@@ -2,17 +2,21 @@
 
 use super::head::{Head, head_of};
 use super::part::{Goal, Part};
+use super::survey::{Listing, Surveyed};
 use super::{EDITION_RECORDS, Host, Offer, Reader, Step};
 use crate::history::stored::Entry;
 use crate::history::streams::{Extent, Verdict};
 use crate::history::{HistoryError, fills, published};
 use crate::ring::Received;
-use crate::store::{Select, StoreError};
+use crate::store::{Select, StoreError, parts};
 use crate::units::NANOS_PER_MILLI;
 use crate::wire::feed_record::{FeedMeta, FeedRecord};
 
 /// Each part is checked once in this time. A reader that is twice as much behind the store goes back to it.
 const CHECK_EVERY_NS: i64 = 500 * NANOS_PER_MILLI;
+
+/// Time between two looks at the thread that checks a part.
+const SURVEY_EVERY_NS: i64 = 5 * NANOS_PER_MILLI;
 
 /// Time between two checks whether the feed has got parts, while the reader is in the store.
 const PARTS_EVERY_NS: i64 = 100 * NANOS_PER_MILLI;
@@ -28,6 +32,7 @@ pub(super) struct Detour {
 impl<H: Host> Reader<H> {
     /// Reads one entry of the store.
     pub(super) fn step_store(&mut self, now_ns: i64) -> Result<Step, HistoryError> {
+        self.has_caught_up = false;
         self.forget_old();
         self.attach(now_ns)?;
         self.copy_ahead(now_ns)?;
@@ -70,23 +75,33 @@ impl<H: Host> Reader<H> {
         }
         let Some(head) = self.next_of(index, now_ns)? else { return Ok(Step::Again) };
         let Some(record) = head.extent() else { return Ok(Step::Again) };
-        if self.has_reached_ring(&record) && !self.has_repair_ahead()? {
+        if self.repaired.is_some()
+            && let Some(step) = self.step_repaired(index)?
+        {
+            return Ok(step);
+        }
+        if self.repaired.is_none() && self.has_reached_ring(&record) && !self.has_repair_ahead()? {
             return self.leave_store_early();
         }
+
+        let before_ns = self.streams.message_ns();
         let has_begun = self.order.as_ref().is_some_and(|order| order.has_begun);
         let offer = match !has_begun && self.leaves_out(&record) {
             true => Offer::Known,
             false if self.finds_earlier(index, &record, now_ns)? => return Ok(Step::Again),
             false => self.offer(&head)?,
         };
-        let Some(records) = &mut self.store.parts[index].records else { return Ok(Step::Again) };
         match offer {
             Offer::GapFirst => return Ok(Step::Record),
-            Offer::Given => {
-                self.body.clear();
-                self.body.extend_from_slice(records.body());
-            }
+            Offer::Given => self.check_order(&head, before_ns),
             Offer::Known | Offer::Hole => {}
+        }
+
+        self.pass_usual(index);
+        let Some(records) = &mut self.store.parts[index].records else { return Ok(Step::Again) };
+        if matches!(offer, Offer::Given) {
+            self.body.clear();
+            self.body.extend_from_slice(records.body());
         }
         records.pass();
         Ok(if matches!(offer, Offer::Given) { Step::Record } else { Step::Again })
@@ -205,6 +220,8 @@ impl<H: Host> Reader<H> {
 
     /// No part has a record now.
     fn at_end_of_store(&mut self, now_ns: i64) -> Result<Step, HistoryError> {
+        // Each repaired message came before its place in the store, at the latest.
+        self.repaired.take_if(|_| !self.store.has_more());
         if !self.has_ring() {
             let ends = !self.live.awaits_ring() && !self.has_ended && !self.store.has_more();
             self.has_ended |= ends;
@@ -232,6 +249,7 @@ impl<H: Host> Reader<H> {
 
     /// Afterwards the reader knows all that was written before the segments that it knew until now.
     pub(super) fn refresh_parts(&mut self) -> Result<(), StoreError> {
+        self.surveyor.forget();
         let newest: Vec<Option<i64>> = self.store.parts.iter().map(Part::newest_ns).collect();
         self.store.parts.iter_mut().try_for_each(Part::refresh)?;
         self.list_parts()?;
@@ -243,13 +261,17 @@ impl<H: Host> Reader<H> {
         if !self.has_parts() {
             return self.store.part(None).map(drop);
         }
-        for fault in self.store.list()? {
+        self.add_parts(parts::list(&self.store.path)?)
+    }
+
+    fn add_parts(&mut self, (paths, missing): Listing) -> Result<(), StoreError> {
+        for fault in self.store.list(&paths, missing)? {
             self.note_loss(self.store.path.clone(), fault);
         }
         Ok(())
     }
 
-    /// Checks the next part. One at a time, so that a reader of the ring pauses only for a moment.
+    /// Checks the next part. For a reader of the ring, another thread reads the files.
     pub(super) fn check_part(&mut self, now_ns: i64) -> Result<Step, HistoryError> {
         self.close_files();
         if !self.has_parts() {
@@ -261,18 +283,32 @@ impl<H: Host> Reader<H> {
         }
         let (index, count) = (self.store.turn, self.store.parts.len());
         (self.store.turn, self.store.check_ns) = ((index + 1) % count, now_ns + CHECK_EVERY_NS / count as i64);
-        self.progress += EDITION_RECORDS;
-        if !self.in_store || self.store.parts[index].records.is_none() {
+
+        let mut listing = None;
+        if !self.in_store {
+            let Surveyed::Done(listed) = self.surveyor.refresh(&mut self.store, index, !H::IS_REAL)? else {
+                self.store.turn = index;
+                self.store.check_ns = now_ns + SURVEY_EVERY_NS;
+                return Ok(Step::Again);
+            };
+            listing = listed;
+        } else if self.store.parts[index].records.is_none() {
             self.store.parts[index].refresh()?;
         }
+
+        self.progress += EDITION_RECORDS;
         let part = &mut self.store.parts[index];
         if part.segments().next().is_none() && part.has_lost_place() {
             self.note_deleted(index, true);
         }
-        if index == 0 {
-            self.list_parts()?;
+        match listing {
+            Some(listing) => self.add_parts(listing)?,
+            None if index == 0 => self.list_parts()?,
+            None => {}
         }
-        let is_current = self.in_store || (self.check_store(now_ns)? && self.catch_up(index)?);
+
+        // The store of another feed never catches up, and is refused when the reader goes there.
+        let is_current = self.in_store || self.catch_up(index)?;
         if is_current { Ok(Step::Again) } else { self.join_store() }
     }
 

@@ -35,7 +35,8 @@ impl ExpectedRing {
         let exact = slots::SEQUENCE_WORD_BYTES + padded(self.record_bytes) + descriptor;
         let line = exact.next_multiple_of(Stride::LINE_BYTES);
         // A ring of sluice with line stride has the record at the same place, and a descriptor at the end of the slot.
-        if ![exact, line].contains(&(geometry.element_size as usize)) {
+        // Only its signature tells it from a ring of larger records.
+        if ![exact, if geometry.schema_sig != 0 { line } else { exact }].contains(&(geometry.element_size as usize)) {
             let (found, type_name) = (geometry.element_size, self.type_name);
             return Err(RingError::Element { path: path(), found, wanted: exact as u32, type_name });
         }

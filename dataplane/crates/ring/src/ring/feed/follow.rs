@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 pub use self::whole::FeedFollower;
-use super::keys::{Earlier, StreamKeys};
+use super::keys::{Continuity, Earlier, StreamKeys};
 use crate::ring::blob::BlobConsumer;
 use crate::ring::consumer::{ConsumerSettings, Received, StartAt};
 use crate::ring::error::RingError;
@@ -136,9 +136,43 @@ impl RingFollower {
         Some(Taken { sequence: record.sequence, meta: record.meta, body_bytes })
     }
 
-    /// Waits for a record unless one is `taken`, and learns or finds its key.
+    /// Waits for a record unless one is `taken`, and compares it with the earlier rings.
     #[inline(never)]
     fn recv_other(
+        &mut self,
+        mut first: Option<Taken>,
+        wait: Wait,
+        timeout: Duration,
+    ) -> Result<Received<Taken>, RingError> {
+        let mut left = timeout;
+        let mut repeats_since_ns = None;
+        loop {
+            let mut taken = match self.recv_with_key(first.take(), wait, left)?.into_record() {
+                Ok(taken) => taken,
+                Err(event) => return Ok(event),
+            };
+
+            self.held = None;
+            match self.keys.pass(&taken.meta, self.followed(taken).gap_last, &self.earlier) {
+                Continuity::Next => {}
+                Continuity::From(sequence) => taken.meta.sequence = sequence,
+                Continuity::Jump(first) => {
+                    self.held = Some(Held { taken, until_ns: 0 });
+                    taken = taken.gap_before(first);
+                }
+                Continuity::Repeated => {
+                    let now_ns = clock::monotonic_ns();
+                    let passed_ns = now_ns - *repeats_since_ns.get_or_insert(now_ns);
+                    left = timeout.saturating_sub(Duration::from_nanos(passed_ns as u64));
+                    continue;
+                }
+            }
+            return Ok(Received::Record { sequence: taken.sequence, record: taken });
+        }
+    }
+
+    /// Waits for a record unless one is `taken`, and learns or finds its key.
+    fn recv_with_key(
         &mut self,
         taken: Option<Taken>,
         wait: Wait,
@@ -161,9 +195,6 @@ impl RingFollower {
         if self.keys.key(&taken.meta).is_none() && !self.find_key(taken, timeout) {
             return Ok(Received::TimedOut);
         }
-        let jump = self.keys.pass(&taken.meta, self.followed(taken).gap_last, &self.earlier);
-        self.held = jump.map(|_| Held { taken, until_ns: 0 });
-        let taken = jump.map_or(taken, |first| taken.gap_before(first));
         Ok(Received::Record { sequence: taken.sequence, record: taken })
     }
 

@@ -23,11 +23,33 @@ struct Known {
     next: u64,
     /// The reader got such a record from this ring.
     is_read: bool,
+    /// Its beginning has [`FeedMeta::FLAG_CONTINUED`].
+    is_continued: bool,
+    /// The reader got its end.
+    has_ended: bool,
+}
+
+/// How far a reader has come in a stream of an earlier ring.
+#[derive(Clone, Copy, Debug)]
+struct Reached {
+    next: u64,
+    has_ended: bool,
+}
+
+/// How a record follows those of earlier rings.
+pub(super) enum Continuity {
+    Next,
+    /// The messages from this sequence up to the record are missing.
+    Jump(u64),
+    /// An earlier ring had it.
+    Repeated,
+    /// An earlier ring had the sequences below this one. The record is a gap or a beginning.
+    From(u64),
 }
 
 /// The next sequence of each stream that a reader had in earlier rings, by key.
 #[derive(Clone, Default, Debug)]
-pub(super) struct Earlier(BTreeMap<String, u64>);
+pub(super) struct Earlier(BTreeMap<String, Reached>);
 
 impl Earlier {
     /// Adds the streams of a ring. Beyond 65,536 streams, those of the rings before it are forgotten.
@@ -36,7 +58,7 @@ impl Earlier {
             self.0.clear();
         }
         let read = keys.by_index.all().filter(|known| known.next > 0);
-        self.0.extend(read.map(|known| (known.key.clone(), known.next)));
+        self.0.extend(read.map(|known| (known.key.clone(), Reached { next: known.next, has_ended: known.has_ended })));
     }
 }
 
@@ -111,15 +133,27 @@ impl StreamKeys {
         {
             return;
         }
+        let is_continued = meta.flags & FeedMeta::FLAG_CONTINUED != 0;
         let has_room = self.by_index.count < STREAMS_MAX;
         match self.by_index.get_mut(meta.stream_index) {
-            Some(known) if known.pad == meta.pad && known.key.as_bytes() == blob => known.search = self.searches,
+            Some(known) if known.pad == meta.pad && known.key.as_bytes() == blob => {
+                known.search = self.searches;
+                known.is_continued |= is_continued;
+            }
             None if !has_room => {}
             _ => {
                 let key = String::from_utf8_lossy(blob).into_owned();
                 self.by_index.insert(
                     meta.stream_index,
-                    Known { pad: meta.pad, key, search: self.searches, next: 0, is_read: false },
+                    Known {
+                        pad: meta.pad,
+                        key,
+                        search: self.searches,
+                        next: 0,
+                        is_read: false,
+                        is_continued,
+                        has_ended: false,
+                    },
                 );
             }
         }
@@ -143,26 +177,45 @@ impl StreamKeys {
         }
     }
 
-    /// Notes a record. If its stream has jumped since an earlier ring, it notes only the jump, and returns the first missing sequence.
-    pub fn pass(&mut self, meta: &FeedMeta, gap_last: Option<u64>, earlier: &Earlier) -> Option<u64> {
-        let known = self.by_index.get_mut(meta.stream_index).filter(|known| known.pad == meta.pad)?;
-        let has_messages = match FeedRecord::of(meta.kind)? {
-            FeedRecord::Message | FeedRecord::Gap => true,
-            FeedRecord::StreamBegin => false,
-            FeedRecord::StreamEnd | FeedRecord::SideState => return None,
+    /// Notes a record. If its stream has jumped since an earlier ring, it notes only the jump.
+    pub fn pass(&mut self, meta: &FeedMeta, gap_last: Option<u64>, earlier: &Earlier) -> Continuity {
+        let Some(known) = self.by_index.get_mut(meta.stream_index).filter(|known| known.pad == meta.pad) else {
+            return Continuity::Next;
         };
+        let has_messages = match FeedRecord::of(meta.kind) {
+            Some(FeedRecord::Message | FeedRecord::Gap) => true,
+            Some(FeedRecord::StreamBegin) => false,
+            kind => {
+                known.has_ended |= kind == Some(FeedRecord::StreamEnd);
+                return Continuity::Next;
+            }
+        };
+
+        let last = gap_last.unwrap_or(meta.sequence);
+        let mut continuity = Continuity::Next;
         if !known.is_read
-            && let Some(next) = earlier.0.get(&known.key).map(|next| known.next.max(*next))
-            && next < meta.sequence
+            && let Some(reached) = earlier.0.get(&known.key)
         {
-            known.next = meta.sequence;
-            return Some(next);
+            let next = known.next.max(reached.next);
+            if next < meta.sequence {
+                known.next = meta.sequence;
+                return Continuity::Jump(next);
+            }
+
+            // Only a crash leaves the store behind the ring. A name alone proves nothing: a second replay has the same one.
+            if next > meta.sequence && known.is_continued && !reached.has_ended {
+                if has_messages && last < next {
+                    return Continuity::Repeated;
+                }
+                continuity = Continuity::From(next);
+            }
         }
+
         if has_messages {
-            known.next = gap_last.unwrap_or(meta.sequence).wrapping_add(1);
+            known.next = last.wrapping_add(1);
             known.is_read = true;
         }
-        None
+        continuity
     }
 
     /// The reader leaves out records on purpose, so the next ring shows no loss.

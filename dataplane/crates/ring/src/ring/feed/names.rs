@@ -145,7 +145,7 @@ impl StreamNames {
     fn begin(&mut self, meta: &FeedMeta, key: &[u8]) {
         let index = meta.stream_index as usize;
         self.streams.resize_with(self.streams.len().max(index + 1), || None);
-        let begin = FeedMeta { flags: FeedMeta::FLAG_REPEATED, ..*meta };
+        let begin = FeedMeta { flags: meta.flags | FeedMeta::FLAG_REPEATED, ..*meta };
         let stream = OpenStream { begin, key: key.into(), round: self.round, is_active: false };
         if self.streams[index].replace(stream).is_none() {
             self.open.push(index);

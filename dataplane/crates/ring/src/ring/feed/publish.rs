@@ -83,6 +83,8 @@ pub struct FeedPublisher {
     streams: Vec<Option<PublishedStream>>,
     indexes: StreamIndexes,
     first_run: FirstRun,
+    /// See [`Publisher::set_continued`].
+    is_continued: bool,
     names: StreamNames,
     counts: PublishCounts,
     unpublished: bool,
@@ -103,6 +105,7 @@ impl FeedPublisher {
             indexes: StreamIndexes::default(),
             first_run: Box::new(|_| 0),
             counts: PublishCounts::default(),
+            is_continued: false,
             unpublished: false,
             beat_at: 0,
             clock: StepWatch::default(),
@@ -223,6 +226,10 @@ impl Publisher for FeedPublisher {
         Ok(())
     }
 
+    fn set_continued(&mut self) {
+        self.is_continued = true;
+    }
+
     fn stream_begin(&mut self, stream: StreamId, key: &SessionKey, run: u32, base: u64, capture_ns: i64) {
         let run = (self.first_run)(key) + run;
         let place = stream.0 as usize;
@@ -234,7 +241,8 @@ impl Publisher for FeedPublisher {
             let (names, mut put) = self.output();
             names.abandon(before.index.number(), &mut put);
         }
-        let meta = self.meta(FeedRecord::StreamBegin, index, base, capture_ns);
+        let flags = if std::mem::take(&mut self.is_continued) { FeedMeta::FLAG_CONTINUED } else { 0 };
+        let meta = FeedMeta { flags, ..self.meta(FeedRecord::StreamBegin, index, base, capture_ns) };
         self.write(&meta, format!("{key}/r{run}").as_bytes());
     }
 

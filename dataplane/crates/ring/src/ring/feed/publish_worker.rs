@@ -46,6 +46,7 @@ enum Record {
         run: u32,
         base: u64,
         capture_ns: i64,
+        is_continued: bool,
     },
     Gap {
         stream: StreamId,
@@ -157,7 +158,10 @@ impl PublishWorker {
                     chunk.commit_all();
                     continue;
                 }
-                Record::Begin { stream, key, run, base, capture_ns } => {
+                Record::Begin { stream, key, run, base, capture_ns, is_continued } => {
+                    if is_continued {
+                        ring.set_continued();
+                    }
                     ring.stream_begin(own(stream), &key, run, base, capture_ns);
                 }
                 Record::Gap { stream, first, last, capture_ns } => ring.gap(own(stream), first, last, capture_ns),

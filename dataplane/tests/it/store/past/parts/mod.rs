@@ -3,6 +3,7 @@
 mod commands;
 mod history;
 mod live;
+mod strategy;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -271,6 +271,10 @@ impl Parts {
         self.earlier = Earlier::default();
     }
 
+    pub(super) fn keep_following(&mut self) {
+        self.settings.follow = true;
+    }
+
     /// Continues the streams of the single ring that the parts have replaced.
     pub(super) fn continue_after(&mut self, ring: RingFollower) {
         self.earlier = ring.earlier;

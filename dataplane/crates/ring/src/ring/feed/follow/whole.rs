@@ -37,6 +37,7 @@ impl FeedFollower {
 
     /// Waits for the next record, at most `timeout`. A new ring has its own stream numbers, so the known names are then deleted.
     /// If a stream continues there with a later sequence, a gap with the flag `FLAG_NOT_HELD` comes first.
+    /// After a crash of the capture, the messages that the old ring had are left out.
     ///
     /// A new mirror can get a message before its key. The message then waits for the key, at most one second.
     ///
@@ -88,6 +89,14 @@ impl FeedFollower {
     #[doc(hidden)]
     pub fn records_before(&self) -> u64 {
         self.rings().filter(|ring| !ring.consumer.geometry().is_sparse()).map(|ring| ring.consumer.cursor() - 1).sum()
+    }
+
+    /// From now on, the reader continues with each new ring, as with [`ConsumerSettings::following`](crate::ring::ConsumerSettings::following).
+    /// This also works after [`Received::Replaced`], which then comes again with `followed`.
+    pub fn follow(&mut self) {
+        self.settings.follow = true;
+        self.ring.iter_mut().for_each(|ring| ring.consumer.keep_following());
+        self.parts.iter_mut().for_each(|parts| parts.keep_following());
     }
 
     /// Leaves out all records that are published so far. They do not count as lapped.

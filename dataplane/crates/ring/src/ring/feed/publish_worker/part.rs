@@ -19,6 +19,8 @@ pub(super) struct PartPublisher {
     bodies: rtrb::Producer<u8>,
     shared: Arc<Shared>,
     first_run: FirstRun,
+    /// See [`Publisher::set_continued`].
+    is_continued: bool,
     /// Events and gaps that found the link full, in order. No message may pass them, so all messages are lost meanwhile.
     /// It grows beyond its first size only if streams begin and end while the worker is stuck. `control.stall` limits that time.
     waiting: VecDeque<Record>,
@@ -42,6 +44,7 @@ impl PartPublisher {
             bodies,
             shared,
             first_run,
+            is_continued: false,
             waiting: VecDeque::with_capacity(WAITING_PER_STREAM * streams_max),
             passed: 0,
             open_gaps: vec![None; streams_max],
@@ -103,10 +106,15 @@ impl Publisher for PartPublisher {
         self.bodies.write_chunk(self.bodies.slots()).map(drop).map_err(|error| error.to_string())
     }
 
+    fn set_continued(&mut self) {
+        self.is_continued = true;
+    }
+
     fn stream_begin(&mut self, stream: StreamId, key: &SessionKey, run: u32, base: u64, capture_ns: i64) {
         let run = (self.first_run)(key) + run;
         self.open_gaps[stream.0 as usize] = None;
-        self.send(Record::Begin { stream, key: *key, run, base, capture_ns });
+        let is_continued = std::mem::take(&mut self.is_continued);
+        self.send(Record::Begin { stream, key: *key, run, base, capture_ns, is_continued });
     }
 
     /// The body goes first, so the worker never sees a record without it.

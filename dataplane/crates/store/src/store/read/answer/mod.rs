@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use self::channels::StreamTimes;
+pub use self::order::{LateWatch, RepairedRuns, UsualRecord};
 pub use self::selection::Selection;
 use crate::store::read::query::envelopes::Enveloped;
 use crate::store::read::query::{Next, Search};
@@ -27,6 +28,7 @@ mod warnings;
 /// [`Answer::warnings`] names the messages that the feed has lost.
 ///
 /// Records come in the order of their arrival. The parts of a store are merged by capture time, and each stream keeps its order.
+/// So late fills and repaired messages come after later ones. For sequence order, use `history::HistoryReader` with an empty ring path.
 ///
 /// ```
 /// # use sluice_store as sluice;

@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, HashMap, VecDeque};
 use std::sync::Arc;
 
-use super::runs::{Place, Run, Runs};
+use super::runs::{Place, Run, Runs, Scope};
 use crate::store::read::answer::Part;
 use crate::store::read::query::envelopes::Enveloped;
 use crate::store::read::query::{Next, Search};
@@ -34,6 +34,10 @@ impl Message {
         let (body, rest) = self.bytes.split_at(self.record.header.body_bytes as usize);
         let envelope = Envelope::decode(self.place.sequence, rest).filter(|_| is_wanted);
         (QueryResult::Record(FoundRecord { body, ..self.record }), envelope.map(|(envelope, _)| envelope))
+    }
+
+    pub fn body(&self) -> &[u8] {
+        &self.bytes[..self.record.header.body_bytes as usize]
     }
 
     fn memory_bytes(&self) -> usize {
@@ -176,7 +180,7 @@ impl Late {
                 bytes.extend_from_slice(body);
                 envelope.inspect(|envelope| envelope.encode(header.sequence, &mut bytes));
                 let record = FoundRecord { stream, arrival, header, body: &[], stamp_source, clock_epoch };
-                messages.push(Arc::new(Message { place: run.place(header.sequence), record, bytes }));
+                messages.push(Arc::new(Message { place: run.place_of(&header), record, bytes }));
             }
         }
         messages.sort_by_key(|message| (message.record.stream, message.place));
@@ -223,7 +227,12 @@ impl Late {
 
 /// The classes that can have late messages of a run, up to an arrival index of a part.
 fn late_classes(run: &Run, part: usize, arrival: u64) -> &'static [RangeClass] {
-    if run.is_overtaken(part, arrival) { &[RangeClass::Late, RangeClass::Data] } else { &[RangeClass::Late] }
+    match (run.scope, run.is_overtaken(part, arrival)) {
+        (Scope::Messages, true) => &[RangeClass::Late, RangeClass::Data],
+        (Scope::Messages, false) => &[RangeClass::Late],
+        (Scope::Runs, true) => &[RangeClass::Data, RangeClass::Mark],
+        (Scope::Runs, false) => &[],
+    }
 }
 
 /// The blocks of a piece's segment that can have its messages, each with the lowest sequence.

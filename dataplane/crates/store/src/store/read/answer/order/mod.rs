@@ -4,25 +4,34 @@
 //! The usual reading skips these messages. A second reading finds them by the indexes, and the two are merged.
 
 mod late;
+mod repaired;
 mod runs;
+mod watch;
 
 use std::collections::{BTreeSet, HashSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use self::late::{Late, Message};
-use self::runs::{Place, Runs};
+pub use self::repaired::{RepairedRuns, UsualRecord};
+use self::runs::{Place, Run, Runs, Scope};
+pub use self::watch::LateWatch;
 use super::{Answer, Part};
 use crate::store::read::query::Next;
 use crate::store::read::query::envelopes::Enveloped;
 use crate::store::segments::scan::Damage;
 use crate::store::{QueryResult, StoreError};
-use crate::wire::tri::RecordKind;
+use crate::wire::tri::{RecordHeader, RecordKind};
 
 /// The state of the merge. An answer without late messages has none.
 pub(super) struct Order {
     runs: Runs,
+    scope: Scope,
     late: Late,
+    /// With [`Scope::Runs`], for each part: the overtaken runs with the arrival index of their later run, highest first.
+    overtaken: Vec<Vec<(u64, Run)>>,
+    /// The sessions that have late messages left.
+    sessions_left: usize,
     /// For each session: the usual reading has no more messages below this place.
     reached: Vec<Place>,
     /// The usual reading is at its end.
@@ -72,23 +81,23 @@ impl Answer {
     /// Event records do not change or move. The fills of a gap come before its record.
     #[doc(hidden)]
     pub fn order_by_numbers(&mut self) -> Result<(), StoreError> {
-        if self.selection.is_some() {
-            let runs = Runs::find(&mut self.parts, &self.streams, self.stream)?;
-            self.order = (!runs.starts.is_empty()).then(|| Box::new(Order::new(&self.parts, runs)));
-        }
-        Ok(())
+        self.order_by(Scope::Messages)
     }
 
-    /// The number of selected runs that the usual order continues after a selected later run of their session has begun.
-    /// Call it before the first step.
+    /// As [`Answer::order_by_numbers`], but it moves only the runs that a repair has stored behind later ones, with their events.
+    /// Late fills stay where they arrived.
     #[doc(hidden)]
-    pub fn overtaken_runs(&mut self) -> Result<u64, StoreError> {
-        let mut runs = Runs::find(&mut self.parts, &self.streams, self.stream)?.overtaken;
-        runs.retain(|run| {
-            let (from_ns, to_ns) = self.selected_times_of(&self.streams[run.stream].key);
-            self.selection.is_some() && from_ns <= run.last_ns && run.later_ns <= to_ns
-        });
-        Ok(runs.len() as u64)
+    pub fn order_runs(&mut self) -> Result<(), StoreError> {
+        self.order_by(Scope::Runs)
+    }
+
+    fn order_by(&mut self, scope: Scope) -> Result<(), StoreError> {
+        if self.selection.is_some() {
+            let is_selected = |stream| self.stream.is_none_or(|only| only == stream);
+            let runs = Runs::find(&mut self.parts, &self.streams, is_selected, scope)?;
+            self.order = (!runs.starts.is_empty()).then(|| Box::new(Order::new(&self.parts, runs, scope)));
+        }
+        Ok(())
     }
 
     /// The capture time that fits the place of the last message. `None` if each message has that time itself.
@@ -122,8 +131,17 @@ impl Answer {
 }
 
 impl Order {
-    fn new(parts: &[Part], runs: Runs) -> Order {
+    fn new(parts: &[Part], runs: Runs, scope: Scope) -> Order {
+        let mut overtaken = vec![Vec::new(); parts.len()];
+        for run in runs.of_stream.iter().flatten().filter(|_| scope == Scope::Runs) {
+            run.overtaken.into_iter().for_each(|later| overtaken[later.part].push((later.arrival, *run)));
+        }
+        overtaken.iter_mut().for_each(|runs| runs.sort_by_key(|(arrival, _)| std::cmp::Reverse(*arrival)));
+
         Order {
+            scope,
+            overtaken,
+            sessions_left: runs.starts.len(),
             late: Late::new(parts, &runs),
             reached: runs.starts.clone(),
             has_ended: false,
@@ -140,6 +158,7 @@ impl Order {
         while let Some(&session) = self.unread.last() {
             self.late.prepare(session, parts, &self.runs)?;
             self.unread.pop();
+            self.sessions_left -= usize::from(self.late.first(session).is_none());
             self.reach(session, self.reached[session]);
         }
         Ok(())
@@ -167,28 +186,56 @@ impl Order {
         if run.is_some_and(|run| run.is_late(at, record.arrival, header)) {
             return Choice::Skip(at);
         }
-        if !header.kind.is_data() && !matches!(header.kind, RecordKind::Gap | RecordKind::Lost) {
-            return Choice::Usual(at);
-        }
+
         let last = header.sequence_last(part.search.as_ref().expect("the part has a result").body(record));
+        self.reach_arrival(at, record.arrival);
+        if let Some(session) = self.due_before(run, header, last) {
+            return Choice::Late(session);
+        }
+        self.pass_usual(run, header, last);
+        Choice::Usual(at)
+    }
+
+    /// From the beginning of a later run on, the usual reading has nothing more of an overtaken one.
+    fn reach_arrival(&mut self, part: usize, arrival: u64) {
+        while let Some((_, run)) = self.overtaken[part].pop_if(|(later, _)| *later <= arrival) {
+            self.reach(run.session, run.place(u64::MAX));
+        }
+    }
+
+    /// The session whose late message comes before a record of the usual reading.
+    fn due_before(&mut self, run: Option<Run>, header: &RecordHeader, last: u64) -> Option<usize> {
+        let has_time = header.kind.is_data() || (self.scope == Scope::Runs && header.kind == RecordKind::StreamBegin);
+        if !has_time && !matches!(header.kind, RecordKind::Gap | RecordKind::Lost) {
+            return None;
+        }
+
         let behind = run.filter(|run| self.reach(run.session, run.place(last)));
         // A gap has the time when the wait for its messages ended. So earlier messages of other sessions can follow it.
-        if (header.kind.is_data() || behind.is_some())
+        if (has_time || behind.is_some())
             && let Some(due) = self.due.first().filter(|due| due.capture_ns < header.capture_ns)
         {
-            return self.choose_by_time(*due);
+            return Some(self.choose_by_time(*due));
         }
-        if let Some(run) = behind {
-            self.time_ns.get_or_insert(header.capture_ns);
-            return Choice::Late(run.session);
-        }
+
+        let session = behind?.session;
+        self.time_ns.get_or_insert(header.capture_ns);
+        Some(session)
+    }
+
+    /// The usual reading has given this record.
+    fn pass_usual(&mut self, run: Option<Run>, header: &RecordHeader, last: u64) {
         if header.kind.is_data() {
             self.time_ns = Some(header.capture_ns);
-            if let Some(run) = run {
-                self.reach(run.session, run.place_after(last));
-            }
         }
-        Choice::Usual(at)
+        if let Some(run) = run.filter(|_| self.has_place(header)) {
+            self.reach(run.session, run.place_after(last));
+        }
+    }
+
+    /// Whether the record shows how far its stream has come.
+    fn has_place(&self, header: &RecordHeader) -> bool {
+        header.kind.is_data() || (self.scope == Scope::Runs && header.kind == RecordKind::Gap)
     }
 
     /// Chooses after the end of the usual reading.
@@ -198,12 +245,12 @@ impl Order {
                 self.reach(session, Place::END);
             }
         }
-        self.due.first().copied().map_or(Choice::End, |due| self.choose_by_time(due))
+        self.due.first().copied().map_or(Choice::End, |due| Choice::Late(self.choose_by_time(due)))
     }
 
-    fn choose_by_time(&mut self, due: Due) -> Choice {
+    fn choose_by_time(&mut self, due: Due) -> usize {
         self.time_ns = self.time_ns.max(Some(due.capture_ns));
-        Choice::Late(due.session)
+        due.session
     }
 
     fn take(&mut self, session: usize) -> &Message {
@@ -211,7 +258,10 @@ impl Order {
         let was_due = self.due.remove(&Due::of(session, &message));
         debug_assert!(was_due, "no message of the usual reading belongs before it");
         let run = self.runs.of_stream[message.record.stream].expect("a late message has a run");
-        self.reached[session] = run.place_after(message.place.sequence).max(self.reached[session]);
+        let header = &message.record.header;
+        if self.has_place(header) {
+            self.reached[session] = run.place_after(header.sequence_last(message.body())).max(self.reached[session]);
+        }
         self.unread.push(session);
         self.current.insert(message)
     }

@@ -2,11 +2,22 @@
 //!
 //! The totals of the segments show late fills. Records are read only if two runs share a segment, or seem to be out of order.
 
+mod other_sessions;
+
 use std::collections::{BTreeMap, HashMap};
 
 use crate::store::read::answer::Part;
 use crate::store::{QueryResult, Select, StoreError, StreamInfo, split_run, without_run};
-use crate::wire::tri::{FLAG_LATE_FILL, RangeClass, RecordHeader};
+use crate::wire::tri::{FLAG_LATE_FILL, RangeClass, RecordHeader, RecordKind, StampSource};
+
+/// The records that count as late.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scope {
+    /// Late fills, and the messages of a run that were stored after a later run of its session began.
+    Messages,
+    /// The messages and events of a run that were stored after a later run of any session began. Late fills stay where they are.
+    Runs,
+}
 
 /// The place of a message in its session.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,8 +37,9 @@ pub(super) struct Run {
     /// Its index in [`Runs::starts`].
     pub session: usize,
     pub rank: usize,
+    pub scope: Scope,
     /// Its messages behind this message of a later run are late too.
-    overtaken: Option<Stored>,
+    pub overtaken: Option<Stored>,
     /// None of its messages above this one is stored in order.
     last_in_order: u64,
     /// The first message of the later runs that is stored in order.
@@ -41,7 +53,18 @@ impl Run {
     }
 
     pub fn is_late(&self, part: usize, arrival: u64, header: &RecordHeader) -> bool {
-        header.kind.is_data() && (header.flags & FLAG_LATE_FILL != 0 || self.is_overtaken(part, arrival))
+        let is_fill = header.kind.is_data() && header.flags & FLAG_LATE_FILL != 0;
+        let moves = match self.scope {
+            Scope::Messages if is_fill => return true,
+            Scope::Messages => header.kind.is_data(),
+            Scope::Runs => !is_fill && !matches!(header.kind, RecordKind::Lost | RecordKind::SideState),
+        };
+        moves && self.is_overtaken(part, arrival)
+    }
+
+    /// The place of a late record. The end of a stream has no sequence, and comes last.
+    pub fn place_of(&self, header: &RecordHeader) -> Place {
+        self.place(if header.kind == RecordKind::StreamEnd { u64::MAX } else { header.sequence })
     }
 
     pub fn place(&self, sequence: u64) -> Place {
@@ -67,9 +90,9 @@ pub(super) struct Runs {
 pub(super) struct Overtaken {
     /// Its index in the answer.
     pub stream: usize,
-    /// The capture times of its last message, and of the later run's first one.
-    pub last_ns: i64,
-    pub later_ns: i64,
+    /// Its last message, and the later run's first one.
+    pub last: Stored,
+    pub later: Stored,
 }
 
 /// The lowest or the highest message of a stream, as the totals of a segment show it.
@@ -84,10 +107,12 @@ struct Edge {
 
 /// The record of an [`Edge`].
 #[derive(Clone, Copy)]
-struct Stored {
-    part: usize,
-    arrival: u64,
+pub(super) struct Stored {
+    pub part: usize,
+    pub arrival: u64,
     capture_ns: i64,
+    /// A repair or an import has stored it.
+    is_imported: bool,
 }
 
 /// The messages of a stream: those without the flag of a late fill, if it has any.
@@ -101,6 +126,8 @@ struct Extent {
     /// `None` if they were not needed, or are damaged.
     first: Option<Stored>,
     last: Option<Stored>,
+    /// The first stored message of the other sessions' runs that began after its end.
+    later_session: Option<Stored>,
 }
 
 impl Edge {
@@ -111,7 +138,13 @@ impl Edge {
             if let QueryResult::Record(found) = result
                 && found.header.kind.is_data()
             {
-                return Ok(Some(Stored { part, arrival: found.arrival, capture_ns: found.header.capture_ns }));
+                let is_imported = found.stamp_source == StampSource::File;
+                return Ok(Some(Stored {
+                    part,
+                    arrival: found.arrival,
+                    capture_ns: found.header.capture_ns,
+                    is_imported,
+                }));
             }
         }
         Ok(None)
@@ -136,12 +169,17 @@ impl Extent {
 }
 
 impl Runs {
-    /// `only` is the selected stream.
-    pub fn find(parts: &mut [Part], streams: &[StreamInfo], only: Option<usize>) -> Result<Runs, StoreError> {
+    /// Looks at the streams that `is_selected` accepts.
+    pub fn find(
+        parts: &mut [Part],
+        streams: &[StreamInfo],
+        is_selected: impl Fn(usize) -> bool,
+        scope: Scope,
+    ) -> Result<Runs, StoreError> {
         let in_order = edges(parts, streams.len(), RangeClass::Data);
         let fills = edges(parts, streams.len(), RangeClass::Late);
         let mut sessions: BTreeMap<&str, Vec<Extent>> = BTreeMap::new();
-        for stream in (0..streams.len()).filter(|stream| only.is_none_or(|only| only == *stream)) {
+        for stream in (0..streams.len()).filter(|stream| is_selected(*stream)) {
             let Some((lowest, highest)) = in_order[stream].or(fills[stream]) else { continue };
             sessions.entry(without_run(&streams[stream].key)).or_default().push(Extent {
                 stream,
@@ -151,19 +189,25 @@ impl Runs {
                 has_only_fills: in_order[stream].is_none(),
                 first: None,
                 last: None,
+                later_session: None,
             });
         }
+        if scope == Scope::Runs && sessions.len() > 1 {
+            let of_feeds = sessions.values_mut().flatten().filter(|run| split_run(&streams[run.stream].key).is_some());
+            other_sessions::find_later(&mut Vec::from_iter(of_feeds.filter(|run| !run.has_only_fills)), parts)?;
+        }
+
         let mut runs = Runs { of_stream: vec![None; streams.len()], starts: Vec::new(), overtaken: Vec::new() };
         for mut extents in sessions.into_values() {
             extents.sort_by_key(|extent| split_run(&streams[extent.stream].key).map_or(0, |(_, run)| run));
             rank(&mut extents, parts)?;
-            runs.add(&extents);
+            runs.add(&extents, scope);
         }
         Ok(runs)
     }
 
     /// Adds a session if it has late messages. Its runs are in their order.
-    fn add(&mut self, extents: &[Extent]) {
+    fn add(&mut self, extents: &[Extent], scope: Scope) {
         let session = self.starts.len();
         let mut has_late = false;
         let mut next_start = Place::END;
@@ -171,22 +215,20 @@ impl Runs {
         let mut later: HashMap<usize, Stored> = HashMap::new();
         for (rank, extent) in extents.iter().enumerate().rev() {
             let overtaker = |last: Stored| later.get(&last.part).copied().filter(|later| later.arrival < last.arrival);
-            let overtaken = extent.last.and_then(overtaker);
+            let in_session =
+                extent.last.and_then(overtaker).filter(|_| scope == Scope::Messages || !extent.has_only_fills);
+            let overtaken = in_session.into_iter().chain(extent.later_session).min_by_key(|later| later.arrival);
             if let Some((last, later)) = extent.last.zip(overtaken) {
-                self.overtaken.push(Overtaken {
-                    stream: extent.stream,
-                    last_ns: last.capture_ns,
-                    later_ns: later.capture_ns,
-                });
+                self.overtaken.push(Overtaken { stream: extent.stream, last, later });
             }
-            let mut run = Run { session, rank, overtaken, last_in_order: 0, next_start };
+            let mut run = Run { session, rank, scope, overtaken, last_in_order: 0, next_start };
             let is_overtaken = extent.first.is_some_and(|first| run.is_overtaken(first.part, first.arrival));
             if !extent.has_only_fills && !is_overtaken {
                 run.last_in_order = extent.highest.sequence;
                 next_start = run.place(extent.lowest.sequence);
                 later.extend(extent.first.map(|first| (first.part, first)));
             }
-            has_late |= extent.has_fills || overtaken.is_some();
+            has_late |= (scope == Scope::Messages && extent.has_fills) || overtaken.is_some();
             self.of_stream[extent.stream] = Some(run);
         }
         match has_late {

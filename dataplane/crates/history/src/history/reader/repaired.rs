@@ -1,0 +1,159 @@
+//! Returns the runs that a repair has stored behind later ones in their place: a morning, a stop, an evening or a day.
+//!
+//! Their records do not move the reader's place in the store. A position names how far each such stream has come, until the reader
+//! has passed the segments that have it.
+
+use super::head::Head;
+use super::{Begin, Host, Offer, Reader, Step};
+use crate::history::position::STREAMS_MAX;
+use crate::history::stored::{Entry, Stored, is_unsealed};
+use crate::history::{DISORDER_NS, HistoryError, StreamPosition, fills, published, ring_key};
+use crate::store::{RecordKind, RepairedRuns, Select, StoreError, UsualRecord};
+use crate::wire::feed_record::{FeedMeta, FeedRecord, StampOrigin};
+
+fn usual<'a>(part: usize, stored: &'a Stored, body: &[u8]) -> UsualRecord<'a> {
+    let Stored { header, arrival, .. } = *stored;
+    UsualRecord { part, arrival, name: &stored.key, header, last: header.sequence_last(body) }
+}
+
+impl<H: Host> Reader<H> {
+    /// Finds the repaired runs behind the reader's place. `begin` is what `given` stands for.
+    pub(super) fn find_repaired(&mut self, given: &Begin, begin: &Begin) -> Result<(), HistoryError> {
+        if self.began_in_ring {
+            return Ok(());
+        }
+        let first_position = self.first_position(given, &[])?;
+        for StreamPosition { key, next } in &first_position.repaired {
+            self.streams.continue_repaired(key, Some(*next), self.is_stored_ahead(key));
+        }
+
+        let resumed_at = self.order.as_ref().and_then(|order| order.resumed_at);
+        let places = self.store.parts.iter().map(|part| (part.path.clone(), resumed_at.unwrap_or(part.offset())));
+        let name_of = |key: &str| ring_key(key).filter(|key| self.is_ours(key));
+        let Some(mut runs) = RepairedRuns::open(&self.store.path, &Vec::from_iter(places), name_of)? else {
+            return Ok(());
+        };
+        if runs.streams().len() > STREAMS_MAX {
+            let text =
+                format!("more than {STREAMS_MAX} repaired runs come where they are stored: read fewer days or streams");
+            self.warnings.push(text);
+            return Ok(());
+        }
+
+        let from_ns = match *begin {
+            Begin::Time(time) => Some(time),
+            Begin::Sequence(sequence) => Some(self.time_of(sequence).unwrap_or(i64::MAX)),
+            Begin::Oldest | Begin::Ring(_) | Begin::After(_) => None,
+        };
+        for (key, is_passed) in Vec::from_iter(runs.streams().map(|(key, is_passed)| (key.to_owned(), is_passed))) {
+            let stream = self.streams.index_of(&key);
+            let next = match (self.streams.next(stream), from_ns) {
+                (None, Some(from_ns)) => self.first_since(&key, from_ns)?,
+                (next, _) => next,
+            };
+            self.streams.continue_repaired(&key, next, true);
+            next.into_iter().for_each(|next| runs.continue_at(&key, next));
+
+            let has_more = next <= self.store.sequences(&key).map(|(_, highest)| highest);
+            if is_passed && has_more && matches!(begin, Begin::After(_)) {
+                self.warn_of_order(&key);
+            }
+        }
+
+        self.streams.set_beginning(first_position);
+        self.repaired = Some(Box::new(runs));
+        Ok(())
+    }
+
+    /// Whether a segment at or after the reader's place has the stream.
+    fn is_stored_ahead(&self, key: &str) -> bool {
+        self.store.all().any(|records| {
+            let newest = records.stream(key).and_then(|(_, info)| info.segments.last());
+            newest.is_some_and(|&at| records.reader().segments()[at].summary.arrivals.1 >= records.next_arrival())
+        })
+    }
+
+    /// The sequence at which a stream continues after its messages before `from_ns`. `None` if it has none of them.
+    fn first_since(&mut self, key: &str, from_ns: i64) -> Result<Option<u64>, StoreError> {
+        let Some((lowest, highest)) = self.store.sequences(key) else { return Ok(None) };
+        let mut first = highest.saturating_add(1);
+        for records in self.store.parts.iter_mut().filter_map(|part| part.records.as_mut()) {
+            let Some((stream, _)) = records.stream(key) else { continue };
+            let found = records.find(Select::Time { from: from_ns, to: i64::MAX, stream: Some(stream) }, |found| {
+                let has_sequence = matches!(found.header.kind, RecordKind::Message | RecordKind::Gap);
+                (has_sequence && !fills::is_late(&found.header)).then_some(found.header.sequence)
+            })?;
+            first = first.min(found.unwrap_or(first));
+        }
+        Ok((first > lowest).then_some(first))
+    }
+
+    /// Offers the repaired record that comes before the next record of a part, if there is one.
+    pub(super) fn step_repaired(&mut self, part: usize) -> Result<Option<Step>, HistoryError> {
+        let (Some(runs), Some(records)) = (&mut self.repaired, &self.store.parts[part].records) else {
+            return Ok(None);
+        };
+        let Some(Entry::Record(stored)) = records.current() else { return Ok(None) };
+        let Some((key, found)) = runs.due_before(&usual(part, stored, records.body()))? else {
+            return Ok(self.finish_repaired());
+        };
+
+        let mut offer = Offer::Known;
+        if let Some((meta, record)) = published(&found.header, found.stamp_source, found.clock_epoch) {
+            let meta = FeedMeta { stream_index: self.streams.index_of(key) as u32, ..meta };
+            let gap_last = (record == FeedRecord::Gap).then(|| found.header.sequence_last(found.body));
+            self.body.clear();
+            self.body.extend_from_slice(found.body);
+            self.streams.keeps_anchor = true;
+            offer = self.offer(&Head { ring_sequence: 0, meta, record: Some(record), gap_last })?;
+        }
+
+        if let Some(runs) = self.repaired.as_mut().filter(|_| !matches!(offer, Offer::GapFirst)) {
+            runs.pass();
+        }
+        Ok(Some(if matches!(offer, Offer::Given | Offer::GapFirst) { Step::Record } else { Step::Again }))
+    }
+
+    /// Reports the damage among the repaired records, and closes their reader after the last one.
+    fn finish_repaired(&mut self) -> Option<Step> {
+        let Some(damage) = self.repaired.as_mut()?.damage() else {
+            self.repaired.take_if(|runs| runs.is_done());
+            return None;
+        };
+
+        // The header of a block can be in the file before its records. They then come where they are stored.
+        if damage.records != Some(0) && (self.store.is_closed() || !is_unsealed(&damage)) {
+            self.note_loss(self.store.path.clone(), format!("repaired records are missing: {damage}"));
+        }
+        Some(Step::Again)
+    }
+
+    /// The reader is about to pass the next record of a part.
+    pub(super) fn pass_usual(&mut self, part: usize) {
+        if let (Some(runs), Some(records)) = (&mut self.repaired, &self.store.parts[part].records)
+            && let Some(Entry::Record(stored)) = records.current()
+        {
+            runs.pass_usual(&usual(part, stored, records.body()));
+        }
+    }
+
+    /// Warns of an imported message that is much older than the one before it, as after a repair while the reader is open.
+    #[inline]
+    pub(super) fn check_order(&mut self, head: &Head, before_ns: Option<i64>) {
+        if Some(head.meta.capture_ns.saturating_add(DISORDER_NS)) < before_ns
+            && head.meta.stamp_source == StampOrigin::File as u8
+            && head.record == Some(FeedRecord::Message)
+        {
+            self.warn_of_order(&self.key(head.meta.stream_index as usize));
+        }
+    }
+
+    #[cold]
+    fn warn_of_order(&mut self, key: &str) {
+        if !std::mem::replace(&mut self.has_warned_of_order, true) {
+            self.warnings.push(format!(
+                "messages of {key} come after newer ones: they were stored later, as by a repair. Each stream stays in order"
+            ));
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! A repair stores older messages behind newer ones. The history reader and a replay return them in their place.
+
+use std::process::Stdio;
+
+use sluice::store::StampSource;
+
+use super::*;
+use crate::support::command::tied_in;
+
+const SECOND_RUN: Stream = Stream { key: "moldudp64/SESSION001/r1", ..FIRST_DAY };
+const THIRD_DAY: Stream = Stream { key: "moldudp64/SESSION003/r0", start_ns: START_NS + 2 * DAY_NS, content: 0 };
+
+/// Messages of one stream, from its beginning to its end.
+type Piece = (Stream, RangeInclusive<u64>);
+
+/// What a capture has stored, and then what a repair has added. In their place, the messages count from 1 to 9.
+const STORIES: [(&str, &[Piece], &[Piece]); 5] = [
+    ("morning", &[(FIRST_DAY, 4..=9)], &[(SECOND_RUN, 1..=3)]),
+    ("stop", &[(FIRST_DAY, 1..=3), (SECOND_RUN, 7..=9)], &[(FIRST_DAY, 4..=6)]),
+    ("evening", &[(FIRST_DAY, 1..=3), (SECOND_DAY, 7..=9)], &[(FIRST_DAY, 4..=6)]),
+    ("day", &[(FIRST_DAY, 1..=3), (THIRD_DAY, 7..=9)], &[(SECOND_DAY, 4..=6)]),
+    ("all", &[(FIRST_DAY, 3..=3), (THIRD_DAY, 8..=9)], &[(SECOND_DAY, 6..=7), (FIRST_DAY, 4..=5), (SECOND_RUN, 1..=2)]),
+];
+
+fn add(mut segment: Segment, pieces: &[Piece], source: StampSource) -> Segment {
+    segment.store.set_clock(source, 0);
+    for (stream, sequences) in pieces {
+        let (first, last) = sequences.clone().into_inner();
+        segment.stream = *stream;
+        segment.store.stream_begin_key(StreamId(0), stream.key);
+        segment = segment.record(RecordKind::StreamBegin, 0, (first, first), &[]).messages(first..=last).end(last);
+    }
+    segment
+}
+
+/// A running store takes the repair into the capture's segment.
+fn repaired(captured: &[Piece], repair: &[Piece], is_running: bool, part: &str) -> Site {
+    let mut site = Site::new();
+    let store = site.store.clone();
+    site.store.push(part);
+
+    let mut segment = add(site.segment(FIRST_DAY), captured, StampSource::Software);
+    if !is_running {
+        segment.close();
+        segment = site.segment(FIRST_DAY);
+    }
+    add(segment, repair, StampSource::File).close();
+    Site { store, ..site }
+}
+
+fn replayed(site: &Site) -> String {
+    let ring = Shm::new("past-replay");
+    let play = ["ring", "play", site.path(), ring.text(), "--flat-out", "--arena", "1MiB"];
+    let mut player = tied_in(site.folder.path(), &play).stdout(Stdio::null()).spawn().expect("starts");
+    crate::support::wait::wait("the ring is there", || sluice::ring::inspect::inspect(ring.path()).is_ok());
+
+    let printed = sluice(&["ring", "tail", ring.text(), "--json", "--from", "oldest"]);
+    assert!(player.wait().expect("ends").success());
+    Ranges::of_lines(&text(&printed.stdout))
+}
+
+#[test]
+fn a_repair_comes_in_its_place() {
+    for (name, captured, repair) in STORIES {
+        for (is_running, part) in [(false, ""), (true, ""), (true, "part-0")] {
+            let site = repaired(captured, repair, is_running, part);
+            let (code, ranges, errors) = site.tail(NO_RING, &["--from", "oldest"]);
+            assert_eq!((code, ranges.as_str()), (0, "1..9"), "{name}: {errors}");
+            assert!(!errors.contains("after newer ones"), "{name}: {errors}");
+            assert_eq!(replayed(&site), "1..9", "{name}");
+        }
+    }
+}
+
+#[test]
+fn a_cursor_continues_after_each_message_of_a_repaired_store() {
+    for (name, captured, repair) in STORIES {
+        for (reads_ahead, part) in [(false, ""), (true, ""), (false, "part-0"), (true, "part-0")] {
+            let site = repaired(captured, repair, reads_ahead, part);
+            for sequence in 1..=10 {
+                let mut reader = site.open(Path::new(""), Begin::Oldest, Save::OnRequest).expect("opens");
+                let expected = if sequence < 10 { format!("{sequence}..{sequence}") } else { String::new() };
+                assert_eq!(Ranges::read(&mut reader, sequence), expected, "{name}, {reads_ahead}, {part}");
+
+                let ticket = reader.returned();
+                if reads_ahead && sequence < 10 {
+                    Ranges::read(&mut reader, 0);
+                }
+                reader.save_through(ticket).expect("saved");
+                assert!(reader.reader().warnings().is_empty(), "{name}: {:?}", reader.reader().warnings());
+            }
+        }
+    }
+}
+
+#[test]
+fn a_reader_begins_at_each_time_of_a_repaired_store() {
+    for (name, captured, repair) in STORIES {
+        let site = repaired(captured, repair, false, "");
+        for (stream, sequences) in captured.iter().chain(repair) {
+            for sequence in sequences.clone() {
+                _ = std::fs::remove_file(&site.cursor);
+                let begin = Begin::Time(stream.time(sequence));
+                let mut reader = site.open(Path::new(""), begin, Save::OnRequest).expect("opens");
+                assert_eq!(Ranges::read(&mut reader, 0), format!("{sequence}..9"), "{name}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_repair_comes_before_the_ring() {
+    for (_, captured, repair) in STORIES {
+        let (site, ring) = (repaired(captured, repair, true, ""), Shm::new("past-repaired"));
+        let (newest, sequences) = captured.last().expect("a piece");
+        let _publisher = newest.publish(&ring, *sequences.start()..=20);
+        site.expect(ring.text(), &["--from", "oldest"], 0, "1..20");
+    }
+}
+
+#[test]
+fn a_reader_that_has_passed_the_place_of_a_repair_warns() {
+    let (_, captured, repair) = STORIES[2];
+    let site = repaired(captured, &[], true, "");
+    let mut reader = site.open(Path::new(""), Begin::Oldest, Save::OnRequest).expect("opens");
+    assert_eq!(Ranges::read(&mut reader, 8), "1..3 7..8");
+    reader.save().expect("saved");
+    add(site.segment(FIRST_DAY), repair, StampSource::File).close();
+
+    assert_eq!(Ranges::read(&mut reader, 0), "9..9 4..6");
+    assert!(reader.reader().warnings()[0].contains("come after newer ones"));
+    drop(reader);
+
+    let errors = site.expect(NO_RING, &["--cursor", &site.cursor], 0, "4..6 9..9");
+    assert!(errors.contains("come after newer ones"), "{errors}");
+    site.expect(NO_RING, &["--cursor", &site.cursor], 0, "");
+}
+
+#[test]
+fn a_capture_whose_clock_was_set_back_keeps_its_order() {
+    let site = repaired(&[(SECOND_DAY, 1..=3), (FIRST_DAY, 4..=9)], &[], true, "");
+    site.expect(NO_RING, &["--from", "oldest"], 0, "1..9");
+}
