@@ -370,28 +370,12 @@ fn framed_meta(sequence: u32, bytes: usize) -> Vec<u8> {
     record
 }
 
-/// Writes a directory of ledgers with the measured size. Each joins several real metas.
+/// Writes a directory of ledgers with the measured size. Each joins several metas of pubnet.
 fn real_metas(folder: &Path) -> Option<PathBuf> {
-    let data = data_folder::path().join("stellar");
-    let mut files: Vec<PathBuf> = ["lcm", "framed"]
-        .iter()
-        .filter_map(|name| std::fs::read_dir(data.join(name)).ok())
-        .flatten()
-        .filter_map(|entry| Some(entry.ok()?.path()))
-        // This file contains the others again.
-        .filter(|path| !path.ends_with("all-kept-lcm.framed.xdr"))
-        .collect();
-    files.sort();
+    let data = data_folder::path().join("../cases/ledger/data/ledgers");
     let mut pool = Vec::new();
-    for path in &files {
-        let bytes = std::fs::read(path).ok()?;
-        match path.extension().is_some_and(|extension| extension == "zstd") {
-            true => pool.extend(zstd::stream::decode_all(&bytes[..]).ok()?),
-            false => pool.extend(bytes),
-        }
-    }
-    if pool.is_empty() {
-        return None;
+    for name in ["pubnet-57500008.xdr.zstd", "pubnet-63092990.xdr.zstd"] {
+        pool.extend(zstd::stream::decode_all(std::fs::File::open(data.join(name)).ok()?).ok()?);
     }
     let bytes = if is_test() { 300_000 } else { LEDGER_BYTES };
     let directory = folder.join("real");

@@ -30,10 +30,11 @@ from typing import Any, NamedTuple
 
 HERE = Path(__file__).resolve().parent
 PEER = "remote-core-poc"
-CASES = ["generated", "pipe"]
 LEDGER_BYTES = 15_196_160
 WINDOW_MS = 7.5
 REAL_LEDGERS = 4
+# The bytes of a ledger, and the ms in which it is written. "today" is pubnet ledger 63092990, written at once.
+CASES = {"generated": (LEDGER_BYTES, WINDOW_MS), "pipe": (LEDGER_BYTES, WINDOW_MS), "today": (986760, 0.0)}
 SERVER, CLIENT, PORT = "10.93.0.1", "10.93.0.2", 8462
 # The same link as that of `sluice ledger bench --link 5gbit`.
 SHAPE = "rate 5gbit burst 128kb latency 20ms"
@@ -93,17 +94,13 @@ def link() -> tuple[int, int]:
     return server, client
 
 
-def real_metas() -> bytes:
-    """The bodies of some ledgers, joined from real metas as in bench/ledger.rs. Empty without the data."""
-    data = Path(os.environ.get("SLUICE_DATA", HERE / "../../../shared/data")) / "stellar"
-    pool = b"".join(
-        subprocess.check_output(["zstd", "-dcf", path]) if path.suffix == ".zstd" else path.read_bytes()
-        for path in sorted([*data.glob("lcm/*"), *data.glob("framed/*")])
-        # This file contains the others again.
-        if path.name != "all-kept-lcm.framed.xdr"
-    )
-    if not pool:
-        return b""
+def real_metas(case: str) -> bytes:
+    """The bodies of some ledgers, joined from pubnet's metas as in bench/ledger.rs. Empty without the data."""
+    folder = Path(os.environ.get("SLUICE_DATA", HERE / "../../../shared/data")) / "../cases/ledger/data/ledgers"
+    paths = sorted(folder.glob("pubnet-63092990.*" if case == "today" else "pubnet-*"))
+    pool = b"".join(subprocess.check_output(["zstd", "-dc", path]) for path in paths)
+    if not pool or case == "today":
+        return pool
     step = len(pool) // REAL_LEDGERS
     pool *= LEDGER_BYTES // len(pool) + 2
     return b"".join(pool[step * index : step * index + LEDGER_BYTES] for index in range(REAL_LEDGERS))
@@ -111,8 +108,9 @@ def real_metas() -> bytes:
 
 def source(case: str, interval: float) -> list[str]:
     """The options of a case. Both servers take the same."""
-    if case == "pipe":
-        writer = f"exec python3 ../ledger_writer.py ../metas {LEDGER_BYTES} {WINDOW_MS / 1e3:g} {interval:g}"
+    if case != "generated":
+        size, window_ms = CASES[case]
+        writer = f"exec python3 ../ledger_writer.py ../{case} {size} {window_ms / 1e3:g} {interval:g}"
         return ["--source", "pipe", "--pipe-cmd", writer]
     pace = ["--synthetic-interval", f"{interval * 1e3:g}ms", "--emit-window", f"{WINDOW_MS * 1e3:g}us"]
     return ["--synthetic-size", str(LEDGER_BYTES), "--synthetic-compressible=true", *pace]
@@ -209,9 +207,10 @@ def live_ledgers(tool: Tool, folder: Path) -> dict[int, Ledger]:
     return {int(row["sequence"]): Ledger(*(int(row[name]) for name in columns)) for row in live}
 
 
-def measure(tool: Tool, hosts: tuple[int, int], folder: Path, count: int, interval: float) -> dict[str, Any]:
-    """Runs both ends for the first ledger and `count` whole intervals. The server gets no request in these."""
+def measure(tool: Tool, hosts: tuple[int, int], folder: Path, case: str, asked: argparse.Namespace) -> dict[str, Any]:
+    """Runs both ends for the first ledger and some whole intervals. The server gets no request in these."""
     ends: dict[str, Process] = {}
+    count, interval = asked.ledgers, asked.interval
 
     def reach(name: str, least: int) -> dict[str, int]:
         deadline = time.monotonic() + READY_SECONDS + interval
@@ -242,7 +241,13 @@ def measure(tool: Tool, hosts: tuple[int, int], folder: Path, count: int, interv
     live = live_ledgers(tool, folder)
     early = [ledger for sequence, ledger in live.items() if sequence <= before["latest"]]
     later = [ledger for sequence, ledger in live.items() if before["latest"] < sequence <= after["latest"]]
-    return figures(early, later, {name: after[name] - before[name] for name in before}, count)
+    result = figures(early, later, {name: after[name] - before[name] for name in before}, count, case)
+
+    # Only the writer knows how long it has waited. A generator is part of the server.
+    writes = [(ledger.pipeline_ns - ledger.delivery_ns) / 1e6 for ledger in later]
+    if case != "generated":
+        writes = [float(line) for line in (folder / "writes").read_text().split()]
+    return {**result, "write_p50_ms": round(statistics.median(writes), 3)}
 
 
 def p99(values: list[float]) -> float:
@@ -250,11 +255,12 @@ def p99(values: list[float]) -> float:
     return sorted(values)[math.ceil(99 * len(values) / 100) - 1]
 
 
-def figures(early: list[Ledger], ledgers: list[Ledger], used: dict[str, float], count: int) -> dict[str, Any]:
+def figures(early: list[Ledger], ledgers: list[Ledger], used: dict[str, float], count: int, case: str) -> dict[str, Any]:
     """The figures of a trial, and whether it is valid. The `early` ledgers came before the counters were read."""
     if not early or not ledgers:
         raise RuntimeError("the first ledger or all later ones did not arrive live")
-    delays = [round(ledger.pipeline_ns / 1e6 - WINDOW_MS, 3) for ledger in early + ledgers]
+    size, window_ms = CASES[case]
+    delays = [round(ledger.pipeline_ns / 1e6 - window_ms, 3) for ledger in early + ledgers]
     last_bytes = [round(ledger.delivery_ns / 1e6, 3) for ledger in early + ledgers]
     sent, capacity = used["latest"], used["wall"] * os.sysconf("SC_NPROCESSORS_ONLN")
     known = sum(used[name] for name in ("idle", "steal", "server", "client", "writer"))
@@ -262,7 +268,7 @@ def figures(early: list[Ledger], ledgers: list[Ledger], used: dict[str, float], 
     faults = {
         f"the server had {sent} ledgers in {count} intervals": sent != count,
         f"{len(ledgers)} of {sent} ledgers arrived live": len(ledgers) != sent,
-        "a ledger had another size": any(ledger.size != LEDGER_BYTES for ledger in ledgers),
+        "a ledger had another size": any(ledger.size != size for ledger in ledgers),
         f"steal {steal:.2f} %": steal > STEAL_PERCENT_MAX,
         f"other programs took {elsewhere:.0f} % of a CPU": elsewhere > ELSEWHERE_PERCENT_MAX,
     }
@@ -278,7 +284,7 @@ def figures(early: list[Ledger], ledgers: list[Ledger], used: dict[str, float], 
         **{f"{name}_cpu_ms_per_ledger": used[name] / sent for name in ("server", "client", "writer")},
         # The servers tell only the chunks that are raw because encoding was too slow. The wire's bytes include all.
         "raw_chunks_percent": 100 * used["raw_fallbacks"] / sum(ledger.chunks for ledger in ledgers),
-        "wire_percent": 100 * used["wire"] / (sent * LEDGER_BYTES),
+        "wire_percent": 100 * used["wire"] / (sent * size),
         "elsewhere_percent": elsewhere,
         "steal_percent": steal,
     }
@@ -300,6 +306,7 @@ def summarize(name: str, trials: list[dict[str, Any]]) -> None:
         ("first_of_later", "x", [each["first_of_later"] for each in valid]),
         ("first_delay", "ms", [each["first_delay_ms"] for each in valid]),
         ("delay_p50", "ms", [each["delay_p50_ms"] for each in valid]),
+        ("write_p50", "ms", [each["write_p50_ms"] for each in valid]),
         ("cpu", "ms", [each["cpu_ms_per_ledger"] for each in valid]),
     ]:
         say("figure", {"name": f"{name}/{figure}", "unit": unit, "samples": samples})
@@ -310,7 +317,7 @@ def trial(tool: Tool, case: str, hosts: tuple[int, int], place: str, asked: argp
     tool = tool._replace(server=[*tool.server, "--listen", f"{SERVER}:{PORT}", *source(case, asked.interval)])
     with tempfile.TemporaryDirectory(dir=place) as folder:
         try:
-            out = measure(tool, hosts, Path(folder), asked.ledgers, asked.interval)
+            out = measure(tool, hosts, Path(folder), case, asked)
         except (RuntimeError, OSError, ValueError, subprocess.SubprocessError, http.client.HTTPException) as error:
             out = {"valid": False, "why": str(error).replace(folder, ".")}
     commands = (shlex.join([Path(words[0]).name, *words[1:]]) for words in (tool.server, tool.client))
@@ -341,13 +348,13 @@ def arguments() -> argparse.Namespace:
     add("--rounds", type=int, default=5, help="repeats of each measurement")
     add("--ledgers", type=int, default=20, help="ledgers of each trial after the first one")
     add("--interval", type=duration, default="600ms", help="time between the beginnings of two ledgers")
-    add("--cases", type=lambda text: text.split(","), default=CASES, help="the cases: generated, pipe")
+    add("--cases", type=lambda text: text.split(","), default=list(CASES), help="generated, pipe, today")
     add("--variant", type=variant, nargs="+", action="extend", default=[], help="'NAME=SERVE FLAGS;FOLLOW FLAGS'")
     asked = parser.parse_args()
     if min(asked.rounds, asked.ledgers) < 1:
         parser.error("--rounds and --ledgers must be at least 1")
     if not set(asked.cases) <= set(CASES):
-        parser.error("the cases are generated and pipe")
+        parser.error("the cases are generated, pipe and today")
     if os.geteuid() != 0:
         parser.error("network namespaces need root")
     return asked
@@ -383,8 +390,9 @@ def main() -> None:
     hosts = link()
     with tempfile.TemporaryDirectory(prefix="peers-ledger-") as place:
         Path(place, "ledger_writer.py").symlink_to(HERE / "ledger_writer.py")
-        if "pipe" in asked.cases and not Path(place, "metas").write_bytes(real_metas()):
-            lacking["pipe"] = "no real metas: set SLUICE_DATA"
+        for case in asked.cases:
+            if case != "generated" and not Path(place, case).write_bytes(real_metas(case)):
+                lacking[case] = "no real metas: set SLUICE_DATA"
         say("about", {"lacking": lacking})
         jobs = [(case, tool) for case in asked.cases if case not in lacking for tool in tools]
         done: dict[str, list[dict[str, Any]]] = {}

@@ -2,6 +2,7 @@
 """Writes framed ledgers to descriptor 3 as a node does, until the reader closes it. ledger.py uses it.
 
 Arguments: a file of ledger bodies, the bytes of each, the window in seconds, the interval in seconds.
+The file "writes" gets the ms that each ledger took.
 """
 
 import contextlib
@@ -11,6 +12,7 @@ import struct
 import sys
 import time
 from pathlib import Path
+from typing import TextIO
 
 PIECE_BYTES = 256 * 1024
 LAST_FRAGMENT = 1 << 31
@@ -20,7 +22,7 @@ HEADER = [0, *[7] * 27, 0, 0, *[8] * 16]
 START_SECONDS = 0.01
 
 
-def write(bodies: Path, size: int, window: float, interval: float) -> None:
+def write(bodies: Path, size: int, window: float, interval: float, took: TextIO) -> None:
     """Writes the bodies in turn, each with a new header. A late piece is written at once."""
     mark = struct.pack(">I", LAST_FRAGMENT | size)
     with bodies.open("rb") as file:
@@ -39,9 +41,10 @@ def write(bodies: Path, size: int, window: float, interval: float) -> None:
             piece = record[at : at + PIECE_BYTES]
             while piece:
                 piece = piece[os.write(3, piece) :]
+        took.write(f"{(time.monotonic() - begin) * 1e3}\n")
 
 
 if __name__ == "__main__":
     Path("writer.pid").write_text(str(os.getpid()))
-    with contextlib.suppress(BrokenPipeError):
-        write(Path(sys.argv[1]), int(sys.argv[2]), float(sys.argv[3]), float(sys.argv[4]))
+    with contextlib.suppress(BrokenPipeError), Path("writes").open("w", buffering=1) as writes:
+        write(Path(sys.argv[1]), int(sys.argv[2]), float(sys.argv[3]), float(sys.argv[4]), writes)

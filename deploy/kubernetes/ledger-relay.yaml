@@ -30,6 +30,7 @@ spec:
             - --source=follow
             - --upstream=wss://core.example.net:8462
             - --upstream-token-file=/upstream/token
+            - --start-ledger=2 # a new pod first fetches all ledgers that the upstream has
             - --listen=:8462
             - --insecure
             - --data-dir=/data

@@ -1049,7 +1049,7 @@ groups:
         expr: increase(sluice_ledger_write_timeouts_total[5m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value | humanize }} subscribers of {{ $labels.instance }} read nothing for 10 s and were disconnected"
+          summary: "{{ $value | humanize }} subscribers of {{ $labels.instance }} read nothing for too long and were disconnected"
           description: >-
             They can connect again and continue with their next ledger. First check whether the subscriber's program
             hangs, then its network link.

@@ -91,6 +91,7 @@ const NEEDS: &[Need] = &[
     need(Group::Verify, "nftables", Probe::Program("nft"), "tests of lost packets"),
     need(Group::Verify, "libcap2-bin", Probe::Program("setcap"), "tests of privileges"),
     need(Group::Verify, "tshark", Probe::Program("tshark"), "reads exported captures in a test"),
+    need(Group::Verify, "haproxy", Probe::Program("haproxy"), "a test of ledgers behind a load balancer"),
     need(Group::Verify, "chromium", Probe::Program("chromium"), "tests of the status page"),
     need(Group::Verify, "nodejs", Probe::Program("node"), "tests of the status page"),
     need(Group::Verify, "npm", Probe::Program("npm"), "tests of the status page"),

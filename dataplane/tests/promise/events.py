@@ -23,7 +23,6 @@ LONG_BURST = 5000, 500
 # Failed writes after which a full disk has had its effect.
 FAILED_WRITES = 6
 SEGMENT_HEADER_BYTES = 512
-KNOWN_FAULT = "`ledger gaps` names the open segment with a damaged header, but not its ledgers"
 
 Action = Callable[[Trial, Random], None]
 ACTIONS: dict[str, Action] = {}
@@ -257,17 +256,16 @@ def _flip_bit(path: Path, at: int) -> None:
         os.pwrite(segment.fileno(), bytes([os.pread(segment.fileno(), 1, at)[0] ^ 1]), at)
 
 
-def _expect_known_fault(trial: Trial, path: Path) -> None:
-    """Write more ledgers to a segment whose header is damaged. The rule wants their numbers in a gap."""
+def _write_behind_damaged_header(trial: Trial, path: Path) -> None:
+    """Write more ledgers to a segment whose header is damaged. `ledger gaps` names the file, and later the gap."""
     data_dir = trial.account.data_dir
     first = trial.network.tip + 1
     trial.settle()
     # If the segment was full, the next one shows where the gap ends.
     if path == segments(data_dir)[-1]:
         report = trial.host.gaps(data_dir, "--verify")
-        if first in held(report) | in_gaps(report) or path.name not in json.dumps(report["faults"]):
-            raise ProgramError(f"the known fault has changed: {KNOWN_FAULT}: {report}")
-        print(f"KNOWN FAULT: {KNOWN_FAULT}", flush=True)
+        if path.name not in json.dumps(report["faults"]):
+            raise ProgramError(f"`ledger gaps` does not name the damaged segment: {report}")
     while path == segments(data_dir)[-1]:
         trial.settle()
     trial.account.excused |= span(first, trial.network.tip) - trial.host.ledgers_of(segments(data_dir)[-1])
@@ -294,7 +292,7 @@ def damage(trial: Trial, random: Random) -> None:
     if kind != "bit while running":
         trial.start()
     elif at < SEGMENT_HEADER_BYTES and path == segments(trial.account.data_dir)[-1]:
-        _expect_known_fault(trial, path)
+        _write_behind_damaged_header(trial, path)
 
 
 @event
@@ -308,7 +306,7 @@ def damaged_open_header(trial: Trial, random: Random) -> None:
     trial.check()
     trial.account.excused |= trial.host.ledgers_of(path)
     _flip_bit(path, random.randrange(SEGMENT_HEADER_BYTES))
-    _expect_known_fault(trial, path)
+    _write_behind_damaged_header(trial, path)
 
 
 @event

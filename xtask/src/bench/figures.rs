@@ -201,7 +201,7 @@ impl Run {
     /// 305 ledgers, so that the p99 is not the slowest one.
     fn ledger_pipe(&mut self) -> Result<(), String> {
         let mut python = shell::command("python3");
-        python.args(["bench/peers/ledger.py", "--cases=pipe", "--rounds=5", "--ledgers=60", "--interval=200ms"]);
+        python.args(["bench/peers/ledger.py", "--cases=pipe,today", "--rounds=5", "--ledgers=60", "--interval=200ms"]);
         self.figures_of(python.arg("--sluice").arg(&self.sluice))?;
         let is_valid = self.samples.keys().any(|name| name.starts_with("ledger-pipe/"));
         if is_valid { Ok(()) } else { Err("no trial was valid".into()) }

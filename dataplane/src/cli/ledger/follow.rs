@@ -391,8 +391,11 @@ pub(super) fn failure_of(error: FollowError, follower: &Follower, resume: Option
         }),
         _ => None,
     };
+    // An address that has worked is no mistake of the user.
+    let is_outage = follower.run().is_some()
+        && matches!(error, FollowError::Stream { source: ClientError::Refused { status, .. }, .. } if status != 401);
     let failed = failure(error);
-    Failure { message: message.unwrap_or(failed.message), exit: failed.exit }
+    Failure { message: message.unwrap_or(failed.message), exit: if is_outage { Exit::Host } else { failed.exit } }
 }
 
 /// The failure of a stream, with its exit code. Errors of the server or of its ledgers count as a difference.

@@ -158,7 +158,11 @@ fn print(args: &Args, found: &Found, held: &Ranges, gaps: &Ranges) {
         );
     }
     let range = if held.is_empty() { String::new() } else { format!(" from {first} to {last}") };
-    let missing = if gaps.is_empty() { "no gap".into() } else { format!("{} missing", gaps.count()) };
+    let missing = match (gaps.count(), found.fault_count) {
+        (0, 0) => "no gap".into(),
+        (0, faults) => counted(faults, "fault"),
+        (missing, _) => format!("{missing} missing"),
+    };
     println!("{}: {}{range}, {missing}", without_secrets(&args.place), counted(held.count(), "ledger"));
     gaps.iter().for_each(|(first, last)| println!("  gap: ledgers {first} to {last}"));
     found.faults.iter().for_each(|(key, what)| println!("  {key}: {what}"));

@@ -22,6 +22,8 @@ pub use super::old_args::{AccessArgs, ChunkArgs, KeepArgs, SourceArgs};
 const CHECK_EVERY: Duration = Duration::from_millis(20);
 /// With so few CPUs, a thread that spins takes its CPU from the node or from an encoder.
 const FEW_CPUS: usize = 2;
+/// The threads of the encoders on a large host, after those of fan-out and source.
+const ENCODER_THREADS: [usize; 4] = [2, 3, 4, 5];
 /// Problems name the flags of this command.
 const NAMES: KeyNames = KeyNames::Flags(&[
     ("cpu", "--core, --source-core or --encoder-cores"),
@@ -67,11 +69,10 @@ pub struct Args {
     /// TLS and tokens are those of the stream. Without --source, the server has only the ledgers in --data-dir, and deletes none.
     #[arg(long, value_name = "ADDRESS", help_heading = "JSON-RPC")]
     pub rpc: Option<Listen>,
-    /// The most clients that read ledgers at the same time. Above this limit, 16 more are accepted from addresses that have no reading
-    /// client yet.
+    /// The most clients that read ledgers at the same time. Further clients wait for their turn.
     #[arg(long, value_name = "N", default_value_t = Rpc::default().clients_max, requires = "rpc", help_heading = "JSON-RPC")]
     pub rpc_clients_max: u32,
-    /// The most memory for the ledgers of all running answers. A request that needs more gets the status 503.
+    /// The most memory for the ledgers of all running answers. A request waits until its part is free.
     #[arg(long, value_name = "BYTES", default_value_t = Rpc::default().memory_max, requires = "rpc", help_heading = "JSON-RPC")]
     pub rpc_memory_max: Bytes,
     /// getHealth fails while the latest ledger is older than this; 0s: never [default: 30s; without --source: never].
@@ -129,7 +130,10 @@ impl Args {
             (None, ..=1) => (None, &[][..]),
             // Compression takes most of the time, so both threads do it.
             (None, FEW_CPUS) => (None, &[0, 1][..]),
-            (None, _) => (Some(1), &[1, 2][..]),
+            // The node's write waits while the source's thread compresses.
+            (None, 3) => (Some(1), &[2, 0][..]),
+            // From five CPUs on, one is left for the node.
+            (None, _) => (Some(1), &ENCODER_THREADS[..(cpus - 3).clamp(2, ENCODER_THREADS.len())]),
         };
         if self.core.is_none() && cpus <= FEW_CPUS {
             serve.spin = LedgerSpin::Never;
@@ -137,7 +141,8 @@ impl Args {
         serve.source_core = source.map(|cpu| add("source", cpu));
         // Threads that sluice has chosen need a worker.
         let encoders = match (self.core, serve.compress, serve.compress_workers) {
-            (None, Compress::Never, _) | (None, _, 1) => &[],
+            (None, Compress::Never, _) => &[],
+            (None, _, workers @ 1..) => &encoders[..encoders.len().min(workers as usize)],
             _ => encoders,
         };
         let encoders = encoders.iter().enumerate();
@@ -411,7 +416,15 @@ mod tests {
         assert_eq!(cores(&[], 1), "fan-out=0 | fan-out fan-out [\"fan-out\"]");
         assert_eq!(cores(&[], 2), "fan-out=0 encoder-1=1 | fan-out fan-out [\"fan-out\", \"encoder-1\"]");
         assert_eq!(cores(&["--compress=never"], 2), "fan-out=0 | fan-out fan-out []");
-        assert_eq!(cores(&[], 8), "fan-out=0 source=1 encoder-1=2 | fan-out source [\"source\", \"encoder-1\"]");
+        assert_eq!(cores(&[], 3), "fan-out=0 source=1 encoder-0=2 | fan-out source [\"encoder-0\", \"fan-out\"]");
+        assert_eq!(
+            cores(&["--compress-workers=1"], 8),
+            "fan-out=0 source=1 encoder-0=2 | fan-out source [\"encoder-0\"]"
+        );
+        for (cpus, count) in [(4, 2), (5, 2), (6, 3), (7, 4), (64, 4)] {
+            let serve = args(&[]).expect("parses").server(cpus).1;
+            assert_eq!(serve.encoder_cores(), ["encoder-0", "encoder-1", "encoder-2", "encoder-3"][..count]);
+        }
         let spin = |line: &[&str], cpus| args(line).expect("parses").server(cpus).1.spin;
         assert_eq!(
             [spin(&[], 2), spin(&[], 8), spin(&["--core", "0"], 2)],

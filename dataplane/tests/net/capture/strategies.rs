@@ -47,7 +47,10 @@ fn build(directory: &Path, ring: &str) -> [PathBuf; 3] {
         program.replace("/dev/shm/deep", ring)
     };
     let in_c = first("c.md", "```c\n");
-    let polling = in_c.replace("sluice_feed_read(&feed, &message, 100000000)", "(sluice_pause(100000), sluice_feed_poll(&feed, &message))");
+    let polling = in_c.replace(
+        "sluice_feed_read(&feed, &message, 100000000)",
+        "(sluice_pause(100000), sluice_feed_poll(&feed, &message))",
+    );
     assert_ne!(in_c, polling);
 
     let cc = || {
@@ -56,13 +59,15 @@ fn build(directory: &Path, ring: &str) -> [PathBuf; 3] {
         cc
     };
     let in_rust = first("rust.md", "```rust,no_run\n");
-    [("read.c", in_c, cc()), ("poll.c", polling, cc()), ("first.rs", in_rust, rustc())].map(|(name, text, mut compiler)| {
-        let source = directory.join(name);
-        let program = source.with_extension("");
-        fs::write(&source, text).expect("writable");
-        assert!(compiler.arg(&source).arg("-o").arg(&program).status().expect("a compiler").success(), "{name}");
-        program
-    })
+    [("read.c", in_c, cc()), ("poll.c", polling, cc()), ("first.rs", in_rust, rustc())].map(
+        |(name, text, mut compiler)| {
+            let source = directory.join(name);
+            let program = source.with_extension("");
+            fs::write(&source, text).expect("writable");
+            assert!(compiler.arg(&source).arg("-o").arg(&program).status().expect("a compiler").success(), "{name}");
+            program
+        },
+    )
 }
 
 /// The compiler, with the library that cargo has built last before this test.
@@ -77,7 +82,10 @@ fn rustc() -> Command {
     let library = libraries.filter(|path| built(path) <= built(&test)).max_by_key(built).expect("a library");
 
     let mut rustc = Command::new(Path::new(env!("CARGO")).with_file_name("rustc"));
-    rustc.arg("--edition=2024").arg(format!("-Ldependency={}", folder.display())).arg(format!("--extern=sluice={}", library.display()));
+    rustc
+        .arg("--edition=2024")
+        .arg(format!("-Ldependency={}", folder.display()))
+        .arg(format!("--extern=sluice={}", library.display()));
     rustc
 }
 
@@ -90,18 +98,24 @@ fn each_message_comes_once_through_a_restart_and_a_crash() {
 
         let server = UdpSocket::bind("127.0.0.1:17000").expect("a free port");
         server.set_read_timeout(Some(Duration::from_millis(5))).expect("a timeout");
-        let feed = format!("link = 1024\npublish = \"{path}\"\npublish_arena = \"1MiB\"\nhold = \"5s\"\nrecover = {{ server = \"127.0.0.1:17000\" }}");
+        let feed = format!(
+            "link = 1024\npublish = \"{path}\"\npublish_arena = \"1MiB\"\nhold = \"5s\"\nrecover = {{ server = \"127.0.0.1:17000\" }}"
+        );
         // So the crash loses all that the second capture has published.
         let store = "segment = \"8MiB\"\nflush = \"60s\"";
         let config = Config { sides: vec![&side.inside], feed: &feed, store, ..Config::default() };
-        fs::write(directory.join("config.toml"), config.text().replace("\"iex-tp\"", "\"moldudp64\"")).expect("writable");
+        fs::write(directory.join("config.toml"), config.text().replace("\"iex-tp\"", "\"moldudp64\""))
+            .expect("writable");
 
         let mut strategies = None;
         for first in [1, 21, 41] {
             let run = Run::spawn(directory, tied_in(directory, &["run", "config.toml", "--report", "report.json"]));
-            let strategies = strategies.get_or_insert_with(|| programs.each_ref().map(|program| Strategy::start(program)));
+            let strategies =
+                strategies.get_or_insert_with(|| programs.each_ref().map(|program| Strategy::start(program)));
             let sender = Raw::sender(&side.outside);
-            [first, first + 10].iter().for_each(|&at| sender.send(&Udp::to(GROUP, PORT, &packet(at, 10, body)).frame()));
+            [first, first + 10]
+                .iter()
+                .for_each(|&at| sender.send(&Udp::to(GROUP, PORT, &packet(at, 10, body)).frame()));
 
             wait("each program has the last message", || {
                 let mut request = [0; 20];

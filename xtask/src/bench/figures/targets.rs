@@ -183,7 +183,13 @@ const PIPE_ROWS: &[(&str, &str, &str, Target)] = &[
     ("ledger-pipe/sluice/first_of_later", "delay of the first ledger, times a later one", "x", AtMost(2.0)),
     ("ledger-pipe/sluice/first_delay", "  the first one: pipeline minus the 7.5 ms window", "ms", Target::None),
     ("ledger-pipe/sluice/delay_p50", "  all, p50", "ms", Target::None),
+    ("ledger-pipe/sluice/write_p50", "  the node's write, p50", "ms", Target::None),
     ("ledger-pipe/sluice/cpu", "  CPU time of both ends for one ledger", "ms", Target::None),
+    ("ledger-today/sluice/delay_p50", "pubnet ledger of 1 MB, from the first byte: p50", "ms", Target::None),
+    ("ledger-today/sluice/last_byte_p50", "  from the last byte, p50", "ms", Target::None),
+    ("ledger-today/sluice/last_byte_p99", "  p99", "ms", Target::None),
+    ("ledger-today/sluice/write_p50", "  the node's write, p50", "ms", Target::None),
+    ("ledger-today/sluice/cpu", "  CPU time of both ends for one ledger", "ms", Target::None),
 ];
 
 /// The figures of ledgers.

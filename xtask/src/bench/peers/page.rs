@@ -219,13 +219,15 @@ fn ledgers(cells: &[&Cell]) -> String {
         "first_delay_ms",
         "last_byte_p50_ms",
         "last_byte_p99_ms",
+        "write_p50_ms",
         "cpu_ms_per_ledger",
         "wire_percent",
     ];
     wrapped(
         "## Ledgers\n\nA ledger of 14.5 MiB is written in 7.5 ms, every 600 ms. The link has 5 Gbit/s. Server, client and writer share the \
          CPUs, with default settings. \"Delay\" is the time from the first byte to the verified ledger, minus 7.5 ms. \"Pipe\": another \
-         process writes ledgers that are made of real ones. CPU time is that of server and client. Each trial starts both \
+         process writes ledgers that are made of real ones. \"Today\": it writes a pubnet ledger of 1 MB at once. \
+         CPU time is that of server and client. Each trial starts both \
          programs. The p99 from the last byte is that of all ledgers of all trials.",
     ) + "\n\n"
         + &rows(
@@ -237,6 +239,7 @@ fn ledgers(cells: &[&Cell]) -> String {
                 "first of a trial, ms",
                 "from the last byte, p50, ms",
                 "… p99, ms",
+                "the node's write, ms",
                 "CPU time, ms a ledger",
                 "bytes sent, %",
                 "valid",

@@ -121,10 +121,16 @@ pub(super) trait HistoryView: Send + Sync {
     fn wrong_ledger(&self) -> Option<String>;
 }
 
-/// The JSON-RPC server, as metrics show it.
+/// The JSON-RPC server, for the metrics and for the stop.
 pub(super) trait RpcView: Send + Sync {
     fn samples(&self, out: &mut Vec<crate::metrics::table::Sample>);
     fn status(&self) -> serde_json::Value;
+    /// Accepts no more clients, and ends each page after its current ledger.
+    fn stop(&self);
+    /// Whether no answer is being sent, and no request is expected.
+    fn is_idle(&self) -> bool;
+    /// The answers that are being sent, or wait for their turn.
+    fn answers(&self) -> usize;
 }
 
 /// How the server's work ended.
@@ -168,7 +174,7 @@ pub struct FanoutView {
     #[cfg(feature = "ledger-tls")]
     pub(super) tls: Option<crate::access::tls::TlsServer>,
     /// It runs as long as this view exists.
-    pub(super) rpc: Option<Box<dyn RpcView>>,
+    pub(super) rpc: Option<Arc<dyn RpcView>>,
 }
 
 /// Both ends of a fan-out's counters.

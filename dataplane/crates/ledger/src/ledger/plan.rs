@@ -148,7 +148,7 @@ fn serve_plan(
     view.data_dir = Some(serve.data_dir.clone());
     #[cfg(feature = "appliance")]
     if let Some(server) = super::json_rpc::RpcServer::start(config, &archive, passphrase(serve), &reload)? {
-        view.rpc = Some(Box::new(server));
+        view.rpc = Some(Arc::new(server));
     }
     let fanout_bell = bell(&serve.core)?;
     archive.history().wake_with(move || fanout_bell.event.signal());
@@ -207,6 +207,7 @@ fn serve_plan(
             books,
         },
     );
+    let fanout = fanout.with_rpc(status.fanout.rpc.clone());
     let fanout = if serve.trial.stamp_drained { fanout.stamping_drained() } else { fanout };
     workers.push((serve.core.clone(), Box::new(fanout)));
     Ok(LedgerPlan { workers, status: Arc::new(status), reload })
@@ -239,9 +240,6 @@ pub(super) fn gap_before_start(serve: &LedgerServe, latest: u32) -> Option<Strin
     (start.saturating_sub(1) > latest).then(|| {
         let missing = Ranges::from_iter([(latest + 1, start - 1)]).to_string();
         let next = latest + 1;
-        if serve.reset {
-            return format!("is {start}, but the latest stored ledger is {latest}: with reset, this gap deletes all stored ledgers");
-        }
         format!(
             "is {start}, but the latest stored ledger is {latest}: ledgers {missing} will be missing, as a gap; set it to {next} to continue without one"
         )

@@ -123,7 +123,7 @@ fn finding(field: &str, what: String) -> Finding {
 fn warn_stored(serve: &LedgerServe, has_source: bool) -> Vec<Finding> {
     let mut findings = Vec::new();
     if serve.reset {
-        let what = "is true: a gap or another history at any start deletes all stored ledgers; remove the setting, and use \
+        let what = "is true: another history or network at any start deletes all stored ledgers; remove the setting, and use \
                     \"sluice ledger reset\" to delete them once";
         findings.push(finding("reset", what.into()));
     }

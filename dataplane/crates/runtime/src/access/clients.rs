@@ -12,6 +12,8 @@ use crate::units::{NANOS_PER_MILLI, NANOS_PER_SECOND};
 /// Connections besides those that read files: short answers, and clients that wait.
 #[doc(hidden)]
 pub const OTHERS_MAX: usize = 64;
+/// Most connections that are set aside. Each has a sleeping thread and a short request.
+const ASIDE_MAX: usize = 512;
 /// Descriptors of the process itself.
 const OWN_DESCRIPTORS: usize = 8;
 /// A client has this time for its request before a new client can replace it.
@@ -29,6 +31,8 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 #[doc(hidden)]
 pub struct Connections {
     most: usize,
+    /// [`ASIDE_MAX`], or what the descriptors allow.
+    aside_max: usize,
     state: Mutex<Open>,
     closed: Condvar,
 }
@@ -36,6 +40,8 @@ pub struct Connections {
 #[derive(Default)]
 struct Open {
     count: usize,
+    /// Those of them that are set aside.
+    aside: usize,
     admitted: u64,
     /// The connections without a complete request, oldest first, and since when they are open.
     silent: BTreeMap<u64, (Arc<TcpStream>, i64)>,
@@ -57,13 +63,14 @@ impl Connections {
         let descriptors = usage().map_or(usize::MAX, |usage| usage.descriptors_max.try_into().unwrap_or(usize::MAX));
         let free = descriptors.saturating_sub(OWN_DESCRIPTORS);
         let most = (answers + OTHERS_MAX).min(free.saturating_sub(2 * answers + files).max(free / 3)).max(1);
-        Arc::new(Connections { most, state: Mutex::default(), closed: Condvar::new() })
+        let aside_max = ASIDE_MAX.min(free.saturating_sub(most + 2 * answers + files) / 2);
+        Arc::new(Connections { most, aside_max, state: Mutex::default(), closed: Condvar::new() })
     }
 
     /// Waits until there is room for a connection. It replaces the oldest silent one.
     pub(crate) fn admit(self: &Arc<Connections>, stream: TcpStream) -> Admitted {
         let mut open = locked(&self.state);
-        while open.count >= self.most {
+        while open.count.saturating_sub(open.aside.min(self.aside_max)) >= self.most {
             open.close_silent();
             let waited = self.closed.wait_timeout(open, Duration::from_nanos(REQUEST_NS as u64 / 5));
             open = waited.unwrap_or_else(PoisonError::into_inner).0;
@@ -107,6 +114,20 @@ impl Admitted {
         locked(&self.connections.state).silent.remove(&self.number).is_some()
     }
 
+    /// Whether this connection may stay open for another request. Those that do always leave room for [`OTHERS_MAX`] more.
+    #[doc(hidden)]
+    pub fn may_stay(&self) -> bool {
+        locked(&self.connections.state).count + OTHERS_MAX <= self.connections.most
+    }
+
+    /// Gives this connection's place to a new client, so that a health check never queues behind long answers.
+    #[doc(hidden)]
+    pub fn set_aside(&self) -> impl Drop + use<> {
+        locked(&self.connections.state).aside += 1;
+        self.connections.closed.notify_one();
+        Aside(Arc::clone(&self.connections))
+    }
+
     /// The answer needs no more work. Until the next request a new client can replace this one.
     #[cfg(feature = "appliance")]
     #[doc(hidden)]
@@ -114,6 +135,14 @@ impl Admitted {
         let mut open = locked(&self.connections.state);
         (self.number, open.admitted) = (open.admitted, open.admitted + 1);
         open.silent.insert(self.number, (Arc::clone(&self.stream), clock::monotonic_ns()));
+    }
+}
+
+struct Aside(Arc<Connections>);
+
+impl Drop for Aside {
+    fn drop(&mut self) {
+        locked(&self.0.state).aside -= 1;
     }
 }
 

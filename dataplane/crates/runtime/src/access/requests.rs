@@ -49,6 +49,7 @@ impl RequestReader {
     /// Waits for the first byte of a request. An idle connection stays open for [`SILENCE_MAX`].
     pub fn wait(&mut self, connection: &mut BlockingConnection) -> io::Result<()> {
         self.start_timer();
+        self.inbox.shrink_to(HEAD_BYTES_MAX);
         while self.inbox.is_empty() {
             self.receive(connection)?;
         }

@@ -33,6 +33,9 @@ const CHECK_EVERY: Duration = Duration::from_millis(50);
 const CANCEL_MAX: Duration = Duration::from_millis(600);
 /// Reserved samples, so that no vector grows during a run of usual length.
 const SAMPLES_RESERVED: usize = 16_384;
+/// For ledgers of an unknown size, each client provides this much memory, and all together at most that much.
+const LARGE_LEDGER_BYTES: usize = 16 << 20;
+const CROWD_BYTES_MAX: usize = 1 << 30;
 
 #[derive(Default)]
 struct Client {
@@ -228,8 +231,7 @@ impl ClientThreads {
             let follower = Follower::new(url, settings.range, follow.clone());
             let mut follower = follower.map_err(|error| Failure::usage(error.to_string()))?;
             if index > 0 {
-                // A crowd of clients with small ledgers must not take 16 MiB each.
-                follower.expect_bytes(0);
+                follower.expect_bytes(ready_bytes(settings));
             }
             crowd.cancels.push(follower.canceller());
             let seat = ClientThread {
@@ -263,6 +265,16 @@ impl ClientThreads {
         let panicked =
             |_| Client { failed: Some(ClientFailure::Host("a client panicked".into())), ..Client::default() };
         self.threads.into_iter().map(|thread| thread.join().unwrap_or_else(panicked)).collect()
+    }
+}
+
+/// The memory that each further client provides before its first ledger. Else that ledger would measure their page faults.
+fn ready_bytes(settings: &Settings) -> usize {
+    let args = &settings.args;
+    let is_generated = settings.mode == Mode::Loopback && args.file_dir.is_none() && args.pipe_cmd.is_none();
+    match is_generated {
+        true => args.synthetic_size.0 as usize,
+        false => LARGE_LEDGER_BYTES.min(CROWD_BYTES_MAX / args.subscribers as usize),
     }
 }
 

@@ -225,6 +225,18 @@ impl Printer<'_> {
         Some(Link { sequence: self.next? - 1, hash, previous: [0; 32], close_time: self.closed? })
     }
 
+    /// The end of the message for a ledger that contradicts the last printed one.
+    fn advice(&self) -> String {
+        let last = self.next.unwrap_or(0).saturating_sub(1);
+        let (cursor, after_reset) = match self.file {
+            Some(_) => (" and the file of --cursor", "; if the network was reset, delete the file of --cursor"),
+            None => ("", ""),
+        };
+        format!(
+            "; if ledger {last} was wrong and is taken back, remove its events{cursor}, and continue with --start {last}{after_reset}"
+        )
+    }
+
     fn follow(&mut self) -> Result<(), Stop> {
         let args = self.args;
         let usage = |error: &dyn std::fmt::Display| Failure::usage(error.to_string());
@@ -257,8 +269,8 @@ impl Printer<'_> {
                 Err(FollowError::Cancelled) => return Err(Stop::Signal),
                 Err(error) => {
                     let mut failure = follow::failure_of(error, &follower, None);
-                    if follower.foreign().is_some() && self.file.is_some() {
-                        failure.message += "; if the network was reset, delete the file of --cursor";
+                    if follower.foreign().is_some() {
+                        failure.message += &self.advice();
                     }
                     return Err(failure.into());
                 }
@@ -294,7 +306,7 @@ impl Printer<'_> {
                     if hash != self.previous {
                         return failed(
                             Exit::Difference,
-                            format!("ledger {sequence} is of another history than the printed one"),
+                            format!("ledger {sequence} is of another history than the printed one{}", self.advice()),
                         );
                     }
                     has_anchor = true;
@@ -349,7 +361,8 @@ impl Printer<'_> {
         {
             let before = sequence - 1;
             let message = format!(
-                "ledger {sequence} is of another history: it follows the hash {found}, but the printed ledger {before} has the hash {known}"
+                "ledger {sequence} is of another history: it follows the hash {found}, but the printed ledger {before} has the hash {known}{}",
+                self.advice()
             );
             return Err(Failure { message, exit: Exit::Difference }.into());
         }

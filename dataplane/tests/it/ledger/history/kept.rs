@@ -17,7 +17,7 @@ use crate::support::ledger::command::printed;
 use crate::support::wait::until;
 
 /// Ledgers of a history that began at this close time. Each is a real ledger with another header (Stellar-ledger.x).
-pub(super) fn chain(site: &Site, began: u64, sequences: RangeInclusive<u32>) -> Vec<(u32, Vec<u8>)> {
+pub fn chain(site: &Site, began: u64, sequences: RangeInclusive<u32>) -> Vec<(u32, Vec<u8>)> {
     let mut meta = site.meta(HISTORY, 3);
     let hash = if meta[7] == 0 { 8 } else { 20 };
     let header = hash + 32;
@@ -35,7 +35,7 @@ pub(super) fn chain(site: &Site, began: u64, sequences: RangeInclusive<u32>) -> 
     all.filter(|(sequence, _)| sequences.contains(sequence)).collect()
 }
 
-pub(super) fn stream(ledgers: &[(u32, Vec<u8>)]) -> Vec<u8> {
+pub fn stream(ledgers: &[(u32, Vec<u8>)]) -> Vec<u8> {
     ledgers.iter().flat_map(|(_, meta)| framed(meta)).collect()
 }
 
@@ -224,7 +224,7 @@ fn a_standing_reset_deletes_only_for_a_ledger_that_breaks_the_history() {
     damage(&site, 13);
     assert_eq!(after(&stream(&chain(&site, 0, 14..=14))), (10, 14), "damage is no gap of the source");
     assert_eq!(after(&stream(&chain(&site, 1_000, 2..=3))), (2, 3), "a test network that begins again");
-    assert_eq!(after(&stream(&chain(&site, 1_000, 6..=7))), (6, 7), "a gap");
+    assert_eq!(after(&stream(&chain(&site, 1_000, 6..=7))), (2, 7), "a gap proves nothing");
     let pubnet = framed(&fs::read(site.stellar.join(PUBNET)).expect("real data"));
     assert_eq!(after(&pubnet), (46_154_623, 46_154_623));
     site.cat(&site.stream(2..=5), &["--reset", "--network-passphrase", NETWORK]).end(0);

@@ -4,7 +4,7 @@
 mod disk;
 mod failures;
 mod gaps;
-mod kept;
+pub(super) mod kept;
 mod node;
 mod rebuilds;
 mod restarts;

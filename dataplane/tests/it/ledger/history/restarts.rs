@@ -147,9 +147,26 @@ fn reset_replaces_another_history_and_keeps_the_same() {
     site.assert_stored("data", &[(2, 21)]);
     site.follow_history(OTHER);
     site.set(&[("tip", "24")]);
+    // Ledger 22 contradicts only the last stored one.
+    let log = site.pipe(&["--reset"]).end(4);
+    assert!(log.contains("take-back data 21") && log.contains("needs `sluice ledger reset`"), "{log}");
+    site.assert_stored("data", &[(2, 21)]);
+
+    site.set(&[("lcl", "19")]);
     site.pipe(&["--reset"]).reach(24).stop(0);
-    assert_eq!(site.reader("data").bounds(), (22, 24));
-    assert!(site.run_id() != run && site.reader("data").record(21).is_none());
+    assert_eq!(site.reader("data").bounds(), (20, 24));
+    assert!(site.run_id() != run && site.reader("data").record(19).is_none());
+}
+
+#[test]
+fn reset_keeps_the_ledgers_before_a_gap() {
+    let Some(site) = Site::with_ledgers() else { return };
+    let log = site.cat(&site.stream(22..=23), &["--reset"]).end(0);
+    assert!(log.contains("a gap proves no other history"), "{log}");
+
+    fs::write(site.path("later"), site.stream(26..=27)).expect("written");
+    site.serve(&["--source=file", "--file-dir=later", "--renumber=false", "--start-ledger=26", "--reset"]).end(0);
+    site.assert_stored("data", &[(2, 20), (22, 23), (26, 27)]);
 }
 
 #[test]

@@ -181,7 +181,7 @@ fn a_relay_names_it() {
     assert!(relay.control("/healthz", ADVICE).starts_with("HTTP/1.1 503"));
     assert_named(&relay.stop(0));
     assert_named(&site.serve(&["--source", "follow", "--upstream", &right, "--reset"]).end(4));
-    has(&site.serve(&["--source", "follow", "--upstream", &next]).end(4), "ledger 40 may be wrong");
+    has(&site.serve(&["--source", "follow", "--upstream", &next, "--reset"]).end(4), "ledger 40 may be wrong");
     sluice(&site, 0, &TAKE_BACK);
     site.serve(&["--source", "follow", "--upstream", &right]).reach(45).stop(0);
     assert_repaired(&site);
@@ -204,6 +204,11 @@ fn a_subscriber_names_its_wrong_file() {
     follow(0, &right, "40", "45");
     import(&site, 0, "files", &[]);
     assert_repaired(&site);
+
+    sluice(&site, 0, &["ledger", "events", &wrong, "--start=35", "--end=40", "--cursor=cursor"]);
+    for source in [right.as_str(), "data", "next"] {
+        has(&sluice(&site, 1, &["ledger", "events", source, "--cursor=cursor"]), "continue with --start 40");
+    }
     damaged.stop(0);
     healthy.stop(0);
 }

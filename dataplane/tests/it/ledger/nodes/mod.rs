@@ -1,5 +1,6 @@
 //! Several nodes behind one stream. The real program runs with a stand-in for stellar-core, which writes real ledgers.
 
+mod balancer;
 mod follow;
 mod links;
 mod relay;

@@ -3,6 +3,7 @@
 mod copies;
 mod events;
 mod index;
+mod proxies;
 mod rpc;
 mod transport;
 
@@ -51,7 +52,11 @@ struct Client(BufReader<TcpStream>);
 
 impl Client {
     fn of(server: &Server) -> Client {
-        let stream = TcpStream::connect(address(server)).expect("it listens");
+        Client::at(&address(server))
+    }
+
+    fn at(address: &str) -> Client {
+        let stream = TcpStream::connect(address).expect("it listens");
         stream.set_read_timeout(Some(Duration::from_secs(120))).expect("set");
         Client(BufReader::new(stream))
     }

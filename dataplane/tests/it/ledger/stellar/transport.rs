@@ -1,25 +1,17 @@
 //! HTTP and the objects of JSON-RPC 2.0, with their limits.
 
 use std::fs;
-use std::io::{BufReader, Read};
-use std::os::fd::AsRawFd;
+use std::io::Read;
 use std::process::Command;
+use std::time::Duration;
 
-use nix::sys::socket::{self, AddressFamily, SockFlag, SockType, SockaddrIn};
 use serde_json::{Value, json};
 
 use super::{Client, RPC, address, imported, loaded};
 use crate::support::command::text;
-use crate::support::wait::until;
+use crate::support::wait::{together, until};
 
 const HEALTH: &str = r#"{"jsonrpc":"2.0","id":1,"method":"getHealth"}"#;
-
-fn of_another_address(server: &str) -> Client {
-    let socket = socket::socket(AddressFamily::Inet, SockType::Stream, SockFlag::SOCK_CLOEXEC, None).expect("a socket");
-    socket::bind(socket.as_raw_fd(), &SockaddrIn::new(127, 0, 0, 2, 0)).expect("bound");
-    socket::connect(socket.as_raw_fd(), &server.parse::<SockaddrIn>().expect("an address")).expect("it listens");
-    Client(BufReader::new(socket.into()))
-}
 
 #[test]
 fn ids_come_back_unchanged_and_wrong_calls_get_the_errors_of_jrpc2() {
@@ -122,21 +114,19 @@ fn a_client_that_reads_nothing_holds_one_place_and_one_ledger() {
     assert!(slow.head().starts_with("HTTP/1.1 200 "));
     slow.bytes(40 << 20);
     assert!(resident_kib() < before + (24 << 10), "{before} KiB, then {}", resident_kib());
-    let asked = || {
-        let mut other = Client::of(&server);
-        other.ask(&HEALTH.replace("Health", "LatestLedger"));
-        other.answer()
-    };
-    let (head, body) = asked();
-    assert!(
-        head.starts_with("HTTP/1.1 503 ") && head.contains("Retry-After: 1") && body.contains("clients_max"),
-        "{head}{body}"
-    );
-    Client::of(&server).reach(10_048, 10_053);
+
+    // More clients wait than there are connections, and other calls still get their answers.
+    let mut waiting = Vec::new();
+    for _ in 0..100 {
+        let mut client = Client::of(&server);
+        client.ask(&HEALTH.replace("Health", "LatestLedger"));
+        waiting.push(client);
+    }
+    assert_eq!(Client::of(&server).call("getHealth", Value::Null)["latestLedger"], 10_053);
     server.follow(0, 10_052, 10_053);
-    assert_eq!(of_another_address(&address(&server)).page(10_053), (10_053, 10_053));
     drop(slow);
-    until("the place is free", || asked().0.starts_with("HTTP/1.1 200 ").then_some(()));
+    together(waiting, |mut client| assert!(client.head().starts_with("HTTP/1.1 200 ")));
+
     // More silent connections than the server has room for.
     let _silent: Vec<Client> = (0..70).map(|_| Client::of(&server)).collect();
     Client::of(&server).reach(10_048, 10_053);
@@ -181,19 +171,55 @@ fn slow_readers_get_only_a_part_of_the_memory() {
     let Some(site) = loaded("10048") else { return };
     let server = site.serve(&[&RPC[..], &["--rpc-memory-max", "64MiB"]].concat());
     let page = r#"{"jsonrpc":"2.0","id":1,"method":"getLedgers","params":{"startLedger":10048}}"#;
-    let admitted = || {
-        let mut slow = Client::of(&server);
-        slow.ask(&format!("[{HEALTH},{}]", [page; 99].join(",")));
-        let head = slow.head();
-        assert!(head.contains(" 200 ") || head.contains(" 503 ") && slow.line().contains("memory_max"), "{head}");
-        head.contains(" 200 ").then_some(slow)
+    let mut slow: Vec<Client> = (0..12).map(|_| Client::of(&server)).collect();
+    slow.iter_mut().for_each(|client| client.ask(&format!("[{HEALTH},{}]", [page; 99].join(","))));
+    let has_begun = |client: &&Client| {
+        client.0.get_ref().set_read_timeout(Some(Duration::from_millis(100))).expect("set");
+        client.0.get_ref().peek(&mut [0]).is_ok()
     };
-    let slow: Vec<Client> = std::iter::from_fn(admitted).collect();
-    assert!((4..12).contains(&slow.len()), "{}", slow.len());
+    until("some answers begin", || (slow.iter().filter(has_begun).count() >= 4).then_some(()));
     assert_eq!(Client::of(&server).call("getLatestLedger", Value::Null)["sequence"], 10_048);
-    assert_eq!(of_another_address(&address(&server)).page(10_048), (10_048, 10_048));
-    drop(slow);
-    until("the memory is free", admitted);
+    assert!(slow.iter().filter(has_begun).count() < 12);
+
+    // Each client that leaves makes room for a waiting one.
+    together(slow, |mut client| {
+        until("its turn", || has_begun(&&client).then_some(()));
+        assert!(client.head().contains(" 200 "));
+    });
+}
+
+#[test]
+fn a_promised_connection_stays_open_among_many_pollers() {
+    let Some(site) = imported() else { return };
+    let server = site.serve(&RPC);
+    let poll = |mut client: Client| {
+        client.ask(HEALTH);
+        client.answer().0.contains("Keep-Alive").then_some(client)
+    };
+    let kept: Vec<Client> = (0..140).filter_map(|_| poll(Client::of(&server))).collect();
+    assert_eq!(kept.len(), 64);
+
+    // Silent clients replace only each other.
+    let _silent: Vec<Client> = (0..70).map(|_| Client::of(&server)).collect();
+    poll(Client::of(&server));
+    kept.into_iter().for_each(|client| drop(poll(client)));
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_stop_completes_an_answer_with_a_short_page() {
+    let Some(site) = loaded("10063") else { return };
+    let server = site.serve(&RPC);
+    let mut client = Client::of(&server);
+    client.ask(r#"{"jsonrpc":"2.0","id":1,"method":"getLedgers","params":{"startLedger":10048}}"#);
+    client.0.get_ref().peek(&mut [0]).expect("the answer begins");
+    server.terminate();
+    until("the listener closes", || std::net::TcpStream::connect(address(&server)).err());
+
+    let answer: Value = serde_json::from_str(&client.answer().1).expect("complete JSON");
+    let count = answer["result"]["ledgers"].as_array().expect("a page").len();
+    assert!(count < 16 && answer["result"]["cursor"] == (10_047 + count).to_string().as_str(), "{count}");
+    server.end(0);
 }
 
 #[test]

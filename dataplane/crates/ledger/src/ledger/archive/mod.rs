@@ -606,6 +606,11 @@ impl Archive {
     pub fn read_counters(&self) -> ReadCounters {
         self.reads.counters()
     }
+
+    /// Whether subscribers hold so many read frames that other replays may soon have to wait.
+    pub(crate) fn lacks_read_memory(&self) -> bool {
+        self.reads.outside() >= reads::OUTSIDE_BYTES_MAX / 4 * 3
+    }
 }
 
 /// Deletes all ledgers of a directory that no process writes, and marks its node for a rebuild. Returns the number of segments. Blocks.

@@ -177,7 +177,8 @@ impl Reads {
         self.outside() >= self.shrink_bytes && self.holders.holds(waiter)
     }
 
-    fn outside(&self) -> u64 {
+    /// Bytes of frames that are being sent.
+    pub fn outside(&self) -> u64 {
         self.pool.outside()
     }
 

@@ -259,14 +259,6 @@ impl Connection {
         self.reader.message()
     }
 
-    /// Sends a ping, unless other output is waiting.
-    pub(crate) fn ping(&mut self) {
-        if self.state == State::Streaming && self.out.is_empty() {
-            let key = self.next_mask();
-            websocket::write_control(ControlKind::Ping, &[], Some(key), &mut self.out);
-        }
-    }
-
     /// Ends the connection. The last output is a close, if the upgrade is complete.
     pub(crate) fn close(&mut self, code: u16, reason: &str) {
         if self.state == State::Streaming {

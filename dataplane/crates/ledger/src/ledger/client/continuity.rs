@@ -53,6 +53,8 @@ pub(crate) struct Continuity {
     joined: bool,
     /// Runs whose sample did not contradict the ledgers so far.
     checked: Vec<Option<String>>,
+    /// The run that was last asked for a sample. A load balancer can give that request to another server.
+    sampling: Option<String>,
     /// Judge each ledger, not only the first of a connection.
     pub(crate) judges_each: bool,
 }
@@ -88,15 +90,18 @@ impl Continuity {
         }
         match coming {
             None => Answered::Unknown,
-            Some(coming) if (2..wanted).contains(&coming) => Answered::Sample(coming - 1),
+            Some(coming) if (2..wanted).contains(&coming) => {
+                self.sampling.clone_from(&self.run_now);
+                Answered::Sample(coming - 1)
+            }
             Some(_) => Answered::Read,
         }
     }
 
-    /// The sample of the connection's run fits, or the server does not have it.
+    /// The sample fits, or the server does not have it.
     pub(crate) fn sampled(&mut self) {
         self.checked.truncate(CHECKED_MAX - 1);
-        self.checked.insert(0, self.run_now.clone());
+        self.checked.insert(0, self.sampling.take());
     }
 
     /// Judges a complete ledger of the connection. Returns its link for [`Continuity::accept`].

@@ -28,10 +28,6 @@ const SPIN_NS_MAX: i64 = 20_000_000;
 /// Longest wait for the server's answer to our close. No ledger is lost without it.
 const GOODBYE: Duration = Duration::from_secs(1);
 
-/// After this time without a byte the client sends a ping. Proxies close a connection that is silent for 60 s, and other servers
-/// send no pings.
-const PING_NS: i64 = 20_000_000_000;
-
 /// The settings of a follower.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FollowSettings {
@@ -139,6 +135,8 @@ pub struct Received<'a> {
 ///
 /// The address can be a list of up to 8 servers, with commas between them. Real ledgers continue on any server whose next ledger has
 /// the hash of the last one. Generated ledgers continue only in the same run.
+///
+/// One address can be a load balancer. So after 20 s without a ledger the follower connects again, and may reach another server.
 pub struct Follower<F: FnMut(Notice<'_>) = fn(Notice<'_>)> {
     /// The server in use.
     url: Url,
@@ -150,7 +148,7 @@ pub struct Follower<F: FnMut(Notice<'_>) = fn(Notice<'_>)> {
     sockets: Vec<Socket>,
     /// When the last bytes came.
     heard_ns: i64,
-    /// When the connection was begun, or the last ping was sent.
+    /// When the connection was begun.
     spoke_ns: i64,
     /// Gets a requested ledger that does not exist yet, and the next one of the server.
     waiting: Option<fn(u32, u32)>,
@@ -407,12 +405,7 @@ impl<F: FnMut(Notice<'_>)> Follower<F> {
             socket.wake_from(line.missing())?;
         }
         let late = deadline_ns.map(time_left).transpose().map_err(|late| self.broken(late.into()))?;
-        let Ok(quiet) = time_left(self.heard_ns.max(self.spoke_ns).saturating_add(PING_NS)) else {
-            self.spoke_ns = clock::monotonic_ns();
-            (0..self.sockets.len()).for_each(|flow| self.client.line(flow).ping());
-            return Ok(Advanced::Wait);
-        };
-        let left = [late, most, Some(quiet)].into_iter().flatten().min();
+        let left = [late, most].into_iter().flatten().min();
         let sockets = self.sockets.iter().enumerate();
         let ready = poll::wait(
             sockets.map(|(flow, socket)| {

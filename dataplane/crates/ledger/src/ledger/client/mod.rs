@@ -79,10 +79,12 @@ pub struct Client {
     flows_max: usize,
     /// The first requested ledger; `None` for the newest one, until it begins.
     first: Option<u32>,
-    /// Most connections now: `flows_max`, or 1 after the parts of a ledger did not fit together.
+    /// Most connections now: `flows_max`, or 1.
     flows_now: usize,
-    /// The parts of a ledger did not fit together on the connections before.
-    mixed: bool,
+    /// Since the last ledger, a further connection was refused, or the parts of a ledger did not fit together.
+    needs_one_flow: bool,
+    /// A silent server was left. Another one may continue at its `tip`.
+    keeps_tip: bool,
     /// The run of the last verified ledger.
     run: Option<Option<String>>,
     run_now: Option<String>,
@@ -112,7 +114,8 @@ impl Client {
             merge: Merge::new(1),
             flows_max: flows.clamp(1, FLOWS_MAX),
             flows_now: 1,
-            mixed: false,
+            needs_one_flow: false,
+            keeps_tip: false,
             first: None,
             run: None,
             run_now: None,
@@ -126,7 +129,7 @@ impl Client {
         self.assembler.cut();
         self.lines.iter_mut().for_each(|line| _ = line.disconnected());
         self.merge = Merge::new(1);
-        self.flows_now = if std::mem::take(&mut self.mixed) { 1 } else { self.flows_max };
+        self.flows_now = if self.needs_one_flow { 1 } else { self.flows_max };
         // The connection before was lost before its first ledger. Request the ledger that was next then, so that none is missing.
         if let Some((_, next)) = self.tip {
             self.assembler.begin_at(next);
@@ -287,7 +290,8 @@ impl Client {
             if line.is_streaming() || !line.is_open() {
                 continue;
             }
-            line.answered()?;
+            // A load balancer gives a further connection to another server, which refuses it.
+            line.answered().inspect_err(|_| self.needs_one_flow |= flow > 0)?;
             if line.is_streaming() {
                 self.judge_run(flow)?;
             }
@@ -321,9 +325,11 @@ impl Client {
     /// Stores which ledger comes next after a request for the newest one. If the run has changed, the newest ledger is requested
     /// again.
     fn judge_tip(&mut self, now: &Option<String>) -> Result<(), ClientError> {
+        // With round robin, another request would lead back to the silent server.
+        let continues = self.keeps_tip && self.coming().is_none();
         if self.last().is_some() {
             self.tip = None;
-        } else if self.tip.as_ref().is_some_and(|(run, _)| run != now) {
+        } else if self.tip.as_ref().is_some_and(|(run, _)| run != now) && !continues {
             self.tip = None;
             self.assembler.begin_at(0);
             self.lines[0].close(close::NORMAL, close::CONSUMER_DONE);
@@ -358,6 +364,24 @@ impl Client {
     pub(crate) fn refuse(&mut self) {
         self.assembler.take_back();
         self.stop();
+    }
+
+    /// Closes the connections to a server that sends no ledger.
+    pub(crate) fn leave_silent(&mut self) {
+        self.keeps_tip = true;
+        self.stop();
+    }
+
+    /// Whether the next attempt has one connection, unlike the last one.
+    pub(crate) fn falls_back(&self) -> bool {
+        self.needs_one_flow && self.flows_now > 1
+    }
+
+    /// Takes the memory for ledgers from the client that this one replaces, and what it has learned about flows.
+    #[cfg(feature = "ledger")]
+    pub(crate) fn take_over(&mut self, before: &mut Client) {
+        self.exchange(before.exchange(Vec::new()));
+        self.needs_one_flow |= before.needs_one_flow;
     }
 
     /// The next ledger; 0 while any will do.
@@ -395,6 +419,7 @@ impl Client {
     /// As [`Client::disconnected`].
     pub fn flow_disconnected(&mut self, flow: usize) -> Result<(), ClientError> {
         let (state, refusal) = self.lines[flow].disconnected();
+        self.needs_one_flow |= flow > 0 && refusal.is_some();
         let inside = self.assembler.open();
         self.assembler.cut();
         match (state, refusal) {
@@ -432,6 +457,13 @@ impl Client {
                         {
                             Err(ClientError::FlowsApart)
                         }
+                        // The silent server was far behind, and the caller wants only the newest ledger.
+                        Err(ClientError::TooFarBehind { bounds: Some((_, latest @ 1..)), .. })
+                            if self.keeps_tip && self.tip.is_some() =>
+                        {
+                            self.tip = Some((self.run_now.clone(), latest));
+                            Err(ClientError::FlowsApart)
+                        }
                         judged => judged,
                     };
                     self.close(close::NORMAL, "");
@@ -448,6 +480,7 @@ impl Client {
                 Ok(Some(false)) => return Ok(Advanced::Message),
                 Ok(Some(true)) => {
                     self.run = Some(self.run_now.clone());
+                    (self.needs_one_flow, self.keeps_tip) = (false, false);
                     return Ok(Advanced::Ledger);
                 }
                 Err(error) => {
@@ -490,7 +523,7 @@ impl Client {
                 ),
                 Some(sequence),
             ) if self.merge.flows() > 1 => {
-                self.mixed = true;
+                self.needs_one_flow = true;
                 ClientError::Mixed { sequence, error }
             }
             (error, _) => error.into(),

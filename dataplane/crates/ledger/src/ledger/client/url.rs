@@ -33,8 +33,8 @@ pub struct UrlError {
 }
 
 impl Url {
-    /// Parses an address. The schemes are `ws`, `wss`, `http` and `https`. Without a path it is `/stream`. `start`, `end`, `flow` and
-    /// `flows` are left out, because each connection sets its own. Other parameters stay.
+    /// Parses an address. The schemes are `ws`, `wss`, `http` and `https`. An empty path, or one that ends in a slash, gets `stream`.
+    /// `start`, `end`, `flow` and `flows` are left out, because each connection sets its own. Other parameters stay.
     ///
     /// # Errors
     /// See [`UrlError`].
@@ -63,10 +63,14 @@ impl Url {
             None if tls => 443,
             None => 80,
         };
-        let path = if matches!(path, "" | "/") { "/stream" } else { path };
+        let path = match path.strip_suffix('/') {
+            Some(prefix) => format!("{prefix}/stream"),
+            None if path.is_empty() => "/stream".into(),
+            None => path.into(),
+        };
         let ours = |pair: &&str| matches!(name(pair).as_deref(), Some("start" | "end" | "flow" | "flows"));
         let kept: Vec<&str> = query.split('&').filter(|pair| !pair.is_empty() && !ours(pair)).collect();
-        Ok(Url { tls, host, port, path: path.into(), query: kept.join("&") })
+        Ok(Url { tls, host, port, path, query: kept.join("&") })
     }
 
     /// Whether the address has another parameter with this name.
@@ -145,6 +149,7 @@ mod tests {
         for (text, authority, target) in [
             ("ws://a:8462", "a:8462", "/stream?start=7&end=9"),
             ("ws://a:8462/", "a:8462", "/stream?start=7&end=9"),
+            ("ws://a/stellar/", "a", "/stellar/stream?start=7&end=9"),
             ("HTTP://a", "a", "/stream?start=7&end=9"),
             ("wss://a", "a", "/stream?start=7&end=9"),
             ("https://a:8443/x/y", "a:8443", "/x/y?start=7&end=9"),

@@ -33,7 +33,12 @@ impl<'a> Answer<'a> {
         Answer { connection, form, waiting: vec![0; LENGTH_BYTES], has_begun: false, reservation, refusal: None }
     }
 
-    /// Reserves the memory for a ledger of this size.
+    /// Whether a page should end after its current ledger, because others have waited long for its place.
+    pub(super) fn should_yield(&self) -> bool {
+        self.reservation.should_yield()
+    }
+
+    /// Waits for a place, and for the memory for a ledger of this size.
     pub(super) fn reserve(&mut self, ledger_bytes: u64, work: Work) -> Result<(), String> {
         self.reservation.cover(ledger_bytes, work).inspect_err(|text| {
             // Go shows only the status. The log has a limit for lines that repeat.
@@ -57,9 +62,8 @@ impl<'a> Answer<'a> {
 
     /// Sends the rest. Without any byte the request had only notifications.
     pub(super) fn finish(&mut self) -> io::Result<()> {
-        // A client that has its answer can ask again at once. One that does not read it keeps no other out.
+        // A client that has its answer can ask again at once.
         self.reservation.release();
-        self.connection.admitted.has_answered();
         if self.has_begun {
             self.send_waiting()?;
             return if self.form.takes_chunks { self.connection.send(b"0\r\n\r\n") } else { Ok(()) };
@@ -75,7 +79,6 @@ impl<'a> Answer<'a> {
     pub(super) fn permit(&mut self) -> io::Result<()> {
         let fields = "Access-Control-Allow-Methods: POST\r\nAccess-Control-Allow-Headers: *, Authorization\r\n\
                       Access-Control-Max-Age: 7200\r\n";
-        self.connection.admitted.has_answered();
         self.connection.send(self.head("204 No Content", fields).as_bytes())
     }
 

@@ -14,6 +14,7 @@ use stellar_xdr::LedgerCloseMeta;
 use super::answer::Answer;
 use super::budget::Work;
 use super::cache::{LedgerCache, Page, Stored, View};
+use super::drain::Drain;
 use super::{Counters, add};
 use crate::ledger::archive::format::{Bounds, network_of};
 use crate::ledger::meta_stream::chain::Hex;
@@ -106,6 +107,7 @@ pub(super) struct Methods {
     pub(super) bounds: Option<Latest<Bounds>>,
     pub(super) latency_max: Option<Duration>,
     pub(super) counters: Counters,
+    pub(super) drain: Drain,
 }
 
 impl Methods {
@@ -203,8 +205,11 @@ impl Methods {
         let unread = |what| Fault::internal(format!("error processing ledger {start}: {what}"));
         self.ledger(&mut page, start, is_json, r#""result":{"ledgers":["#, out)?.map_err(unread)?;
         // A later ledger that cannot be read ends the page. The next call then gets the error.
+        // A short page is valid, because the client continues at its cursor.
         let mut cursor = start;
         while cursor < page.last().min(view.latest.link.sequence)
+            && !self.drain.is_stopped()
+            && !out.should_yield()
             && self.ledger(&mut page, cursor + 1, is_json, ",", out)?.is_ok()
         {
             cursor += 1;

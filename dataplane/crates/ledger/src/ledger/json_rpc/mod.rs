@@ -6,13 +6,14 @@
 use std::net::{Shutdown, SocketAddr, TcpListener};
 use std::os::fd::AsFd;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::{io, thread};
 
 use self::answer::Answer;
 use self::budget::Budget;
 use self::cache::LedgerCache;
 use self::calls::Calls;
+use self::drain::Drain;
 use self::methods::Methods;
 use self::requests::{Asked, Request, Requests};
 use super::archive::Archive;
@@ -33,6 +34,7 @@ mod answer;
 mod budget;
 mod cache;
 mod calls;
+mod drain;
 mod methods;
 mod requests;
 
@@ -40,6 +42,8 @@ mod requests;
 const STACK_BYTES: usize = 8 << 20;
 /// The buffers of a connection: the largest request twice, and a chunk of the answer with and without TLS.
 const BUFFERS_BYTES: usize = 2 << 20;
+/// A request of this size waits for its turn without one of the connections' places. One call has about 150 bytes.
+const SHORT_REQUEST_BYTES: usize = 16 << 10;
 
 /// The most memory of the connections of JSON-RPC, without the ledgers of their answers.
 #[doc(hidden)]
@@ -95,7 +99,7 @@ fn add(counter: &AtomicU64, count: usize) {
     counter.fetch_add(count as u64, Ordering::Relaxed);
 }
 
-/// A running server. It accepts clients until it is dropped.
+/// A running server. It accepts clients until it is stopped or dropped.
 pub(crate) struct RpcServer {
     address: SocketAddr,
     listener: Arc<TcpListener>,
@@ -107,7 +111,6 @@ struct Served {
     methods: Methods,
     access: Access,
     budget: Budget,
-    is_stopped: AtomicBool,
 }
 
 impl RpcServer {
@@ -130,9 +133,10 @@ impl RpcServer {
             bounds: reload.bounds.clone(),
             latency_max: config.rpc.latency_max(!config.serves_only_stored_ledgers()),
             counters: Counters::default(),
+            drain: Drain::default(),
         };
         let (access, budget) = (reload.access(), Budget::new(clients_max, config.rpc.memory_max.0));
-        let served = Arc::new(Served { methods, access, budget, is_stopped: AtomicBool::new(false) });
+        let served = Arc::new(Served { methods, access, budget });
         let server = RpcServer { address, listener: listener.clone(), served: served.clone() };
         let cpus = cpu::allowed();
         let accepting = background::spawn("sluice-rpc", move || {
@@ -158,13 +162,25 @@ impl RpcView for RpcServer {
         status["address"] = self.address.to_string().into();
         status
     }
+
+    fn stop(&self) {
+        self.served.methods.drain.stop();
+        // On Linux a shutdown ends the `accept` of another thread.
+        tcp::shutdown(self.listener.as_fd(), Shutdown::Both);
+    }
+
+    fn is_idle(&self) -> bool {
+        self.served.methods.drain.is_idle()
+    }
+
+    fn answers(&self) -> usize {
+        self.served.methods.drain.answers()
+    }
 }
 
 impl Drop for RpcServer {
     fn drop(&mut self) {
-        // The flag carries no data. On Linux a shutdown ends the `accept` of another thread.
-        self.served.is_stopped.store(true, Ordering::Relaxed);
-        tcp::shutdown(self.listener.as_fd(), Shutdown::Both);
+        self.stop();
     }
 }
 
@@ -182,12 +198,16 @@ impl Service for Served {
     }
 
     fn is_stopped(&self) -> bool {
-        self.is_stopped.load(Ordering::Relaxed)
+        self.methods.drain.is_stopped()
     }
 
     fn serve(&self, mut connection: BlockingConnection) -> io::Result<()> {
         let mut requests = Requests::new(self.access.tokens.clone());
+        let drain = &self.methods.drain;
+        drain.expect_request();
+
         while let Some(request) = requests.next(&mut connection)? {
+            let _running = drain.begin_answer();
             let answered = match request {
                 Ok(request) => self.answer(request, &mut connection)?,
                 Err(refusal) => Err(refusal),
@@ -197,8 +217,9 @@ impl Service for Served {
                 answer::refuse(&mut connection, refusal)?;
             }
             if !matches!(answered, Ok(true)) {
-                break;
+                return connection.end();
             }
+            drain.expect_request();
         }
         connection.end()
     }
@@ -206,8 +227,11 @@ impl Service for Served {
 
 impl Served {
     /// Answers one request. Returns whether the connection stays open, or why the request is refused.
-    fn answer(&self, request: Request, connection: &mut BlockingConnection) -> io::Result<Result<bool, Refusal>> {
-        let reservation = self.budget.reservation(connection.admitted.stream().peer_addr()?.ip());
+    fn answer(&self, mut request: Request, connection: &mut BlockingConnection) -> io::Result<Result<bool, Refusal>> {
+        // Go does not repeat a POST whose idle connection was closed. So `Keep-Alive` is promised only if it can be kept.
+        request.form.stays_open &= connection.admitted.may_stay() && !self.is_stopped();
+
+        let reservation = self.budget.reservation();
         match request.asked {
             Asked::Health { has_body } => {
                 let (status, json) = match self.methods.health() {
@@ -218,6 +242,7 @@ impl Served {
             }
             Asked::Options => Answer::new(connection, request.form, reservation).permit()?,
             Asked::Calls(body) => {
+                let _aside = (body.len() <= SHORT_REQUEST_BYTES).then(|| connection.admitted.set_aside());
                 let mut answer = Answer::new(connection, request.form, reservation);
                 Calls::parse(&body).answer(&self.methods, &mut answer)?;
                 if let Some(refusal) = answer.refusal.take() {

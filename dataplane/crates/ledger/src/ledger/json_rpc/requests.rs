@@ -33,18 +33,23 @@ pub(super) enum Asked {
 pub(super) struct Requests {
     tokens: Option<Tokens>,
     reader: RequestReader,
+    /// Only before its first request can a new client replace this one. Later it relies on `Keep-Alive`.
+    has_asked: bool,
 }
 
 impl Requests {
     pub(super) fn new(tokens: Option<Tokens>) -> Requests {
-        Requests { tokens, reader: RequestReader::default() }
+        Requests { tokens, reader: RequestReader::default(), has_asked: false }
     }
 
     /// The next request, or why it is refused. `None`: a new client has replaced this one.
     pub(super) fn next(&mut self, connection: &mut BlockingConnection) -> io::Result<Option<Result<Request, Refusal>>> {
         self.reader.wait(connection)?;
         match self.read(connection) {
-            Ok(request) => Ok(connection.admitted.has_asked().then_some(Ok(request))),
+            Ok(request) => {
+                self.has_asked = self.has_asked || connection.admitted.has_asked();
+                Ok(self.has_asked.then_some(Ok(request)))
+            }
             Err(RequestError::Refused(refusal)) => Ok(Some(Err(refusal))),
             Err(RequestError::Broken(error)) => Err(error),
         }

@@ -15,7 +15,7 @@ use super::intake::Intake;
 use crate::ledger::archive::history::History;
 use crate::ledger::archive::{ARCHIVE_TAGS, Archive, ArchivePort};
 use crate::ledger::backlog::{WriteProgress, full_bytes};
-use crate::ledger::counters::{FanoutCounter, FanoutMetricsWriter};
+use crate::ledger::counters::{FanoutCounter, FanoutMetricsWriter, RpcView};
 use crate::ledger::encode::item::SourceEvent;
 use crate::ledger::encode::load::SubscriberLoad;
 use crate::ledger::encode::message::Encoded;
@@ -95,6 +95,7 @@ pub struct FanoutWorker {
     progress: WriteProgress,
     draining: bool,
     connections: Option<Connections>,
+    rpc: Option<Arc<dyn RpcView>>,
     /// The encoder that has the next message.
     awaited: Option<usize>,
     /// When the source's last item came.
@@ -154,6 +155,7 @@ impl FanoutWorker {
             survey: false,
             draining: false,
             connections: None,
+            rpc: None,
             awaited: None,
             begun: false,
             held: None,
@@ -169,6 +171,12 @@ impl FanoutWorker {
     /// Sets END's timestamp when all chunks have come from the encoders, as remote-core-poc does. For comparisons with it.
     pub fn stamping_drained(mut self) -> FanoutWorker {
         self.stamps_drained = true;
+        self
+    }
+
+    /// Its stop also stops this server, and waits for its answers.
+    pub(in crate::ledger) fn with_rpc(mut self, rpc: Option<Arc<dyn RpcView>>) -> FanoutWorker {
+        self.rpc = rpc;
         self
     }
 
@@ -369,7 +377,7 @@ impl Worker for FanoutWorker {
         let base = turn.user_data(0);
         let Some(connections) = &mut self.connections else { return work };
         let mut cx = Context { ring: turn.ring, base, ledgers: &mut self.ledgers, run: &self.parts.run, now: turn.now };
-        connections.check_times(&mut cx);
+        connections.check_times(&mut cx, || self.archive.as_ref().is_some_and(Archive::lacks_read_memory));
         self.bound_backlog();
         // Reading a header takes some 100 µs. It waits for a pause, but not for ever.
         if self.archive.is_none() || turn.now == self.pause_ns {
@@ -417,6 +425,9 @@ impl Worker for FanoutWorker {
     fn stop(&mut self, turn: &mut Turn<'_>) {
         self.stopping = Some(turn.now);
         self.ledgers.drain();
+        if let Some(rpc) = &self.rpc {
+            rpc.stop();
+        }
         let base = turn.user_data(0);
         let Some(connections) = &mut self.connections else { return };
         let mut cx = Context { ring: turn.ring, base, ledgers: &mut self.ledgers, run: &self.parts.run, now: turn.now };
@@ -425,10 +436,15 @@ impl Worker for FanoutWorker {
     }
 
     fn drained(&self) -> bool {
-        self.stopping.is_some_and(|since| self.is_wound_up(since))
+        let Some(since) = self.stopping else { return false };
+        let has_answered = self.rpc.as_ref().is_none_or(|rpc| rpc.is_idle());
+        self.is_wound_up(since) && (has_answered || self.now - since > self.parts.settings.drain_ns)
     }
 
     fn finish(&mut self) {
+        if let Some(answers @ 1..) = self.rpc.take().map(|rpc| rpc.answers()) {
+            crate::log::warn!(answers, "the stop cuts JSON-RPC answers that were not read in time: raise drain");
+        }
         if let Some(connections) = &mut self.connections {
             connections.end_all();
         }

@@ -12,6 +12,10 @@ use crate::ledger::meta_stream::chain::{Hex, Link, OtherHistory, Suspect};
 use crate::ledger::ranges::Ranges;
 use crate::wire::ledger::{Begin, End};
 
+/// For the log of a server with `reset = true`.
+pub(crate) const GAP_IS_NO_RESET: &str = "reset deletes nothing, because a gap proves no other history; if the network was reset, \
+                                          stop the server and run `sluice ledger reset`";
+
 /// See the module's description.
 pub(crate) struct Intake {
     history: History,
@@ -172,10 +176,15 @@ pub(crate) fn refusal(why: impl std::fmt::Display) -> String {
 /// The message for a ledger that contradicts a stored one.
 pub(crate) fn contradiction(other: &OtherHistory, suspect: Option<Suspect>, data_dir: &Path) -> String {
     match suspect {
-        Some(suspect) if suspect.is_alone() => format!("{other}; nothing is deleted; {}", suspect.advice(data_dir)),
-        Some(suspect) => format!("{}; but {}", refusal(other), suspect.advice(data_dir)),
+        Some(suspect) => format!("{other}; nothing is deleted; {}", repair_of(suspect, data_dir)),
         None => refusal(other),
     }
+}
+
+/// What the operator can do about a last ledger that may be wrong.
+pub(crate) fn repair_of(suspect: Suspect, data_dir: &Path) -> String {
+    let otherwise = if suspect.is_alone() { "" } else { "; a network that was reset needs `sluice ledger reset`" };
+    format!("{}{otherwise}", suspect.advice(data_dir))
 }
 
 /// The message for a ledger without a valid header after real ones.

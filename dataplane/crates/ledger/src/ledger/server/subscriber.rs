@@ -23,8 +23,9 @@ use crate::wire::{http, websocket};
 
 pub use super::cursor::{Cursor, NextMessage};
 
-/// Longest time in which a client takes no byte: the protocol's limit. A client that takes a few bytes stays connected.
-pub const WRITE_NS_MAX: i64 = 10_000_000_000;
+/// Longest time in which a client takes no byte. A proxy holds megabytes, and reads again only when much of them has left. So a
+/// subscriber behind it can seem frozen for minutes while it reads steadily.
+pub const WRITE_NS_MAX: i64 = 600 * NANOS_PER_SECOND;
 /// Longest time from a new connection to its complete request. A request is one packet, and a round trip takes under a
 /// second.
 pub const REQUEST_NS_MAX: i64 = 10_000_000_000;

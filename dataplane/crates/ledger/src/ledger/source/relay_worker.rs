@@ -114,15 +114,15 @@ pub struct RelayWorker {
     in_use: usize,
     continuity: Continuity,
     detour: Option<Detour>,
-    /// An upstream has another version of only the last ledger. That is no reason for a reset.
-    has_two_versions: bool,
+    /// An upstream contradicts only the last ledger. That is no reason for a reset.
+    has_suspect: bool,
     /// The messages of the open ledger that wait for its verdict: its END, or all of them.
     withheld: Vec<SourceEvent>,
     /// The upstream has not shown yet that it has the same history. So its first ledger is withheld completely.
     withholds: bool,
     /// When to ask an upstream that has no ledger yet again.
     ask_again: Option<i64>,
-    /// The current connection is such a question.
+    /// The current connection is such a question, or replaces a silent one.
     asks_again: bool,
     /// The pause after the connections are closed.
     wait_ns: i64,
@@ -551,7 +551,8 @@ impl Worker for RelayWorker {
                 let dialing = self.connections.iter().map(|connection| connection.since + dial + 1);
                 let leaving = self.stopping.map(|since| since + FINISH_NS_MAX + 1);
                 let check = self.choice.are_several().then_some(self.now + CHECK_NS);
-                dialing.chain(leaving).chain(check).chain(self.ask_again).filter(|&at| at > self.now).min()
+                let others = [leaving, check, self.ask_again, Some(self.choice.silent_at(self.message_ns))];
+                dialing.chain(others.into_iter().flatten()).filter(|&at| at > self.now).min()
             }
             Phase::Ended => None,
         }

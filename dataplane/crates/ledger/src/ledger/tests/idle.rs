@@ -93,10 +93,8 @@ fn an_idle_subscriber_gets_a_ping() {
         connection.on_bytes(&pong, &ledgers, SERVER, round * PING_NS);
         assert!(connection.is_subscriber());
     }
-    // A server without pings gets one from the client.
-    client.line(0).ping();
-    let ping = client.output().to_vec();
-    assert_eq!((ping[0], ping.len()), (0x89, 6));
+    // A client's ping, with a mask of zeros (RFC 6455, 5.2).
+    let ping = [0x89, 0x80, 0, 0, 0, 0];
     connection.on_bytes(&ping, &ledgers, SERVER, 4 * PING_NS);
     assert!(matches!(connection.poll(&mut ledgers, 4 * PING_NS), Step::Bytes(pong) if pong == [0x8a, 0]));
 }

@@ -19,10 +19,9 @@ pub struct Rpc {
     /// The address and port for JSON-RPC; ":8000" is every address. Without a source of real ledgers, only the stored ones are served.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub listen: Option<Listen>,
-    /// The most clients that read ledgers at the same time. Above this limit, 16 more are accepted from addresses that have no reading
-    /// client yet.
+    /// The most clients that read ledgers at the same time. Further clients wait for their turn.
     pub clients_max: u32,
-    /// The most memory for the ledgers of all running answers. A request that needs more gets the status 503.
+    /// The most memory for the ledgers of all running answers. A request waits until its part is free.
     pub memory_max: Bytes,
     /// getHealth fails while the latest ledger is older than this; "0s": never. The default is 30s, or no limit for a server without a
     /// source.

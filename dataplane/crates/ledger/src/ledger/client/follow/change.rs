@@ -10,7 +10,7 @@ use crate::ledger::client::query::Range;
 use crate::ledger::client::socket::tls::ClientTls;
 use crate::ledger::client::socket::{nanos, time_left};
 use crate::ledger::client::upstreams::watch::Watch;
-use crate::ledger::client::upstreams::{CHECK_NS, Outrun, Progress, Trouble, Upstreams};
+use crate::ledger::client::upstreams::{CHECK_NS, Outrun, Progress, SILENCE, Trouble, Upstreams};
 use crate::ledger::client::url::Url;
 use crate::ledger::client::{Client, ClientError, token};
 use crate::sys::{clock, random};
@@ -18,7 +18,7 @@ use crate::sys::{clock, random};
 /// A wait between two connections notices a cancel after this time at the latest.
 const CANCEL_CHECK: Duration = Duration::from_millis(20);
 
-/// Longest pause between the bytes of stored ledgers. A server gives its client as long.
+/// Longest pause between the bytes of stored ledgers.
 const STORED_NS_MAX: i64 = 10_000_000_000;
 
 /// Why a connection ends.
@@ -27,6 +27,8 @@ pub(super) enum Stop {
     Done,
     /// The same server gets another request at once.
     Again,
+    /// The same, because it sends no ledger.
+    Silent,
     Outrun(Outrun),
     Foreign(Foreign),
     Error(FollowError),
@@ -64,6 +66,8 @@ pub(super) struct Servers {
     heard_ns: i64,
     /// See [`Answered::Unknown`].
     ask_again_ns: Option<i64>,
+    /// The connection replaces a silent one, so it is no news.
+    is_repeated: bool,
     /// The hashes of the error that ended the follower.
     #[cfg_attr(not(feature = "cli"), allow(dead_code))]
     foreign: Option<Foreign>,
@@ -86,6 +90,7 @@ impl Servers {
             parked: None,
             heard_ns: 0,
             ask_again_ns: None,
+            is_repeated: false,
             foreign: None,
             one_round: false,
             only_stored: false,
@@ -157,7 +162,7 @@ impl<F: FnMut(Notice<'_>)> Follower<F> {
         }
     }
 
-    /// The server has accepted the request. Returns whether the connection is for the stream, and not for a sample.
+    /// The server has accepted the request. Returns whether to report the connection: it is for the stream, and is not repeated.
     pub(super) fn greet(&mut self) -> Result<bool, Stop> {
         self.servers.choice.answered();
         let answered = self.continuity.answered(self.client.run(), self.client.wanted(), self.client.coming());
@@ -178,6 +183,9 @@ impl<F: FnMut(Notice<'_>)> Follower<F> {
                 self.servers.parked = Some(std::mem::replace(&mut self.client, sampler));
                 return Ok(false);
             }
+        }
+        if std::mem::take(&mut self.servers.is_repeated) {
+            return Ok(false);
         }
         if let Some(report) = self.servers.connected {
             report(&self.url, self.client.run());
@@ -210,22 +218,33 @@ impl<F: FnMut(Notice<'_>)> Follower<F> {
     /// No received bytes wait. Checks whether another server is better, and returns the time until the next check.
     pub(super) fn check_server(&mut self) -> Result<Option<Duration>, Stop> {
         let servers = &mut self.servers;
-        if !servers.choice.are_several() && servers.ask_again_ns.is_none() && !servers.only_stored {
-            return Ok(None);
-        }
         let (now, open) = (clock::monotonic_ns(), self.client.open().is_some());
         if open {
             (servers.heard_ns, servers.ask_again_ns) = (self.heard_ns, None);
         }
         let wanted = servers.parked.as_ref().unwrap_or(&self.client).wanted();
         let progress = Progress { wanted, open, heard_ns: servers.heard_ns };
+        // Before the answer, `dial_timeout` is the limit.
+        let silent_at = self.client.is_streaming().then(|| servers.choice.silent_at(servers.heard_ns));
+
         let stop = match servers.choice.is_outrun(progress, now, |server| servers.watch.stored(server)) {
             Some(outrun) => Stop::Outrun(outrun),
             None if servers.only_stored && now - self.heard_ns.max(self.spoke_ns) > STORED_NS_MAX => {
                 Stop::Error(FollowError::Connect { url: self.url.to_string(), source: ErrorKind::TimedOut.into() })
             }
-            None if servers.ask_again_ns.is_some_and(|at| now >= at) => Stop::Again,
-            None => return Ok(Some(Duration::from_nanos(CHECK_NS.unsigned_abs()))),
+            None if servers.ask_again_ns.is_some_and(|at| now >= at) => {
+                servers.is_repeated = true;
+                Stop::Again
+            }
+            None if silent_at.is_some_and(|at| now >= at) => {
+                self.client.leave_silent();
+                return Err(Stop::Silent);
+            }
+            None => {
+                let check_at = (servers.choice.are_several() || servers.only_stored).then_some(now + CHECK_NS);
+                let next = [check_at, servers.ask_again_ns, silent_at].into_iter().flatten().min();
+                return Ok(next.map(|at| Duration::from_nanos((at - now).unsigned_abs())));
+            }
         };
         self.client.stop();
         Err(stop)
@@ -252,6 +271,13 @@ impl<F: FnMut(Notice<'_>)> Follower<F> {
             Stop::Done if self.client.is_complete() => self.done = true,
             _ if self.cancel.is_asked() => return Err(FollowError::Cancelled),
             Stop::Again => {}
+            Stop::Silent => {
+                // The connection has worked, so the time of `retry_for` begins again.
+                (self.down_since_ns, self.servers.is_repeated) = (None, true);
+                if self.servers.choice.note_silence() {
+                    self.wait(&other(ErrorKind::TimedOut, SILENCE.into()), 0)?;
+                }
+            }
             Stop::Done => {
                 let error = other(ErrorKind::UnexpectedEof, "its source has ended".into());
                 return self.leave(Trouble::Ended, error, None, true);
@@ -280,7 +306,10 @@ impl<F: FnMut(Notice<'_>)> Follower<F> {
                 let wait_ns = self.servers.choice.pause_ns(u64::from_le_bytes(random::bytes()?));
                 return if self.is_too_late() { Err(error) } else { self.wait(&error, wait_ns) };
             }
-            FollowError::Stream { source, .. } => Trouble::of(source),
+            FollowError::Stream { source: ClientError::Refused { .. }, .. } if self.client.falls_back() => {
+                return self.wait(&io::Error::other(format!("{error}; using one connection")).into(), 0);
+            }
+            FollowError::Stream { source, .. } => self.servers.choice.trouble_of(source),
             FollowError::Connect { .. } => Trouble::Lost,
             FollowError::Tls { .. } => Trouble::Failed,
             _ => return Err(error),
@@ -296,6 +325,7 @@ impl<F: FnMut(Notice<'_>)> Follower<F> {
         foreign: Option<Foreign>,
         is_end: bool,
     ) -> Result<(), FollowError> {
+        self.servers.is_repeated = false;
         let server = self.servers.choice.current();
         let left = self.servers.choice.leave(trouble, clock::monotonic_ns(), u64::from_le_bytes(random::bytes()?));
         let is_over = left.is_hopeless || self.servers.one_round && self.servers.choice.is_round_over();

@@ -18,8 +18,10 @@ pub(crate) const CHECK_NS: i64 = SECOND_NS / 5;
 const PATIENCE_NS: i64 = SECOND_NS;
 /// The patience doubles with each change that brings no ledger, up to this time. So a slow network still completes a ledger.
 const PATIENCE_NS_MAX: i64 = 8 * SECOND_NS;
-/// Time without a message after which an upstream without a known state is tried: four ledgers at one every 5 s.
+/// Time without a message after which a server without a known state is tried: four ledgers at one every 5 s.
 const BLIND_NS: i64 = 20 * SECOND_NS;
+/// For the log, at [`Upstreams::silent_at`].
+pub(crate) const SILENCE: &str = "it has sent no ledger for 20 s, and another server may have the same address";
 /// Longest pause between two attempts if there are several upstreams. One of them should work at any time.
 const WAIT_NS_MAX: i64 = SECOND_NS;
 /// Pause before an upstream that cannot continue the stream is asked again.
@@ -64,17 +66,6 @@ pub(crate) enum Trouble {
 }
 
 impl Trouble {
-    /// The trouble that an error of the stream shows.
-    pub(crate) fn of(error: &ClientError) -> Trouble {
-        match error {
-            ClientError::TooFarBehind { bounds: Some((oldest, _)), .. } => Trouble::Lacks(*oldest),
-            ClientError::Truncated(_) => Trouble::Ended,
-            ClientError::RunChanged { .. } => Trouble::OtherRun,
-            error if error.is_retryable() => Trouble::Lost,
-            _ => Trouble::Failed,
-        }
-    }
-
     /// Whether another connection to the same upstream would end in the same way.
     pub(crate) fn is_final(self) -> bool {
         !matches!(self, Trouble::Lost | Trouble::Silent | Trouble::Behind)
@@ -131,6 +122,8 @@ struct Known {
     tried: bool,
     /// It has answered since it was left.
     answered: bool,
+    /// It has accepted the stream once, so its address is right.
+    is_right: bool,
 }
 
 impl Known {
@@ -171,6 +164,8 @@ pub(crate) struct Upstreams {
     current: usize,
     /// When the attempt with the current one began.
     began_ns: i64,
+    /// The silence since the last ledger is logged.
+    has_told_silence: bool,
     lead: Option<Lead>,
     lag: Lag,
     /// The upstream that [`Upstreams::is_outrun`] has chosen.
@@ -188,6 +183,7 @@ impl Upstreams {
             known: vec![Known::default(); count],
             current: 0,
             began_ns: 0,
+            has_told_silence: false,
             lead: None,
             lag: Lag::new(),
             chosen: None,
@@ -230,6 +226,32 @@ impl Upstreams {
     /// The current upstream has accepted the request.
     pub(crate) fn answered(&mut self) {
         self.known[self.current].answered = true;
+        self.known[self.current].is_right = true;
+    }
+
+    /// The trouble that an error of the current upstream shows.
+    pub(crate) fn trouble_of(&self, error: &ClientError) -> Trouble {
+        match error {
+            ClientError::TooFarBehind { bounds: Some((oldest, _)), .. } => Trouble::Lacks(*oldest),
+            ClientError::Truncated(_) => Trouble::Ended,
+            ClientError::RunChanged { .. } => Trouble::OtherRun,
+            // A proxy can answer anything while it has no server. Traefik answers 404.
+            ClientError::Refused { status, .. } if *status != 401 && self.known[self.current].is_right => Trouble::Lost,
+            error if error.is_retryable() => Trouble::Lost,
+            _ => Trouble::Failed,
+        }
+    }
+
+    /// When to replace an accepted connection that has brought no part of a ledger since `heard_ns`. The address may be that of a load
+    /// balancer, which has a better server.
+    pub(crate) fn silent_at(&self, heard_ns: i64) -> i64 {
+        heard_ns.max(self.began_ns) + BLIND_NS
+    }
+
+    /// A silent connection is replaced. Returns whether it is the first one since the last ledger.
+    pub(crate) fn note_silence(&mut self) -> bool {
+        self.backoff.reset();
+        !std::mem::replace(&mut self.has_told_silence, true)
     }
 
     /// A ledger has continued the stream, or the stream begins again.
@@ -237,6 +259,7 @@ impl Upstreams {
         self.known.iter_mut().for_each(|known| known.tried = false);
         self.known[self.current].left = None;
         (self.patience_ns, self.stuck_ns) = (PATIENCE_NS, None);
+        self.has_told_silence = false;
         self.backoff.reset();
     }
 
@@ -252,7 +275,7 @@ impl Upstreams {
         // A server ends with its source, so it cannot be reached afterwards.
         let has_ended = trouble == Trouble::Lost && !known.answered && matches!(known.left, Some((Trouble::Ended, _)));
         let trouble = if has_ended { Trouble::Ended } else { trouble };
-        *known = Known { left: Some((trouble, now)), tried: true, answered: false };
+        *known = Known { left: Some((trouble, now)), tried: true, answered: false, ..*known };
         match trouble {
             Trouble::Lacks(_) | Trouble::OtherRun => _ = self.stuck_ns.get_or_insert(now),
             Trouble::Silent => self.patience_ns = (2 * self.patience_ns).min(PATIENCE_NS_MAX),

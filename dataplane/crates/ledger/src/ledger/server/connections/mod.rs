@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use handshakes::Handshakes;
 use peer::{ArchiveRead, Peer, Stage};
+use stalled::Stalled;
 use waiting::WaitIndex;
 
 use super::buffer::{LedgerBuffer, StoredLedger};
@@ -29,6 +30,7 @@ mod link_rate;
 mod peer;
 pub(crate) mod secure;
 mod send;
+mod stalled;
 mod stored;
 mod times;
 mod waiting;
@@ -105,6 +107,7 @@ pub(crate) struct Connections {
     /// How many ledgers each subscriber is behind, while they are sorted.
     lags: Vec<u64>,
     slow: SlowClients,
+    stalled: Stalled,
     pub(crate) counters: FanoutCounters,
 }
 
@@ -142,6 +145,7 @@ impl Connections {
             next_id: seed,
             lags: Vec::new(),
             slow: SlowClients::new(slow),
+            stalled: Stalled::default(),
             counters: FanoutCounters::default(),
         }
     }

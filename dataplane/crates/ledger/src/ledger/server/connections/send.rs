@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::peer::{ArchiveRead, Stage};
 
-use super::times::ACK_CHECKS;
+use super::times::ack_check_ns;
 use super::{Connections, Context, SEND};
 use crate::ledger::server::subscriber::Step;
 use crate::sys::io_uring::send_batch::{Batch, PARTS_MAX};
@@ -107,7 +107,7 @@ impl Connections {
     fn send(&mut self, cx: &mut Context<'_>, at: usize, batch: Box<Batch>) -> usize {
         let Some(peer) = self.peers[at].as_mut() else { return 0 };
         let bytes = batch.bytes();
-        peer.ack_check_ns = cx.now + self.settings.time.write_ns / ACK_CHECKS;
+        peer.ack_check_ns = cx.now + ack_check_ns(self.settings.time);
         match cx.ring.send_batch(peer.socket.as_fd(), batch, SEND_BYTES_MAX, cx.base | SEND | at as u64) {
             Ok(()) => {
                 peer.socket.sending = true;

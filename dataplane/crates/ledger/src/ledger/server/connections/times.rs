@@ -1,24 +1,29 @@
 //! Time limits of the connections, and how far behind their subscribers are.
 
+use std::net::SocketAddr;
 use std::os::fd::AsFd;
 
 use super::peer::Stage;
-
+use super::stalled::STALLED_NS;
 use super::{Connections, Context};
 use crate::ledger::server::buffer::LedgerBuffer;
+use crate::ledger::server::subscriber::TimeLimits;
 use crate::sys::net::tcp;
-use crate::units::NANOS_PER_MILLI;
+use crate::units::{NANOS_PER_MILLI, NANOS_PER_SECOND};
 
 /// How often the time limits of all connections are checked.
 const CHECK_NS: i64 = 100 * NANOS_PER_MILLI;
 /// Connections that one turn checks: a few µs.
 const CHECKS_PER_TURN: usize = 256;
-/// How many times the acknowledged bytes are checked within a write's time limit.
-pub(super) const ACK_CHECKS: i64 = 4;
+
+/// The time between two checks of the acknowledged bytes: a quarter of the shortest limit.
+pub(super) fn ack_check_ns(limits: TimeLimits) -> i64 {
+    limits.write_ns.min(STALLED_NS) / 4
+}
 
 impl Connections {
     /// Checks the time limits of some connections in each call. Starts to accept connections again if that has stopped.
-    pub(crate) fn check_times(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn check_times(&mut self, cx: &mut Context<'_>, lacks_memory: impl FnOnce() -> bool) {
         if cx.now < self.check_at {
             return;
         }
@@ -33,6 +38,7 @@ impl Connections {
         self.check_from = if end == self.peers.len() { 0 } else { end };
         if self.check_from == 0 {
             self.check_at = cx.now + CHECK_NS;
+            self.stalled.end_round(lacks_memory() || cx.ledgers.is_cut());
         }
     }
 
@@ -50,14 +56,15 @@ impl Connections {
         }
         if peer.socket.sending && cx.now >= peer.ack_check_ns {
             // With a large socket buffer and a slow client, acknowledged bytes are progress too.
-            peer.ack_check_ns = cx.now + self.settings.time.write_ns / ACK_CHECKS;
+            peer.ack_check_ns = cx.now + ack_check_ns(self.settings.time);
             let acked = tcp::delivery(peer.socket.as_fd()).ok().map(|delivery| delivery.acked_bytes);
             if peer.acked.is_some() && acked > peer.acked {
                 peer.machine.progress(false, cx.now);
             }
             peer.acked = acked;
         }
-        if peer.machine.deadline().is_some_and(|deadline| deadline <= cx.now) {
+        let must_close = peer.machine.sending_since().is_some_and(|since| self.stalled.must_close(cx.now - since));
+        if must_close || peer.machine.deadline().is_some_and(|deadline| deadline <= cx.now) {
             self.time_is_over(cx, at);
         } else if peer.is_drained() && peer.machine.ping(cx.now) {
             self.make_ready(at);
@@ -74,10 +81,16 @@ impl Connections {
             }
             return self.close(at);
         }
-        let (asks, sends) = (peer.machine.is_waiting_for_request(), peer.machine.sending_since().is_some());
+
+        let asks = peer.machine.is_waiting_for_request();
+        let stalled_since = peer.machine.sending_since().filter(|_| !asks);
+        if let Some(since) = stalled_since {
+            let (client, seconds) = (SocketAddr::from((peer.address, peer.port)), (cx.now - since) / NANOS_PER_SECOND);
+            crate::log::warn!(%client, seconds, "a subscriber was disconnected: it has read nothing");
+            self.counters.write_timeouts += 1;
+        }
         self.counters.request_timeouts += u64::from(asks);
-        self.counters.write_timeouts += u64::from(!asks && sends);
-        self.slow.ended(at, !asks && sends);
+        self.slow.ended(at, stalled_since.is_some());
         peer.machine.on_time(cx.now);
         self.cut(at);
     }

@@ -140,7 +140,7 @@ impl FanoutWorker {
         let (before, now) =
             (&self.parts.run, if parts.is_some() { run.as_str() } else { "a run without a valid name" });
         // Users alert on the first words of the second line.
-        if empty {
+        if self.ledgers.bounds() == (0, 0) {
             crate::log::info!(before, now, "following the run of the source");
         } else {
             crate::log::info!(before, now, "retention reset: the source has another run; deleted all stored ledgers");

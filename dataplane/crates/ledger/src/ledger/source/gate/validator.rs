@@ -9,7 +9,7 @@ use crate::ledger::archive::history::History;
 use crate::ledger::meta_stream::chain::{Hex, Link, OtherHistory, Suspect, Verdict};
 use crate::ledger::meta_stream::passphrase::PassphraseCheck;
 use crate::ledger::node::archives::Archives;
-use crate::ledger::server::intake::{contradiction, refusal};
+use crate::ledger::server::intake::{GAP_IS_NO_RESET, contradiction, refusal};
 
 /// Stored ledgers that are searched for a transaction, to learn their network.
 const WITNESSES_MAX: usize = 16;
@@ -155,7 +155,7 @@ impl ChainValidator {
             Ok(verdict) => verdict,
             Err(other) => {
                 let (other, suspect) = self.examine(other, candidate);
-                if !candidate.may_reset || suspect.is_some_and(Suspect::is_alone) {
+                if !candidate.may_reset || suspect.is_some() {
                     return Err(contradiction(&other, suspect, stored.history().data_dir()));
                 }
                 return self.prove(link, candidate).map(|()| Decision::Reset);
@@ -194,6 +194,9 @@ impl ChainValidator {
                 self.proof = self.passphrase.as_deref().map(PassphraseCheck::new);
                 self.prove(link, candidate)?;
                 self.compare_networks(link, candidate, stored)?;
+                if candidate.may_reset && matches!(verdict, Verdict::Gap { .. }) {
+                    crate::log::warn!("{GAP_IS_NO_RESET}");
+                }
                 Ok(Decision::Publish)
             }
         }
@@ -214,8 +217,6 @@ impl ChainValidator {
         stored: &mut impl StoredLedgers,
     ) -> bool {
         match verdict {
-            // Damage of the latest stored ledgers is no gap of the source.
-            Verdict::Gap { last, .. } if !stored.history().missing().contains(last) => true,
             // With a passphrase the answer is the same for each ledger of a stretch.
             Verdict::Older { .. } if self.passphrase.is_some() && self.skipped.is_some() => false,
             Verdict::Gap { .. } | Verdict::Older { linked: false } => {

@@ -5,13 +5,13 @@
 use super::RelayWorker;
 use super::upstream::{client, valid_run};
 use crate::ledger::client::continuity::{ASK_AGAIN_NS, Answered, Foreign};
-use crate::ledger::client::upstreams::{Outrun, Progress, Trouble};
+use crate::ledger::client::upstreams::{Outrun, Progress, SILENCE, Trouble};
 use crate::ledger::client::{Client, ClientError};
 use crate::ledger::counters::RelayCounter;
 use crate::ledger::counters::upstream::UpstreamCounter;
 use crate::ledger::encode::item::Outcome;
-use crate::ledger::meta_stream::chain::{Evidence, Suspect, Verdict};
-use crate::ledger::server::intake::refusal;
+use crate::ledger::meta_stream::chain::{Evidence, Verdict};
+use crate::ledger::server::intake::{GAP_IS_NO_RESET, refusal, repair_of};
 use crate::runtime::worker::Turn;
 use crate::sys::{clock, random};
 
@@ -107,8 +107,8 @@ impl RelayWorker {
         self.continuity.accept(link);
         self.choice.delivered();
         self.logged.clear();
-        self.has_two_versions = false;
-        (self.message_ns, self.ask_again, self.to_reset) = (turn.now, None, None);
+        self.has_suspect = false;
+        (self.message_ns, self.ask_again) = (turn.now, None);
         if let Some(detour) = self.detour.take() {
             let (relay, first, last) = (&self.parts.name, detour.client.wanted(), sequence - 1);
             crate::log::warn!(
@@ -118,7 +118,11 @@ impl RelayWorker {
                 "no upstream has the next ledgers: continuing after a gap; the stored ledgers stay"
             );
             self.parts.counters.add(RelayCounter::Gaps, 1);
+            if self.to_reset.is_some() {
+                crate::log::warn!(relay, "{GAP_IS_NO_RESET}");
+            }
         }
+        self.to_reset = None;
         self.verified();
     }
 
@@ -143,9 +147,9 @@ impl RelayWorker {
     }
 
     fn refuse_upstream(&mut self, turn: &mut Turn<'_>, Foreign { text, suspect }: Foreign) {
-        self.has_two_versions |= suspect.is_some_and(Suspect::is_alone);
+        self.has_suspect |= suspect.is_some();
         let data_dir = self.history.as_ref().map_or("DATA_DIR".as_ref(), |history| history.data_dir());
-        let advice = suspect.map(|suspect| format!("; {}", suspect.advice(data_dir))).unwrap_or_default();
+        let advice = suspect.map(|suspect| format!("; {}", repair_of(suspect, data_dir))).unwrap_or_default();
         self.leave_upstream(turn, Trouble::OtherHistory, &format!("{text}{advice}"));
     }
 
@@ -188,15 +192,12 @@ impl RelayWorker {
 
     /// Continues with another client, which gets the memory for ledgers. Returns the one before.
     pub(super) fn replace_client(&mut self, mut other: Client) -> Client {
-        other.exchange(self.client.exchange(Vec::new()));
+        other.take_over(&mut self.client);
         std::mem::replace(&mut self.client, other)
     }
 
     /// No received bytes wait. Leaves the upstream if another one is better.
     pub(super) fn check_upstream(&mut self, turn: &mut Turn<'_>) {
-        if !self.choice.are_several() && self.ask_again.is_none() {
-            return;
-        }
         let open = self.greeted && self.client.open().is_some();
         if open {
             (self.message_ns, self.ask_again) = (self.message_ns.max(self.heard_ns), None);
@@ -208,12 +209,24 @@ impl RelayWorker {
                 self.client.stop();
                 self.leave_upstream(turn, trouble, &what);
             }
-            None if self.ask_again.is_some_and(|at| turn.now >= at) => {
-                self.asks_again = true;
-                self.close(turn);
+            None if self.ask_again.is_some_and(|at| turn.now >= at) => self.repeat_request(turn),
+            None if self.greeted && turn.now >= self.choice.silent_at(self.message_ns) => {
+                if self.choice.note_silence() {
+                    crate::log::warn!(relay = self.parts.name, upstream = %self.parts.url, "{SILENCE}; connecting again");
+                }
+                self.client.leave_silent();
+                self.repeat_request(turn);
             }
             None => {}
         }
+    }
+
+    /// Replaces a connection that works. Log and metrics show no interruption.
+    fn repeat_request(&mut self, turn: &mut Turn<'_>) {
+        self.asks_again = true;
+        self.close(turn);
+        self.parts.counters.set(RelayCounter::Connected, 1);
+        self.counters.set(UpstreamCounter::InUse, self.in_use as u64 + 1);
     }
 
     /// The upstream has another run than the generated ledgers so far.
@@ -241,8 +254,12 @@ impl RelayWorker {
                 self.wait_ns = self.choice.pause_ns(random_number());
                 self.hang_up(turn);
             }
+            ClientError::Refused { .. } if self.client.falls_back() => {
+                crate::log::info!(relay = self.parts.name, upstream = %self.parts.url, "{error}; using one connection");
+                self.repeat_request(turn);
+            }
             ClientError::Truncated(_) => self.leave_upstream(turn, Trouble::Failed, &error.to_string()),
-            error => self.leave_upstream(turn, Trouble::of(error), &error.to_string()),
+            error => self.leave_upstream(turn, self.choice.trouble_of(error), &error.to_string()),
         }
     }
 
@@ -258,6 +275,7 @@ impl RelayWorker {
         }
         self.hang_up(turn);
         self.end_detour();
+        self.asks_again = false;
         self.parts.counters.add(RelayCounter::Disconnects, u64::from(trouble == Trouble::Lost));
         let upstream = &mut self.upstreams[self.choice.current()];
         upstream.left = Some(trouble);
@@ -265,9 +283,7 @@ impl RelayWorker {
             upstream.refusal = (trouble != Trouble::Ended).then(|| format!("upstream {}: {what}", upstream.url));
         }
         let left = self.choice.leave(trouble, turn.now, random_number());
-        // The operator's first ledger is never skipped.
-        let may_skip = self.joined || self.begun.is_some() || self.parts.start == 0;
-        let skip = if may_skip && self.stopping.is_none() { self.choice.break_off(turn.now) } else { None };
+        let skip = if self.stopping.is_none() { self.choice.break_off(turn.now) } else { None };
         // After a pause the upstream may have deleted its oldest ledger too.
         self.wait_ns = if skip.is_some() { 0 } else { left.wait_ns };
         let (relay, upstream, reason) = (&self.parts.name, &self.parts.url, trouble.word());
@@ -279,6 +295,11 @@ impl RelayWorker {
         }
         match skip {
             Some(Trouble::Lacks(oldest)) if self.continuity.is_real() => self.take_detour(turn, oldest, false),
+            Some(Trouble::Lacks(oldest)) if !self.joined && self.begun.is_none() => {
+                let (first, last) = (self.client.wanted(), oldest - 1);
+                crate::log::warn!(relay, "no upstream has ledgers {first} to {last}: beginning with ledger {oldest}");
+                self.begin_again(turn, oldest, self.parts.run.clone());
+            }
             Some(Trouble::Lacks(oldest)) => {
                 let requested = self.client.wanted();
                 crate::log::warn!(
@@ -315,7 +336,7 @@ impl RelayWorker {
         let why = refusals.join("; ");
         let is_foreign = self.upstreams.iter().any(|each| each.left == Some(Trouble::OtherHistory));
         match self.to_reset.take() {
-            _ if is_foreign && self.has_two_versions => self.finish(turn, Outcome::Failed, Some(why)),
+            _ if is_foreign && self.has_suspect => self.finish(turn, Outcome::Failed, Some(why)),
             Some(history) if is_foreign => {
                 crate::log::warn!(
                     relay = self.parts.name,

@@ -95,7 +95,7 @@ impl RelayWorker {
             in_use: 0,
             continuity,
             detour: None,
-            has_two_versions: false,
+            has_suspect: false,
             withheld: Vec::new(),
             withholds: false,
             ask_again: None,

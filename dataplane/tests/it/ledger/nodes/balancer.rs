@@ -1,0 +1,131 @@
+//! One address with several servers behind it, and no health check.
+
+use std::io::{self, Read, Write};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::thread;
+use std::time::Duration;
+
+use super::History::First;
+use super::{Site, address, url};
+use crate::support::ledger::command::command;
+
+/// Gives each connection to the next server. If that one is down, it answers 404, as Traefik does without a route.
+fn round_robin(servers: &[SocketAddr]) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let (address, servers) = (listener.local_addr().expect("bound"), servers.to_vec());
+    let copy = |mut from: &TcpStream, mut to: &TcpStream| {
+        let _ = io::copy(&mut from, &mut to);
+        let _ = to.shutdown(Shutdown::Write);
+    };
+    let pass = move |mut near: TcpStream, server: SocketAddr| {
+        let Ok(far) = TcpStream::connect(server) else {
+            let _ = near.read(&mut [0; 4096]);
+            let _ = near.write_all(b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n");
+            return;
+        };
+        thread::scope(|scope| {
+            scope.spawn(|| copy(&near, &far));
+            copy(&far, &near);
+        });
+    };
+    thread::spawn(move || {
+        for (near, server) in listener.incoming().flatten().zip(servers.into_iter().cycle()) {
+            thread::spawn(move || pass(near, server));
+        }
+    });
+    address
+}
+
+#[test]
+#[ignore = "slow"]
+fn clients_leave_a_stalled_server_and_log_a_quiet_one_once() {
+    let Some(site) = Site::new() else { return };
+    let [stalled, live] = ["a", "b"].map(|name| site.server(name, address(), First, (2, 5)));
+    let both = || [round_robin(&[stalled.address, live.address])];
+    let follow =
+        |servers: &[SocketAddr], start| site.follow(servers, &[start, "--end=9", "--retry-for=0s", "--stdout-framed"]);
+    let (from_2, from_tip) = (follow(&both(), "--start=2"), follow(&both(), "--start=0"));
+    let quiet = follow(&[stalled.address], "--start=2");
+    let relay = site.relay(&both(), &["--start-ledger=2"]);
+    from_tip.logs(&["connected"]);
+    live.order("tip", 9);
+
+    assert_eq!(from_2.ends(0).ledgers(), site.expected(First, 2, 9));
+    assert_eq!(from_tip.ends(0).ledgers(), site.expected(First, 6, 9));
+    relay.has(2, 9);
+
+    quiet.logs(&["no ledger for 20 s"]);
+    stalled.order("tip", 9);
+    assert_eq!(quiet.ends(0).log().lines().count(), 2, "one connection, and the silence");
+}
+
+#[test]
+fn several_flows_fall_back_to_one() {
+    let Some(site) = Site::new() else { return };
+    let servers = ["a", "b"].map(|name| site.server(name, address(), First, (2, 9)));
+    let both = || [round_robin(&[servers[0].address, servers[1].address])];
+    let follower = site.follow(&both(), &["--start=2", "--flows=4", "--retry-for=0s", "--stdout-framed"]);
+    let relay = site.relay(&both(), &["--start-ledger=2", "--upstream-flows=4"]);
+    follower.logs(&["409", "using one connection"]);
+    relay.process.logs(&["409", "using one connection"]);
+
+    servers.iter().for_each(|server| server.order("tip", 12));
+    follower.prints(11);
+    assert_eq!(follower.ledgers(), site.expected(First, 2, 12));
+    relay.has(2, 12);
+    assert!(!relay.stop().contains("deleted"));
+}
+
+#[test]
+fn status_404_ends_only_a_client_that_never_had_the_stream() {
+    let Some(site) = Site::new() else { return };
+    let server = site.server("a", address(), First, (2, 5));
+    let (at, front) = (server.address, [round_robin(&[server.address])]);
+    let follower = site.follow(&front, &["--start=2", "--end=9", "--stdout-framed"]);
+    let impatient = site.follow(&front, &["--start=2", "--retry-for=1s", "--stdout-framed"]);
+    let relay = site.relay(&front, &["--start-ledger=2"]);
+    [&follower, &impatient].iter().for_each(|client| client.prints(4));
+    relay.reaches(5);
+
+    server.stop();
+    [&follower, &relay.process].iter().for_each(|client| client.logs(&["404"]));
+    impatient.ends(4);
+    site.follow(&front, &[]).ends(2);
+
+    let _server = site.server("a", at, First, (6, 9));
+    assert_eq!(follower.ends(0).ledgers(), site.expected(First, 2, 9));
+    relay.has(2, 9);
+}
+
+#[test]
+fn a_new_relay_takes_the_history_that_exists() {
+    let Some(site) = Site::new() else { return };
+    let server = site.server("a", address(), First, (6, 9));
+    let relay = site.relay(&[server.address], &["--start-ledger=2"]);
+    relay.has(6, 9);
+    relay.process.logs(&["no upstream has ledgers 2 to 5"]);
+    site.follow(&[relay.address], &["--start=2"]).ends(1);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_subscriber_may_read_nothing_for_longer_than_10_s() {
+    let Some(site) = Site::new() else { return };
+    let at = address();
+    let mut serve = site.serve("a", at);
+    serve.args(["--synthetic-size=32MiB", "--synthetic-interval=1h"]);
+    let server = super::Server { process: site.spawn("a", serve), address: at, node: site.path("") };
+    server.reaches(1);
+
+    // A proxy whose buffers are full.
+    let proxy = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let front = url(proxy.local_addr().expect("bound"));
+    let follower = site.spawn("follow", command(&["follow", &front, "--start=1", "--end=1", "--retry-for=0s"]));
+    let (mut near, mut far) = (proxy.accept().expect("a client").0, TcpStream::connect(at).expect("it listens"));
+    let (mut from, mut to) = (near.try_clone().expect("a copy"), far.try_clone().expect("a copy"));
+    thread::spawn(move || io::copy(&mut from, &mut to));
+    thread::sleep(Duration::from_secs(14));
+    let _ = io::copy(&mut far, &mut near);
+    let _ = near.shutdown(Shutdown::Write);
+    follower.ends(0);
+}
