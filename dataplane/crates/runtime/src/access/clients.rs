@@ -127,15 +127,6 @@ impl Admitted {
         self.connections.closed.notify_one();
         Aside(Arc::clone(&self.connections))
     }
-
-    /// The answer needs no more work. Until the next request a new client can replace this one.
-    #[cfg(feature = "appliance")]
-    #[doc(hidden)]
-    pub fn has_answered(&mut self) {
-        let mut open = locked(&self.connections.state);
-        (self.number, open.admitted) = (open.admitted, open.admitted + 1);
-        open.silent.insert(self.number, (Arc::clone(&self.stream), clock::monotonic_ns()));
-    }
 }
 
 struct Aside(Arc<Connections>);

@@ -1,0 +1,38 @@
+"""The habits of a strategy: a backtest on a repaired store, a deadline, and the question whether it is live."""
+
+from __future__ import annotations
+
+from support import Case, caught, lossy, run, store_of, wait_until
+
+import sluice
+
+ALL = list(range(1, 301))
+
+
+class Strategy(Case):
+    """One reader for the backtest and for production."""
+
+    def test_only_the_order_of_arrival_warns_of_a_repair(self) -> None:
+        """A history reader has the repaired messages in their place."""
+        store = self.copy(lossy())
+        run("store", "repair", store, "--from", store_of("1..300"))
+        self.assertEqual([message.sequence for message in sluice.feed(store=store, start="oldest")], ALL)
+
+        with caught() as found:
+            arrived = [message.sequence for message in sluice.store(store).query()]
+        self.assertEqual(sorted(arrived), ALL)
+        self.assertEqual([warning.category for warning in found], [sluice.AmbiguousWarning])
+        self.assertIn("message 101 has come after later ones", str(found[0].message))
+
+    def test_a_reader_without_its_ring_says_so_and_is_not_live(self) -> None:
+        """A deadline that has passed does not wait."""
+        with self.assertWarnsRegex(sluice.AmbiguousWarning, self.ring.name):
+            feed = sluice.feed(self.ring, store=store_of("1..300"), start="oldest")
+        with feed:
+            self.assertFalse(feed.is_live)
+            self.assertGreaterEqual(feed.lag, len(ALL))
+
+        self.play(store_of("1..300"), "--rate", "10")
+        with sluice.feed(self.ring, start="oldest") as feed:
+            self.assertTrue(feed.is_live)
+            wait_until(lambda: feed.read(timeout=-0.5) is None)
