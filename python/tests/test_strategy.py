@@ -15,7 +15,7 @@ class Strategy(Case):
     def test_only_the_order_of_arrival_warns_of_a_repair(self) -> None:
         """A history reader has the repaired messages in their place."""
         store = self.copy(lossy())
-        run("store", "repair", store, "--from", store_of("1..300"))
+        run("store", "repair", store, store_of("1..300"))
         self.assertEqual([message.sequence for message in sluice.feed(store=store, start="oldest")], ALL)
 
         with caught() as found:

@@ -353,7 +353,7 @@ fn c_readers_refuse_what_they_cannot_read() {
     let cases: [(&str, Vec<u8>, &str); 11] = [
         ("records", with(offset::VERSION, &[3]), "-4 FILE: format version 3, but this reader knows version 2"),
         ("records", with(offset::ELEMENT_SIZE, &[56]), "-6 FILE: slots of 56 bytes, but this record needs 64"),
-        ("records", with(offset::SCHEMA_SIG, &[1; 8]), "-7 FILE: records of another type: signature 0x101010101010101"),
+        ("records", with(offset::SCHEMA_SIG, &[1; 8]), "-7 FILE: records of another type than [u64; 7] of 56 bytes"),
         ("bodies", good.clone(), "-5 FILE: the records have no bodies: open the ring with sluice_open"),
         ("records", with(offset::FLAGS, &[0x21]), "-5 FILE: rings with several producers are not supported"),
         ("records", with(offset::CAPACITY, &[7]), "-8 FILE: the header is damaged"),

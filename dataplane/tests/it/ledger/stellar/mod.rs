@@ -67,7 +67,7 @@ impl Client {
 
     fn ask(&mut self, body: &str) {
         self.send(&format!(
-            "POST / HTTP/1.1\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
+            "POST / HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
             body.len()
         ));
     }
@@ -91,10 +91,11 @@ impl Client {
     /// The head and the body of the next answer.
     fn answer(&mut self) -> (String, String) {
         let (head, mut body) = (self.head(), String::new());
-        if let Some((_, rest)) = head.split_once("Content-Length: ") {
+        let fields = head.to_ascii_lowercase();
+        if let Some((_, rest)) = fields.split_once("content-length: ") {
             body = self.bytes(rest.lines().next().expect("a value").parse().expect("a number"));
         }
-        while head.contains("Transfer-Encoding: chunked") {
+        while fields.contains("transfer-encoding: chunked") {
             let count = usize::from_str_radix(self.line().trim(), 16).expect("a length");
             body += &self.bytes(count);
             assert_eq!(self.line(), "\r\n");
