@@ -62,6 +62,33 @@ fn a_restarted_mirror_copies_a_new_ring_from_its_beginning_or_counts_it() {
     }
 }
 
+#[test]
+fn the_end_that_a_stopped_mirror_has_missed_is_a_gap_in_its_old_copy() {
+    together(["latest", "oldest"], |from| {
+        let (ring, copy, bind) = (Shm::new("source"), Shm::new("copy"), tcp_address());
+        let mut source = Source::create(&ring, CAPACITY, 1);
+        source.push(10, 0);
+        let _server = serve(&ring, &bind, &[]);
+        let mirrored = mirror(&bind, &copy, "oldest", &["--json"]);
+        await_head(&copy, 10);
+        let old_copy = RawReader::open(&copy, false).expect("a ring");
+        mirrored.terminate_json();
+
+        source.push(5, 0);
+        drop(source);
+        let mut source = Source::create(&ring, CAPACITY, 2);
+        source.push(3, 0);
+        // Another mirror shows when the server has left the old ring.
+        let other = Shm::new("other");
+        let _other = mirror(&bind, &other, "oldest", &[]);
+        await_head(&other, 3);
+
+        let mirrored = mirror(&bind, &copy, from, &["--json"]);
+        await_head(&copy, 3);
+        assert_eq!((old_copy.head(), mirrored.terminate_json()["gap_records"].as_u64()), (15, Some(5)), "{from}");
+    });
+}
+
 /// Pauses of 10, 20, 40 and 80 ms end before one of 2.5 s does. Those from 500 ms on would take 5.5 s.
 #[test]
 fn the_first_new_connections_come_soon() {

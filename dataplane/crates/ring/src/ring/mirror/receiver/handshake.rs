@@ -138,8 +138,9 @@ impl<H: MirrorHost> Receiver<H> {
         // none.
         let asked = matches!(self.settings.start, Start::Oldest | Start::Sequence(_)) && !self.begun;
         let has_more = asked && resume.is_some() && first < self.host.oldest();
-        if let Some(file) = resume.filter(|file| !self.begun && !asked && !same_history(file)) {
-            self.end_history_of_file(&file);
+        let continues_file = !self.begun && !matches!(self.settings.start, Start::Sequence(_));
+        if let Some(file) = resume.filter(|file| continues_file && !same_history(file)) {
+            self.end_history_of_file(&file, now);
         }
         match resume {
             Some(point) if same_history(&point) && same_layout(&point.geometry, &geometry) && !has_more => {
@@ -189,7 +190,12 @@ impl<H: MirrorHost> Receiver<H> {
         Ok(())
     }
 
-    fn adopt(&mut self, geometry: &Geometry, point: &ResumePoint, incarnation: u64) -> Result<(), CloseReason> {
+    pub(super) fn adopt(
+        &mut self,
+        geometry: &Geometry,
+        point: &ResumePoint,
+        incarnation: u64,
+    ) -> Result<(), CloseReason> {
         if self.ring.is_none() {
             let ring = self.host.open(geometry, point.next, incarnation, OpenMode::Adopt);
             self.ring = Some(ring.map_err(|OpenFailed| CloseReason::RingFailed)?);

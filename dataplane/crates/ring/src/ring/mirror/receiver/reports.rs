@@ -138,12 +138,22 @@ impl<H: MirrorHost> Receiver<H> {
     }
 
     /// An earlier process has left a copy. If its ring has ended at this source meanwhile, the mirror continues as if it had waited.
-    pub(super) fn end_history_of_file(&mut self, file: &ResumePoint) {
+    pub(super) fn end_history_of_file(&mut self, file: &ResumePoint, now: i64) {
         self.incarnation = file.incarnation;
         let Some(ended) = self.session.ended.iter().find(|ended| ended.incarnation == file.incarnation) else { return };
-        let records = (ended.last + 1).saturating_sub(file.next);
+        let last = ended.last;
         self.awaits_ring = true;
-        self.count_gap(records);
+        if last < file.next {
+            return;
+        }
+
+        // Readers that have waited in the old copy must see the gap too.
+        if self.adopt(&file.geometry, file, file.incarnation).is_ok() {
+            self.geometry = file.geometry;
+            self.end_copy(last, now);
+        } else {
+            self.count_gap(last + 1 - file.next);
+        }
     }
 
     /// A new file begins at `first`. Counts the records of the rings between the last file and this one, and this ring's first ones.
