@@ -95,7 +95,7 @@ pub fn run(args: Args) -> Outcome {
     if settings.readers > 0 {
         let (ring, readers) = (args.ring.display(), counted(settings.readers as u64, "reader"));
         eprintln!(
-            "sluice: waiting for {readers} of {ring}. C programs do not count. \"sluice ring tail\" counts only for the ring of a feed"
+            "sluice: waiting for {readers} of {ring}. C programs count only with history.h. \"sluice ring tail\" counts only for the ring of a feed"
         );
     }
     // With --flat-out, a reader that has stopped blocks the player. The ring must not stay then.

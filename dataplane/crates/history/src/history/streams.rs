@@ -202,9 +202,10 @@ impl Streams {
         newest.map(|(stream, next)| StreamPosition { key: stream.key.to_string(), next: *next }).collect()
     }
 
-    /// Whether a sequence is before all returned ones of its stream.
+    /// Whether a sequence is before all returned ones of its stream. A repaired stream begins where the caller wants it.
     pub fn is_before_first(&self, index: usize, sequence: u64) -> bool {
-        self.all[&index].first.is_none_or(|first| sequence < first)
+        let stream = &self.all[&index];
+        !stream.is_repaired && stream.first.is_none_or(|first| sequence < first)
     }
 
     /// The reader searches its place in the store. It may then read parts again that it has returned.

@@ -10,11 +10,20 @@ use crate::support::command::tied_in;
 const SECOND_RUN: Stream = Stream { key: "moldudp64/SESSION001/r1", ..FIRST_DAY };
 const THIRD_DAY: Stream = Stream { key: "moldudp64/SESSION003/r0", start_ns: START_NS + 2 * DAY_NS, content: 0 };
 
+/// A whole run that a running store takes.
+const FILLED_DAY: Stream = Stream { key: "moldudp64/SESSION001/r3", ..SECOND_DAY };
+
 /// Messages of one stream, from its beginning to its end.
 type Piece = (Stream, RangeInclusive<u64>);
 
 /// What a capture has stored, and then what a repair has added. In their place, the messages count from 1 to 9.
-const STORIES: [(&str, &[Piece], &[Piece]); 5] = [
+const STORIES: [(&str, &[Piece], &[Piece]); 7] = [
+    (
+        "day as late fills",
+        &[(FIRST_DAY, 1..=3), (Stream { key: SECOND_RUN.key, ..THIRD_DAY }, 7..=9)],
+        &[(FILLED_DAY, 4..=6)],
+    ),
+    ("morning of an open run", &[(FIRST_DAY, 4..=9)], &[(FIRST_DAY, 1..=3)]),
     ("morning", &[(FIRST_DAY, 4..=9)], &[(SECOND_RUN, 1..=3)]),
     ("stop", &[(FIRST_DAY, 1..=3), (SECOND_RUN, 7..=9)], &[(FIRST_DAY, 4..=6)]),
     ("evening", &[(FIRST_DAY, 1..=3), (SECOND_DAY, 7..=9)], &[(FIRST_DAY, 4..=6)]),
@@ -28,7 +37,16 @@ fn add(mut segment: Segment, pieces: &[Piece], source: StampSource) -> Segment {
         let (first, last) = sequences.clone().into_inner();
         segment.stream = *stream;
         segment.store.stream_begin_key(StreamId(0), stream.key);
-        segment = segment.record(RecordKind::StreamBegin, 0, (first, first), &[]).messages(first..=last).end(last);
+        segment = segment.record(RecordKind::StreamBegin, 0, (first, first), &[]);
+
+        // Below the messages of its run, a repair stores a gap and its late fills.
+        let is_below = source == StampSource::File && stream.key == FIRST_DAY.key && first == 1;
+        segment = if is_below || stream.key == FILLED_DAY.key {
+            let gap = segment.record(RecordKind::Gap, 0, (first, first), &last.to_le_bytes());
+            (first..=last).fold(gap, |segment, sequence| segment.late(sequence, sequence))
+        } else {
+            segment.messages(first..=last).end(last)
+        };
     }
     segment
 }
@@ -120,7 +138,7 @@ fn a_repair_comes_before_the_ring() {
 
 #[test]
 fn a_reader_that_has_passed_the_place_of_a_repair_warns() {
-    let (_, captured, repair) = STORIES[2];
+    let (_, captured, repair) = STORIES[4];
     let site = repaired(captured, &[], true, "");
     let mut reader = site.open(Path::new(""), Begin::Oldest, Save::OnRequest).expect("opens");
     assert_eq!(Ranges::read(&mut reader, 8), "1..3 7..8");
@@ -140,4 +158,13 @@ fn a_reader_that_has_passed_the_place_of_a_repair_warns() {
 fn a_capture_whose_clock_was_set_back_keeps_its_order() {
     let site = repaired(&[(SECOND_DAY, 1..=3), (FIRST_DAY, 4..=9)], &[], true, "");
     site.expect(NO_RING, &["--from", "oldest"], 0, "1..9");
+}
+
+#[test]
+fn a_day_without_a_session_id_comes_in_its_place() {
+    let third = Stream { key: SECOND_RUN.key, ..THIRD_DAY };
+    let second = Stream { key: "moldudp64/SESSION001/r2", ..SECOND_DAY };
+    let site = repaired(&[(FIRST_DAY, 1..=3), (third, 1..=5)], &[(second, 1..=4)], false, "");
+    site.expect(NO_RING, &["--from", "oldest"], 0, "1..3 1..4 1..5");
+    assert_eq!(replayed(&site), "1..3 1..4 1..5");
 }

@@ -27,10 +27,15 @@ impl<H: Host> Reader<H> {
             self.streams.continue_repaired(key, Some(*next), self.is_stored_ahead(key));
         }
 
+        let from_ns = match *begin {
+            Begin::Time(time) => Some(time),
+            Begin::Sequence(sequence) => Some(self.time_of(sequence).unwrap_or(i64::MAX)),
+            Begin::Oldest | Begin::Ring(_) | Begin::After(_) => None,
+        };
         let resumed_at = self.order.as_ref().and_then(|order| order.resumed_at);
         let places = self.store.parts.iter().map(|part| (part.path.clone(), resumed_at.unwrap_or(part.offset())));
         let name_of = |key: &str| ring_key(key).filter(|key| self.is_ours(key));
-        let Some(mut runs) = RepairedRuns::open(&self.store.path, &Vec::from_iter(places), name_of)? else {
+        let Some(mut runs) = RepairedRuns::open(&self.store.path, &Vec::from_iter(places), from_ns, name_of)? else {
             return Ok(());
         };
         if runs.streams().len() > STREAMS_MAX {
@@ -40,15 +45,10 @@ impl<H: Host> Reader<H> {
             return Ok(());
         }
 
-        let from_ns = match *begin {
-            Begin::Time(time) => Some(time),
-            Begin::Sequence(sequence) => Some(self.time_of(sequence).unwrap_or(i64::MAX)),
-            Begin::Oldest | Begin::Ring(_) | Begin::After(_) => None,
-        };
         for (key, is_passed) in Vec::from_iter(runs.streams().map(|(key, is_passed)| (key.to_owned(), is_passed))) {
             let stream = self.streams.index_of(&key);
             let next = match (self.streams.next(stream), from_ns) {
-                (None, Some(from_ns)) => self.first_since(&key, from_ns)?,
+                (None, Some(from_ns)) => self.first_since(&key, from_ns, runs.last_of_prefix(&key))?,
                 (next, _) => next,
             };
             self.streams.continue_repaired(&key, next, true);
@@ -74,7 +74,7 @@ impl<H: Host> Reader<H> {
     }
 
     /// The sequence at which a stream continues after its messages before `from_ns`. `None` if it has none of them.
-    fn first_since(&mut self, key: &str, from_ns: i64) -> Result<Option<u64>, StoreError> {
+    fn first_since(&mut self, key: &str, from_ns: i64, last_of_prefix: Option<u64>) -> Result<Option<u64>, StoreError> {
         let Some((lowest, highest)) = self.store.sequences(key) else { return Ok(None) };
         let mut first = highest.saturating_add(1);
         for records in self.store.parts.iter_mut().filter_map(|part| part.records.as_mut()) {
@@ -84,6 +84,14 @@ impl<H: Host> Reader<H> {
                 (has_sequence && !fills::is_late(&found.header)).then_some(found.header.sequence)
             })?;
             first = first.min(found.unwrap_or(first));
+
+            let Some(last) = last_of_prefix else { continue };
+            records.find(Select::Sequence { stream, first: 0, last }, |found| {
+                if fills::is_late(&found.header) && found.header.capture_ns >= from_ns {
+                    first = first.min(found.header.sequence);
+                }
+                None::<()>
+            })?;
         }
         Ok((first > lowest).then_some(first))
     }
@@ -105,7 +113,11 @@ impl<H: Host> Reader<H> {
             self.body.clear();
             self.body.extend_from_slice(found.body);
             self.streams.keeps_anchor = true;
-            offer = self.offer(&Head { ring_sequence: 0, meta, record: Some(record), gap_last })?;
+            let head = Head { ring_sequence: 0, meta, record: Some(record), gap_last };
+            offer = self.offer(&head)?;
+            if matches!(offer, Offer::Given) {
+                self.check_order(&head, self.streams.message_ns());
+            }
         }
 
         if let Some(runs) = self.repaired.as_mut().filter(|_| !matches!(offer, Offer::GapFirst)) {

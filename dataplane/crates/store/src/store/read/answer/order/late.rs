@@ -13,7 +13,7 @@ use crate::store::read::query::{Next, Search};
 use crate::store::segments::scan::Damage;
 use crate::store::{FoundRecord, QueryResult, StoreError};
 use crate::wire::framing::envelope::Envelope;
-use crate::wire::tri::RangeClass;
+use crate::wire::tri::{FLAG_LATE_FILL, RangeClass};
 
 /// Memory of the blocks that were read last. Sessions whose late messages share a block then read it once.
 const CACHED_BYTES_MAX: usize = 32 << 20;
@@ -175,7 +175,13 @@ impl Late {
                 && run.is_late(location.part, record.arrival, &record.header)
                 && let (QueryResult::Record(found), envelope) = search.enveloped(Next::Record(record), true)
             {
-                let FoundRecord { arrival, header, body, stamp_source, clock_epoch, .. } = found;
+                let FoundRecord { arrival, mut header, body, stamp_source, clock_epoch, .. } = found;
+                match run.prefix.filter(|prefix| prefix.has(&header)) {
+                    Some(prefix) if prefix.gives(&header) => header.flags &= !FLAG_LATE_FILL,
+                    Some(_) => continue,
+                    None => {}
+                }
+
                 let mut bytes = Vec::with_capacity(body.len() + envelope.as_ref().map_or(0, Envelope::encoded_bytes));
                 bytes.extend_from_slice(body);
                 envelope.inspect(|envelope| envelope.encode(header.sequence, &mut bytes));
@@ -230,6 +236,8 @@ fn late_classes(run: &Run, part: usize, arrival: u64) -> &'static [RangeClass] {
     match (run.scope, run.is_overtaken(part, arrival)) {
         (Scope::Messages, true) => &[RangeClass::Late, RangeClass::Data],
         (Scope::Messages, false) => &[RangeClass::Late],
+        (Scope::Runs, true) if run.prefix.is_some() => &[RangeClass::Late, RangeClass::Data, RangeClass::Mark],
+        (Scope::Runs, false) if run.prefix.is_some() => &[RangeClass::Late, RangeClass::Mark],
         (Scope::Runs, true) => &[RangeClass::Data, RangeClass::Mark],
         (Scope::Runs, false) => &[],
     }

@@ -39,10 +39,12 @@ pub struct UsualRecord<'a> {
 }
 
 impl RepairedRuns {
-    /// `places` has the path of each part, and the arrival index of the caller's next record there. `None`: nothing is to move.
+    /// `places` has the path of each part, and the arrival index of the caller's next record there.
+    /// The caller wants nothing before `from_ns`. `None`: nothing is to move.
     pub fn open(
         store: &Path,
         places: &[(PathBuf, u64)],
+        from_ns: Option<i64>,
         name_of: impl Fn(&str) -> Option<String>,
     ) -> Result<Option<RepairedRuns>, StoreError> {
         let mut answer = Answer::open(store, &Selection::default())?;
@@ -77,6 +79,16 @@ impl RepairedRuns {
                 repaired.push((overtaken.stream, overtaken.later.arrival < from));
             }
         }
+        for (stream, run) in runs.of_stream.iter_mut().enumerate() {
+            let Some(run) = run else { continue };
+            run.prefix.take_if(|prefix| {
+                prefix.limit.arrival < unread_from[prefix.limit.part]
+                    || !prefix.is_whole && Some(prefix.limit.capture_ns) < from_ns
+            });
+            if run.prefix.is_some() && run.overtaken.is_none() {
+                repaired.push((stream, false));
+            }
+        }
         if repaired.is_empty() {
             return Ok(None);
         }
@@ -93,6 +105,11 @@ impl RepairedRuns {
 
     fn name(&self, stream: usize) -> &str {
         self.names[stream].as_deref().expect("only wanted streams are examined")
+    }
+
+    /// The last sequence of a stream's repaired beginning, if that is stored as late fills.
+    pub fn last_of_prefix(&self, name: &str) -> Option<u64> {
+        Some(self.by_name.get(name)?.prefix?.end - 1)
     }
 
     /// The caller continues a stream at this sequence.

@@ -3,9 +3,11 @@
 //! The totals of the segments show late fills. Records are read only if two runs share a segment, or seem to be out of order.
 
 mod other_sessions;
+mod prefix;
 
 use std::collections::{BTreeMap, HashMap};
 
+use self::prefix::Prefix;
 use crate::store::read::answer::Part;
 use crate::store::{QueryResult, Select, StoreError, StreamInfo, split_run, without_run};
 use crate::wire::tri::{FLAG_LATE_FILL, RangeClass, RecordHeader, RecordKind, StampSource};
@@ -15,7 +17,8 @@ use crate::wire::tri::{FLAG_LATE_FILL, RangeClass, RecordHeader, RecordKind, Sta
 pub(super) enum Scope {
     /// Late fills, and the messages of a run that were stored after a later run of its session began.
     Messages,
-    /// The messages and events of a run that were stored after a later run of any session began. Late fills stay where they are.
+    /// The messages and events of a run that were stored after a later run of any session began. Late fills stay where they are,
+    /// except those of a [`Prefix`].
     Runs,
 }
 
@@ -40,6 +43,7 @@ pub(super) struct Run {
     pub scope: Scope,
     /// Its messages behind this message of a later run are late too.
     pub overtaken: Option<Stored>,
+    pub prefix: Option<Prefix>,
     /// None of its messages above this one is stored in order.
     last_in_order: u64,
     /// The first message of the later runs that is stored in order.
@@ -57,6 +61,7 @@ impl Run {
         let moves = match self.scope {
             Scope::Messages if is_fill => return true,
             Scope::Messages => header.kind.is_data(),
+            Scope::Runs if self.prefix.is_some_and(|prefix| prefix.has(header)) => return true,
             Scope::Runs => !is_fill && !matches!(header.kind, RecordKind::Lost | RecordKind::SideState),
         };
         moves && self.is_overtaken(part, arrival)
@@ -110,7 +115,7 @@ struct Edge {
 pub(super) struct Stored {
     pub part: usize,
     pub arrival: u64,
-    capture_ns: i64,
+    pub capture_ns: i64,
     /// A repair or an import has stored it.
     is_imported: bool,
 }
@@ -126,8 +131,9 @@ struct Extent {
     /// `None` if they were not needed, or are damaged.
     first: Option<Stored>,
     last: Option<Stored>,
-    /// The first stored message of the other sessions' runs that began after its end.
+    /// The first stored message of all runs that began after its end, if it is imported.
     later_session: Option<Stored>,
+    prefix: Option<Prefix>,
 }
 
 impl Edge {
@@ -152,9 +158,9 @@ impl Edge {
 }
 
 impl Extent {
-    /// Whether it can belong before a run with a lower number. Times alone do not show it: a clock can be set back.
+    /// Whether it can belong before a run with a lower number. A live capture's times do not show it: its clock can be set back.
     fn may_precede(&self, other: &Extent) -> bool {
-        self.has_only_fills || self.highest.sequence < other.lowest.sequence
+        self.has_only_fills || self.later_session.is_some() || self.highest.sequence < other.lowest.sequence
     }
 
     /// It compares the beginnings, because the two can come from hosts with different clocks.
@@ -181,6 +187,10 @@ impl Runs {
         let mut sessions: BTreeMap<&str, Vec<Extent>> = BTreeMap::new();
         for stream in (0..streams.len()).filter(|stream| is_selected(*stream)) {
             let Some((lowest, highest)) = in_order[stream].or(fills[stream]) else { continue };
+            let prefix = match fills[stream] {
+                Some(fills) if scope == Scope::Runs => Prefix::find(fills, in_order[stream].and(Some(lowest)), parts)?,
+                _ => None,
+            };
             sessions.entry(without_run(&streams[stream].key)).or_default().push(Extent {
                 stream,
                 lowest,
@@ -190,9 +200,10 @@ impl Runs {
                 first: None,
                 last: None,
                 later_session: None,
+                prefix,
             });
         }
-        if scope == Scope::Runs && sessions.len() > 1 {
+        if scope == Scope::Runs && streams.len() > 1 {
             let of_feeds = sessions.values_mut().flatten().filter(|run| split_run(&streams[run.stream].key).is_some());
             other_sessions::find_later(&mut Vec::from_iter(of_feeds.filter(|run| !run.has_only_fills)), parts)?;
         }
@@ -221,14 +232,14 @@ impl Runs {
             if let Some((last, later)) = extent.last.zip(overtaken) {
                 self.overtaken.push(Overtaken { stream: extent.stream, last, later });
             }
-            let mut run = Run { session, rank, scope, overtaken, last_in_order: 0, next_start };
+            let mut run = Run { session, rank, scope, overtaken, prefix: extent.prefix, last_in_order: 0, next_start };
             let is_overtaken = extent.first.is_some_and(|first| run.is_overtaken(first.part, first.arrival));
             if !extent.has_only_fills && !is_overtaken {
                 run.last_in_order = extent.highest.sequence;
                 next_start = run.place(extent.lowest.sequence);
                 later.extend(extent.first.map(|first| (first.part, first)));
             }
-            has_late |= (scope == Scope::Messages && extent.has_fills) || overtaken.is_some();
+            has_late |= (scope == Scope::Messages && extent.has_fills) || overtaken.is_some() || run.prefix.is_some();
             self.of_stream[extent.stream] = Some(run);
         }
         match has_late {
