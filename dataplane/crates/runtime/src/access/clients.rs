@@ -18,6 +18,8 @@ const ASIDE_MAX: usize = 512;
 const OWN_DESCRIPTORS: usize = 8;
 /// A client has this time for its request before a new client can replace it.
 const REQUEST_NS: i64 = 250 * NANOS_PER_MILLI;
+/// The same while more than [`OTHERS_MAX`] are set aside. A new thread then waits long for a CPU.
+const BUSY_REQUEST_NS: i64 = 5 * NANOS_PER_SECOND;
 /// Pause between two log lines about replaced clients.
 const LOG_EVERY_NS: i64 = 60 * NANOS_PER_SECOND;
 /// A client waits for a permit until no answer has ended for this long.
@@ -90,7 +92,8 @@ impl Connections {
 impl Open {
     fn close_silent(&mut self) {
         let now = clock::monotonic_ns();
-        let Some(oldest) = self.silent.first_entry().filter(|oldest| now - oldest.get().1 >= REQUEST_NS) else {
+        let request_ns = if self.aside > OTHERS_MAX { BUSY_REQUEST_NS } else { REQUEST_NS };
+        let Some(oldest) = self.silent.first_entry().filter(|oldest| now - oldest.get().1 >= request_ns) else {
             return;
         };
         // Its thread wakes up, and closes it.

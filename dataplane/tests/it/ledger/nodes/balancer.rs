@@ -48,6 +48,11 @@ fn clients_leave_a_stalled_server_and_log_a_quiet_one_once() {
     let quiet = follow(&[stalled.address], "--start=2");
     let relay = site.relay(&both(), &["--start-ledger=2"]);
     from_tip.logs(&["connected"]);
+
+    // The other server has only later ledgers, or is behind.
+    let (later, behind) = (site.server("c", address(), First, (8, 9)), site.server("d", address(), First, (2, 3)));
+    let returns = follow(&[round_robin(&[stalled.address, later.address])], "--start=2");
+    let waits = follow(&[round_robin(&[stalled.address, behind.address])], "--start=0");
     live.order("tip", 9);
 
     assert_eq!(from_2.ends(0).ledgers(), site.expected(First, 2, 9));
@@ -55,7 +60,11 @@ fn clients_leave_a_stalled_server_and_log_a_quiet_one_once() {
     relay.has(2, 9);
 
     quiet.logs(&["no ledger for 20 s"]);
-    stalled.order("tip", 9);
+    returns.logs(&["too far behind"]);
+    waits.logs(&["no ledger for 20 s"]);
+    [&stalled, &behind].iter().for_each(|server| server.order("tip", 9));
+    assert_eq!(returns.ends(0).ledgers(), site.expected(First, 2, 9));
+    assert_eq!(waits.ends(0).ledgers(), site.expected(First, 6, 9));
     assert_eq!(quiet.ends(0).log().lines().count(), 2, "one connection, and the silence");
 }
 
@@ -105,6 +114,10 @@ fn a_new_relay_takes_the_history_that_exists() {
     relay.has(6, 9);
     relay.process.logs(&["no upstream has ledgers 2 to 5"]);
     site.follow(&[relay.address], &["--start=2"]).ends(1);
+    relay.stop();
+
+    let older = site.server("b", address(), First, (3, 9));
+    site.relay(&[round_robin(&[server.address, older.address])], &["--start-ledger=2"]).has(3, 9);
 }
 
 #[test]

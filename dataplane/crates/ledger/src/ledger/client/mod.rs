@@ -83,7 +83,9 @@ pub struct Client {
     flows_now: usize,
     /// Since the last ledger, a further connection was refused, or the parts of a ledger did not fit together.
     needs_one_flow: bool,
-    /// A silent server was left. Another one may continue at its `tip`.
+    /// The next connection replaces a silent one.
+    has_left_silent: bool,
+    /// This connection has replaced a silent one. Its server continues at `tip`, whatever its run.
     keeps_tip: bool,
     /// The run of the last verified ledger.
     run: Option<Option<String>>,
@@ -115,6 +117,7 @@ impl Client {
             flows_max: flows.clamp(1, FLOWS_MAX),
             flows_now: 1,
             needs_one_flow: false,
+            has_left_silent: false,
             keeps_tip: false,
             first: None,
             run: None,
@@ -129,6 +132,7 @@ impl Client {
         self.assembler.cut();
         self.lines.iter_mut().for_each(|line| _ = line.disconnected());
         self.merge = Merge::new(1);
+        self.keeps_tip = std::mem::take(&mut self.has_left_silent) || self.keeps_tip && self.falls_back();
         self.flows_now = if self.needs_one_flow { 1 } else { self.flows_max };
         // The connection before was lost before its first ledger. Request the ledger that was next then, so that none is missing.
         if let Some((_, next)) = self.tip {
@@ -325,11 +329,9 @@ impl Client {
     /// Stores which ledger comes next after a request for the newest one. If the run has changed, the newest ledger is requested
     /// again.
     fn judge_tip(&mut self, now: &Option<String>) -> Result<(), ClientError> {
-        // With round robin, another request would lead back to the silent server.
-        let continues = self.keeps_tip && self.coming().is_none();
         if self.last().is_some() {
             self.tip = None;
-        } else if self.tip.as_ref().is_some_and(|(run, _)| run != now) && !continues {
+        } else if self.tip.as_ref().is_some_and(|(run, _)| run != now) && !self.keeps_tip {
             self.tip = None;
             self.assembler.begin_at(0);
             self.lines[0].close(close::NORMAL, close::CONSUMER_DONE);
@@ -368,7 +370,7 @@ impl Client {
 
     /// Closes the connections to a server that sends no ledger.
     pub(crate) fn leave_silent(&mut self) {
-        self.keeps_tip = true;
+        self.has_left_silent = true;
         self.stop();
     }
 

@@ -124,6 +124,8 @@ pub struct RelayWorker {
     ask_again: Option<i64>,
     /// The current connection is such a question, or replaces a silent one.
     asks_again: bool,
+    /// The other run that such a connection has found while the relay is empty. It counts only if generated ledgers come.
+    found_run: Option<String>,
     /// The pause after the connections are closed.
     wait_ns: i64,
     counters: CounterWriter<UpstreamCounter>,

@@ -228,7 +228,7 @@ pub struct LedgerServe {
     #[serde(deserialize_with = "fields::path")]
     pub data_dir: PathBuf,
     /// Delete all stored ledgers if the source proves a different history or network. A gap proves none, so a reset network that has
-    /// passed the stored ledgers needs `sluice ledger reset`.
+    /// passed the stored ledgers needs the command "sluice ledger reset".
     pub reset: bool,
 
     /// The ledger at which the source starts. 0 means the source's own first ledger, or else ledger 1. With 0, a captive node continues

@@ -21,6 +21,9 @@ const CANCEL_CHECK: Duration = Duration::from_millis(20);
 /// Longest pause between the bytes of stored ledgers.
 const STORED_NS_MAX: i64 = 10_000_000_000;
 
+/// Attempts to get back to a silent server, if the others at its address cannot continue the stream.
+const RETURNS_MAX: u32 = 16;
+
 /// Why a connection ends.
 pub(super) enum Stop {
     /// The range is complete, or the server's source has ended.
@@ -68,6 +71,8 @@ pub(super) struct Servers {
     ask_again_ns: Option<i64>,
     /// The connection replaces a silent one, so it is no news.
     is_repeated: bool,
+    /// See [`RETURNS_MAX`].
+    returns_left: u32,
     /// The hashes of the error that ended the follower.
     #[cfg_attr(not(feature = "cli"), allow(dead_code))]
     foreign: Option<Foreign>,
@@ -91,6 +96,7 @@ impl Servers {
             heard_ns: 0,
             ask_again_ns: None,
             is_repeated: false,
+            returns_left: 0,
             foreign: None,
             one_round: false,
             only_stored: false,
@@ -176,6 +182,8 @@ impl<F: FnMut(Notice<'_>)> Follower<F> {
             Answered::Read => {}
             Answered::Unknown => self.servers.ask_again_ns = Some(clock::monotonic_ns() + ASK_AGAIN_NS),
             Answered::Sample(sequence) => {
+                // A server that was empty names its next ledger now. That is news.
+                self.servers.is_repeated &= self.servers.returns_left > 0;
                 let range = Range::new(sequence, Some(sequence)).expect("a ledger before another one");
                 let sampler = Client::new(range, self.settings.limits)?;
                 self.client.stop();
@@ -210,6 +218,7 @@ impl<F: FnMut(Notice<'_>)> Follower<F> {
                 self.servers.choice.delivered();
                 (self.servers.heard_ns, self.servers.ask_again_ns) = (self.heard_ns, None);
                 self.down_since_ns = None;
+                self.servers.returns_left = 0;
                 Ok(())
             }
         }
@@ -274,6 +283,7 @@ impl<F: FnMut(Notice<'_>)> Follower<F> {
             Stop::Silent => {
                 // The connection has worked, so the time of `retry_for` begins again.
                 (self.down_since_ns, self.servers.is_repeated) = (None, true);
+                self.servers.returns_left = RETURNS_MAX;
                 if self.servers.choice.note_silence() {
                     self.wait(&other(ErrorKind::TimedOut, SILENCE.into()), 0)?;
                 }
@@ -301,6 +311,14 @@ impl<F: FnMut(Notice<'_>)> Follower<F> {
 
     fn failed(&mut self, error: FollowError) -> Result<(), FollowError> {
         let trouble = match &error {
+            FollowError::Stream {
+                source: ClientError::TooFarBehind { .. } | ClientError::RunChanged { .. } | ClientError::FlowsApart,
+                ..
+            } if self.servers.returns_left > 0 => {
+                self.servers.returns_left -= 1;
+                self.servers.is_repeated = true;
+                return self.wait(&error, 0);
+            }
             // No fault of the server: the next request is another one.
             FollowError::Stream { source: ClientError::FlowsApart | ClientError::Mixed { .. }, .. } => {
                 let wait_ns = self.servers.choice.pause_ns(u64::from_le_bytes(random::bytes()?));
@@ -325,7 +343,7 @@ impl<F: FnMut(Notice<'_>)> Follower<F> {
         foreign: Option<Foreign>,
         is_end: bool,
     ) -> Result<(), FollowError> {
-        self.servers.is_repeated = false;
+        (self.servers.is_repeated, self.servers.returns_left) = (false, 0);
         let server = self.servers.choice.current();
         let left = self.servers.choice.leave(trouble, clock::monotonic_ns(), u64::from_le_bytes(random::bytes()?));
         let is_over = left.is_hopeless || self.servers.one_round && self.servers.choice.is_round_over();

@@ -158,10 +158,15 @@ impl ChainValidator {
                 if !candidate.may_reset || suspect.is_some() {
                     return Err(contradiction(&other, suspect, stored.history().data_dir()));
                 }
+                crate::log::warn!("reset is set, and {other}");
                 return self.prove(link, candidate).map(|()| Decision::Reset);
             }
         };
         if candidate.may_reset && self.breaks_history(verdict, link, candidate, stored) {
+            crate::log::warn!(
+                "reset is set, and ledger {} is of another network than the stored ledgers",
+                link.sequence
+            );
             return self.prove(link, candidate).map(|()| Decision::Reset);
         }
         if verdict != (Verdict::Older { linked: false }) {

@@ -43,11 +43,16 @@ impl RelayWorker {
             Answered::Unknown => self.ask_again = Some(turn.now + ASK_AGAIN_NS),
             Answered::Read => {}
         }
+        let is_repeated = self.asks_again;
+        self.found_run = None;
         self.show_connected(run.as_deref());
         let passes = run.is_some();
         match run {
             _ if self.continuity.is_real() => {}
             Some(run) if run != self.parts.run && self.joined => return self.other_run(turn, Some(run)),
+            Some(run) if run != self.parts.run && is_repeated && self.to_replace.is_none() => {
+                (self.found_run, self.withholds) = (Some(run), true);
+            }
             // The ledger was the next one of another upstream, and this one may never reach it.
             Some(run) if run != self.parts.run && self.parts.start == 0 && coming.is_some_and(|next| next < wanted) => {
                 self.begin_again(turn, 0, run);
@@ -102,6 +107,9 @@ impl RelayWorker {
                 history.request_reset();
             }
             self.announce(self.parts.run.clone());
+        }
+        if let Some(run) = self.found_run.take().filter(|_| link.is_none()) {
+            self.announce(run);
         }
         self.release();
         self.continuity.accept(link);

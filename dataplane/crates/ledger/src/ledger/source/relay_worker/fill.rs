@@ -26,6 +26,8 @@ const CHECKS_FIRST: u32 = 4;
 const CHECKS_MAX: u32 = 40;
 /// Longest time for a connection. The other upstreams wait meanwhile.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
+/// Connections for one request, while each server lacks all of it. A load balancer gives each to another server.
+const ATTEMPTS_MAX: u32 = 4;
 /// Most gaps of one round. The newest come first.
 const GAPS_MAX: usize = 64;
 /// Most ledgers whose headers are checked before the first of them is added: 800 KB of headers.
@@ -203,6 +205,7 @@ impl Fill {
             authorities: self.parts.authorities.clone(),
             ..FollowSettings::default()
         };
+        let mut attempts = 0;
         while let Ok(range) = Range::new(first, Some(last))
             && let Ok(mut follower) = Follower::new(&self.parts.upstreams[upstream], range, settings.clone())
         {
@@ -222,7 +225,10 @@ impl Fill {
                     Err(FollowError::Stream {
                         source: ClientError::TooFarBehind { requested, bounds: Some((next, _)) },
                         ..
-                    }) if next > requested => break next,
+                    }) if next > requested => {
+                        attempts += 1;
+                        break if next > last && attempts < ATTEMPTS_MAX { requested } else { next };
+                    }
                     Ok(None) => return Ok(()),
                     Err(error) => {
                         crate::log::debug!("missing ledgers were not fetched: {error}");

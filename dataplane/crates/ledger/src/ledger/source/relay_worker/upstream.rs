@@ -100,6 +100,7 @@ impl RelayWorker {
             withholds: false,
             ask_again: None,
             asks_again: false,
+            found_run: None,
             wait_ns: 0,
             counters: extras.counters,
             filling: extras
