@@ -255,7 +255,9 @@ def p99(values: list[float]) -> float:
     return sorted(values)[math.ceil(99 * len(values) / 100) - 1]
 
 
-def figures(early: list[Ledger], ledgers: list[Ledger], used: dict[str, float], count: int, case: str) -> dict[str, Any]:
+def figures(
+    early: list[Ledger], ledgers: list[Ledger], used: dict[str, float], count: int, case: str
+) -> dict[str, Any]:
     """The figures of a trial, and whether it is valid. The `early` ledgers came before the counters were read."""
     if not early or not ledgers:
         raise RuntimeError("the first ledger or all later ones did not arrive live")

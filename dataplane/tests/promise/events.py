@@ -10,7 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 from random import Random
 
-from host import held, in_gaps, require_none, segments
+from host import require_none, segments
 from network import FIRST, Network, span
 from sandbox import ProgramError, wait
 from server import URL, set_node

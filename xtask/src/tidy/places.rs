@@ -20,6 +20,7 @@ const TOP_LEVEL: &[&str] = &[
     "Cargo.lock",
     "LICENSE",
     "CHANGELOG.md",
+    "CMakeLists.txt",
     "rust-toolchain.toml",
     "rustfmt.toml",
     "clippy.toml",
