@@ -154,7 +154,7 @@ fn if_parts_do_not_fit_together_the_client_uses_one_connection() {
     [&begun[0], &begun[1], end].iter().for_each(|message| client.feed(message.frame()));
     let error = client.advance().expect_err("it does not fit");
     assert!(!error.is_retryable(), "{error}");
-    // After the next failure the client requests several connections again.
+    // It keeps to one connection until a ledger has come.
     client.connect(&url, None, [6; 24]);
-    assert!(String::from_utf8_lossy(client.output()).contains("flows=2"));
+    assert!(!String::from_utf8_lossy(client.output()).contains("flows="));
 }
