@@ -128,6 +128,10 @@ class Case(unittest.TestCase):
         stack.enter_context(warnings.catch_warnings())
         warnings.simplefilter("error", RuntimeWarning)
 
+    def expect_no_ring(self) -> None:
+        """Allow the warning of a feed that reads a store while its ring does not exist."""
+        warnings.filterwarnings("ignore", "there is no ring|waiting for a writer", sluice.AmbiguousWarning)
+
     def start(self, *words: str | Path) -> subprocess.Popen[str]:
         """Run the program until the end of the test."""
         pipe = subprocess.PIPE

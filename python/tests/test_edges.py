@@ -81,6 +81,7 @@ class CursorTests(EdgeCase):
             self.cursor.unlink()
 
     def test_a_reader_that_waits_for_a_played_ring_keeps_its_first_message(self) -> None:
+        self.expect_no_ring()
         with sluice.feed(self.ring, store=whole(), cursor=self.cursor, start="new", follow=True) as feed:
             self.play(whole(), "--flat-out")
             self.assertEqual(next(feed).sequence, 1)

@@ -25,6 +25,7 @@ class FeedCase(Case):
 
     def past(self, **options: bool) -> sluice.Feed:
         """Open the store as a feed with the cursor. The ring does not exist."""
+        self.expect_no_ring()
         return sluice.feed(self.ring, store=whole(), cursor=self.cursor, **options)  # type: ignore[arg-type]
 
     def saved(self) -> int:
@@ -197,6 +198,7 @@ class ValueTests(Case):
                 again(feed)
 
     def test_a_query_and_the_past_have_the_messages_of_the_live_feed(self) -> None:
+        self.expect_no_ring()
         self.play(lossy(), "--flat-out")
         kinds = ("message", "gap")
         live = [m for m in sluice.feed(self.ring, events=True) if m.kind in kinds]
@@ -236,10 +238,12 @@ class LossTests(FeedCase):
         list(feeds[-1].batches())
         self.assertEqual([(feed.gaps, feed.missing, feed.lapped) for feed in feeds], [(2, 15, 0)] * 3)
 
-    def test_a_filled_gap_does_not_warn(self) -> None:
+    def test_a_filled_gap_is_no_loss(self) -> None:
         repaired = store_of("1..100", "111..200", "1..200")
-        for messages in (sluice.store(repaired).query(), sluice.feed(store=repaired)):
-            self.assertEqual(sorted(message.sequence for message in messages), ALL[:200])
+        with caught() as found:
+            for messages in (sluice.store(repaired).query(), sluice.feed(store=repaired)):
+                self.assertEqual(sorted(message.sequence for message in messages), ALL[:200])
+        self.assertEqual([warning.category for warning in found], [sluice.AmbiguousWarning], "of the query's order")
 
     def test_a_warning_that_is_an_exception_loses_no_batch(self) -> None:
         with sluice.feed(store=lossy(), cursor=self.cursor, autosave=False) as feed:
