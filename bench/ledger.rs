@@ -381,7 +381,8 @@ fn real_metas(folder: &Path) -> Option<PathBuf> {
     let directory = folder.join("real");
     std::fs::create_dir_all(&directory).expect("a folder");
     for file in 0..REAL_FILES {
-        let from = pool.len() / REAL_FILES * file;
+        // The source would refuse a file that begins as a real ledger and has another length.
+        let from = pool.len() / (REAL_FILES + 1) * (file + 1);
         let ledger: Vec<u8> = pool[from..].iter().chain(pool.iter().cycle()).take(bytes).copied().collect();
         std::fs::write(directory.join(format!("ledger-{}.xdr", file + 1)), ledger).expect("written");
     }
