@@ -188,11 +188,11 @@ impl Source {
         }
     }
 
-    /// Silent channels, and times that only some parts still have.
-    pub fn store_warnings(&self) -> Vec<String> {
+    /// Silent channels, times that only some parts still have, and repaired messages that the reader has missed.
+    pub fn store_warnings(&self) -> &[String] {
         match self {
-            Source::Ring(_) => Vec::new(),
-            Source::Past(reader, _) => reader.reader().store_warnings().to_vec(),
+            Source::Ring(_) => &[],
+            Source::Past(reader, _) => reader.reader().store_warnings(),
         }
     }
 

@@ -1,6 +1,5 @@
 //! The reader of a feed behind its lock: takes records from the source, and counts each loss.
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
 use pyo3::prelude::*;
@@ -38,21 +37,6 @@ pub enum Step<T> {
     Nothing,
     Failed(HistoryError),
     End,
-}
-
-/// A report that comes before the next record.
-enum Report {
-    Loss(String),
-    Failed(HistoryError),
-}
-
-impl Report {
-    fn step<T>(self) -> Step<T> {
-        match self {
-            Report::Loss(text) => Step::Loss(text),
-            Report::Failed(error) => Step::Failed(error),
-        }
-    }
 }
 
 /// Records as bytes for NumPy.
@@ -112,12 +96,13 @@ pub struct State {
     /// The records that follow a report of lost ones.
     held: Option<Message>,
     held_batch: Option<Batch>,
-    /// The store's warnings, or an error that came behind the records of a batch.
-    reports: VecDeque<Report>,
+    /// An error that came behind the records of a batch.
+    error: Option<HistoryError>,
     /// The names are those of the producer before.
     has_old_names: bool,
     is_stopped: bool,
     reported_doubts: usize,
+    reported_warnings: usize,
 }
 
 impl State {
@@ -134,10 +119,11 @@ impl State {
             is_processing: false,
             held: None,
             held_batch: None,
-            reports: VecDeque::new(),
+            error: None,
             has_old_names: false,
             is_stopped: false,
             reported_doubts: 0,
+            reported_warnings: 0,
         }
     }
 
@@ -147,7 +133,6 @@ impl State {
         // Records before the start are lost only if the program has asked for them.
         let has_asked = self.opening.take().is_some_and(|opening| matches!(opening.start, StartAt::Sequence(_)));
         self.losses = Losses { lapped, reported: if has_asked { 0 } else { lapped }, ..Losses::default() };
-        self.reports.extend(source.store_warnings().into_iter().map(Report::Loss));
         self.source = Some(source);
     }
 
@@ -168,8 +153,8 @@ impl State {
         if let Some(held) = self.held.take() {
             return Ok(self.deliver(held));
         }
-        if let Some(report) = self.reports.pop_front() {
-            return Ok(report.step());
+        if let Some(report) = self.next_report() {
+            return Ok(report);
         }
         if let Some(doubts) = self.new_doubts() {
             return Ok(Step::Doubts(doubts));
@@ -216,8 +201,8 @@ impl State {
         if let Some(held) = self.held_batch.take() {
             return Ok(self.deliver_batch(held));
         }
-        if let Some(report) = self.reports.pop_front() {
-            return Ok(report.step());
+        if let Some(report) = self.next_report() {
+            return Ok(report);
         }
         if let Some(doubts) = self.new_doubts() {
             return Ok(Step::Doubts(doubts));
@@ -244,7 +229,7 @@ impl State {
                     break;
                 }
                 Err(error) => {
-                    self.reports.push_back(Report::Failed(error));
+                    self.error = Some(error);
                     break;
                 }
             };
@@ -313,6 +298,14 @@ impl State {
         let new = &self.source.as_ref()?.doubts()[self.reported_doubts..];
         self.reported_doubts += new.len();
         (!new.is_empty()).then(|| new.to_vec())
+    }
+
+    /// A new warning of the store, or an error that is due.
+    fn next_report<T>(&mut self) -> Option<Step<T>> {
+        let warnings = self.source.as_ref().map_or(&[][..], Source::store_warnings);
+        let Some(warning) = warnings.get(self.reported_warnings) else { return self.error.take().map(Step::Failed) };
+        self.reported_warnings += 1;
+        Some(Step::Loss(warning.clone()))
     }
 
     fn update_names(&mut self) {

@@ -301,6 +301,7 @@ impl CursorReader {
         }
         let Some(trail) = &mut self.trail else { return self.write() };
         if let Some(position) = trail.after(ticket).map_err(|source| failed(&file.path, source))? {
+            let position = self.reader.with_repairs(position);
             file.write(&position)?;
             self.written = Some(position);
         }

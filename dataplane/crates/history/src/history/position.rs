@@ -50,6 +50,9 @@ pub struct Position {
     /// The streams whose repaired records come before the reader reaches them in the store, also those that have ended.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) repaired: Vec<StreamPosition>,
+    /// How far the reader has returned or reported the repairs in each part.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) searched: Vec<SearchedPart>,
     /// With parts: streams that the position does not have begin at this capture time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) from_ns: Option<i64>,
@@ -87,6 +90,13 @@ impl PartPosition {
     pub fn of_empty(part: Option<usize>) -> PartPosition {
         PartPosition { part, arrival: 0, created_ns: None, at_end: true }
     }
+}
+
+/// The arrival index of a part before which a reader knows all repairs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) struct SearchedPart {
+    pub part: Option<usize>,
+    pub arrival: u64,
 }
 
 /// What a position has about the parts of a store. It stays right for all later records.

@@ -11,6 +11,7 @@ mod first_position;
 mod head;
 mod host;
 mod identity;
+mod later_repairs;
 mod live;
 mod losses;
 mod order;
@@ -26,6 +27,7 @@ use std::time::Duration;
 use self::head::Head;
 pub use self::host::Host;
 use self::identity::Check;
+use self::later_repairs::LaterRepairs;
 use self::live::Live;
 use self::order::Order;
 use self::part::{Part, Store};
@@ -116,6 +118,7 @@ pub struct Reader<H: Host> {
     surveyor: Surveyor,
     /// `None` once all repaired runs were returned.
     repaired: Option<Box<RepairedRuns>>,
+    later_repairs: LaterRepairs,
     has_warned_of_order: bool,
     /// It has reached the newest record of the ring since it was in the store.
     has_caught_up: bool,
@@ -193,6 +196,11 @@ impl<H: Host> Reader<H> {
             Some(FeedRecord::Message) => self.streams.note_digest(digest(&self.body)),
             Some(FeedRecord::StreamEnd) => self.streams.touch(meta.stream_index as usize),
             _ => {}
+        }
+        if self.later_repairs.has_pending()
+            && let Some(extent) = self.head.extent().filter(Extent::has_sequence)
+        {
+            self.pass_pending(&extent);
         }
         if let Some(from_ns) = self.from_ns.filter(|_| record != Some(FeedRecord::SideState)) {
             self.early.remove(&(meta.stream_index as usize));
@@ -334,7 +342,7 @@ impl<H: Host> Reader<H> {
 
     /// The position after the last returned record. Without parts it has version 1, which all releases read.
     pub fn position(&self) -> Option<Position> {
-        let position = self.streams.position()?;
+        let position = self.with_repairs(self.streams.position()?);
         Some(if self.has_parts() { position.in_parts(self.checkpoint(), self.streams.ended(false)) } else { position })
     }
 
@@ -350,12 +358,24 @@ impl<H: Host> Reader<H> {
 
     /// The position after the last processed record.
     pub fn confirmed(&self) -> Option<Position> {
-        match &self.inherited {
-            Some(position) => position.clone(),
-            None if !self.has_parts() => self.streams.confirmed(),
-            None if self.is_confirmed => self.position(),
-            None => Some(self.streams.confirmed()?.in_parts(self.saved_checkpoint(), self.streams.ended(true))),
-        }
+        let position = match &self.inherited {
+            Some(position) => position.clone()?,
+            None if !self.has_parts() => self.streams.confirmed()?,
+            None if self.is_confirmed => self.position()?,
+            None => self.streams.confirmed()?.in_parts(self.saved_checkpoint(), self.streams.ended(true)),
+        };
+        Some(self.with_repairs(position))
+    }
+
+    /// Adds to a position how far the reader has returned or reported the store's repairs.
+    pub(super) fn with_repairs(&self, position: Position) -> Position {
+        self.later_repairs.mark(position)
+    }
+
+    /// Whether it has warned of repaired messages that it does not return.
+    #[cfg(feature = "cli")]
+    pub(super) fn has_missed_repair(&self) -> bool {
+        self.later_repairs.has_missed
     }
 
     /// Whether the next record is in memory.

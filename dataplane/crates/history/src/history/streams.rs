@@ -169,6 +169,12 @@ impl Streams {
         self.all[&index].next
     }
 
+    /// The first sequence that this reader has returned of a stream, and the next one.
+    pub fn progress(&self, key: &str) -> (Option<u64>, Option<u64>) {
+        let stream = self.by_key.get(key).map(|index| &self.all[index]);
+        stream.map_or((None, None), |stream| (stream.first, stream.next))
+    }
+
     /// The selected streams that have not ended, with their next sequences.
     pub fn open(&self) -> impl Iterator<Item = (&str, u64)> {
         let open = self.all.values().filter(|stream| stream.wanted && !stream.ended);

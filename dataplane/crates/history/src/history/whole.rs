@@ -89,7 +89,13 @@ impl HistoryReader {
 
     /// The position before the first record, for a reader that was just opened at `begin`.
     pub(super) fn first_position(&self, begin: &Begin) -> Result<Position, RingError> {
-        self.0.first_position(begin, &self.0.ring().map(FeedFollower::cursors).unwrap_or_default())
+        let position = self.0.first_position(begin, &self.0.ring().map(FeedFollower::cursors).unwrap_or_default())?;
+        Ok(self.with_repairs(position))
+    }
+
+    /// Adds to a position how far the reader has returned or reported the store's repairs.
+    pub(super) fn with_repairs(&self, position: Position) -> Position {
+        self.0.with_repairs(position)
     }
 
     /// Waits for the next record, at most `timeout`. A gap with
@@ -219,8 +225,16 @@ impl HistoryReader {
 
     /// As [`Answer::warnings`](crate::store::Answer::warnings), for the time from the reader's beginning until it was opened.
     /// Gaps between two messages of the reader are left out: they come as records.
+    /// The reader adds a line when a repair stores messages that it does not return, because it has passed their place.
     pub fn store_warnings(&self) -> &[String] {
         &self.0.store_warnings
+    }
+
+    /// Whether it has warned of repaired messages that it does not return.
+    #[cfg(feature = "cli")]
+    #[doc(hidden)]
+    pub fn has_missed_repair(&self) -> bool {
+        self.0.has_missed_repair()
     }
 
     /// Whether it is attached to a ring.

@@ -75,6 +75,8 @@ pub use read::query::{FoundRecord, Query, QueryCost, QueryResult, Select};
 pub use read::reader::without_parts;
 #[doc(inline)]
 pub use read::reader::{Reader, StreamInfo, Wanted};
+#[doc(hidden)]
+pub use read::repair_scan::{RepairScan, RepairedRange};
 #[doc(inline)]
 pub use read::verify::{Verified, verify, verify_while};
 #[cfg(all(feature = "capture", feature = "ring"))]

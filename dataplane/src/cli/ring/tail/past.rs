@@ -67,9 +67,8 @@ fn open(args: &Args, store: &Path) -> Result<CursorReader, Ended> {
     }
 }
 
-/// Prints the arguments that are probably mistakes, and the store's warnings.
-fn warn(args: &Args, reader: &CursorReader) {
-    reader.reader().store_warnings().iter().for_each(|warning| eprintln!("sluice: warning: {warning}"));
+/// Warns of a sequence number that was probably meant as a time.
+fn warn_of_number(args: &Args, reader: &CursorReader) {
     if let First::At(StartAt::Sequence(sequence)) = args.from
         && let Ok(time) = values::time_range(&sequence.to_string())
         && let Some((earliest, latest)) = reader.reader().stored_times()
@@ -81,11 +80,23 @@ fn warn(args: &Args, reader: &CursorReader) {
     }
 }
 
-/// Prints the reader's warnings after the first `printed` ones.
-fn print_new_warnings(reader: &CursorReader, printed: &mut usize) {
-    for warning in &reader.reader().warnings()[*printed..] {
-        eprintln!("sluice: ring tail: {warning}");
-        *printed += 1;
+/// How many warnings of each kind were printed.
+#[derive(Default)]
+struct Warnings {
+    of_reader: usize,
+    of_store: usize,
+}
+
+impl Warnings {
+    fn print_new(&mut self, reader: &CursorReader) {
+        for warning in &reader.reader().warnings()[self.of_reader..] {
+            eprintln!("sluice: ring tail: {warning}");
+            self.of_reader += 1;
+        }
+        for warning in &reader.reader().store_warnings()[self.of_store..] {
+            eprintln!("sluice: warning: {warning}");
+            self.of_store += 1;
+        }
     }
 }
 
@@ -104,14 +115,16 @@ fn save(reader: &mut CursorReader, out: &mut Out<'_>) -> Result<(), Ended> {
 /// Prints the feed until its producer ends, a limit is reached or a signal comes.
 pub(super) fn feed(args: &Args, store: &Path, out: &mut Out<'_>) -> Result<(), Ended> {
     let mut reader = open(args, store)?;
-    let mut warnings = 0;
-    print_new_warnings(&reader, &mut warnings);
-    warn(args, &reader);
+    let mut warnings = Warnings::default();
+    warnings.print_new(&reader);
+    warn_of_number(args, &reader);
     let has_ring = reader.reader().has_ring();
     let interrupt = Interrupt::watch().map_err(Ended::Ring)?;
     let (mut records, mut idle_since, mut saved_at) = (0, clock::monotonic_ns(), clock::monotonic_ns());
     let (mut gaps, mut losses) = (ReturnedGaps::default(), 0);
     while args.count.is_none_or(|count| records < count) && !interrupt.came() {
+        // Before each save, because a saved position counts the warning as given.
+        warnings.print_new(&reader);
         let now = clock::monotonic_ns();
         if now - saved_at >= CURSOR_EVERY_NS {
             saved_at = now;
@@ -127,10 +140,10 @@ pub(super) fn feed(args: &Args, store: &Path, out: &mut Out<'_>) -> Result<(), E
                 if is_live {
                     out.out.flush()?;
                 }
-                print_new_warnings(&reader, &mut warnings);
                 (records, idle_since) = (records + 1, now);
             }
             Ok(Received::TimedOut) => {
+                warnings.print_new(&reader);
                 begin_save(&mut reader, out)?;
                 if is_over(args.idle, idle_since) && !reader.reader().is_behind() {
                     break;
@@ -158,8 +171,12 @@ pub(super) fn feed(args: &Args, store: &Path, out: &mut Out<'_>) -> Result<(), E
             }
         }
     }
+    warnings.print_new(&reader);
     save(&mut reader, out)?;
     let reader = reader.reader();
+    if reader.has_missed_repair() {
+        out.missing.push("repaired messages left out, as the warning says".into());
+    }
     let fills = gaps.late_fills(store, &|| interrupt.came()).map_err(|error| failed(error.into()))?;
     for (count, unit, what) in [
         (reader.not_held(), "message", "neither in the ring nor in the store"),

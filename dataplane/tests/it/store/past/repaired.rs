@@ -66,6 +66,13 @@ fn repaired(captured: &[Piece], repair: &[Piece], is_running: bool, part: &str) 
     Site { store, ..site }
 }
 
+impl Site {
+    fn repair(&self, part: &str, pieces: &[Piece]) {
+        let of_part = Site { store: self.store.join(part), ..Site::new() };
+        add(of_part.segment(FIRST_DAY), pieces, StampSource::File).close();
+    }
+}
+
 fn replayed(site: &Site) -> String {
     let ring = Shm::new("past-replay");
     let play = ["ring", "play", site.path(), ring.text(), "--flat-out", "--arena", "1MiB"];
@@ -152,6 +159,145 @@ fn a_reader_that_has_passed_the_place_of_a_repair_warns() {
     let errors = site.expect(NO_RING, &["--cursor", &site.cursor], 0, "4..6 9..9");
     assert!(errors.contains("come after newer ones"), "{errors}");
     site.expect(NO_RING, &["--cursor", &site.cursor], 0, "");
+}
+
+/// The warning for the repaired messages `range` of Monday.
+fn missed(range: &str) -> String {
+    format!("such as {range} of {MONDAY}: to get them, open a new reader")
+}
+
+#[test]
+fn a_cursor_that_has_passed_a_repaired_morning_warns_once() {
+    let (_, captured, repair) = STORIES[1];
+    for part in ["", "part-0"] {
+        let site = repaired(captured, &[], true, part);
+        site.expect(NO_RING, &["--from", "oldest", "--cursor", &site.cursor, "--count", "3"], 0, "4..5");
+        site.repair(part, repair);
+
+        let errors = site.expect(NO_RING, &["--cursor", &site.cursor], 3, "6..9");
+        assert!(errors.contains(&missed("1 to 3")), "{errors}");
+        site.expect(NO_RING, &["--cursor", &site.cursor], 0, "");
+    }
+}
+
+#[test]
+fn a_cursor_does_not_go_back_to_the_morning_of_an_ended_stream() {
+    let site = repaired(&[(FIRST_DAY, 4..=6), (SECOND_DAY, 7..=9)], &[], true, "");
+    site.expect(NO_RING, &["--from", "oldest", "--cursor", &site.cursor], 0, "4..9");
+    site.repair("", STORIES[1].2);
+
+    let (_, ranges, errors) = site.tail(NO_RING, &["--cursor", &site.cursor]);
+    assert!(ranges.is_empty() && errors.contains(&missed("1 to 3")), "{ranges}: {errors}");
+    assert_eq!(site.tail(NO_RING, &["--cursor", &site.cursor]).1, "");
+}
+
+#[test]
+fn a_reader_that_began_later_gets_no_warning_of_a_morning() {
+    for repair in [STORIES[1].2, STORIES[2].2] {
+        let site = Site::new();
+        site.segment(FIRST_DAY).messages(4..=6).gap(7, 7).messages(8..=9).close();
+        let mut reader = site.open(Path::new(""), Begin::Time(FIRST_DAY.time(5)), Save::OnRequest).expect("opens");
+        assert_eq!(Ranges::read(&mut reader, 9), "5..6 gap 7..7 8..9");
+
+        // The repair's block also has a later message.
+        let mut segment = add(site.segment(FIRST_DAY), repair, StampSource::File);
+        segment.store.stream_begin_key(StreamId(0), MONDAY);
+        segment.late(7, 7).close();
+        Ranges::read(&mut reader, 0);
+        assert!(!reader.reader().store_warnings().concat().contains("has missed"));
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_live_reader_gets_the_repair_of_a_stopped_store() {
+    let (_, captured, repair) = STORIES[2];
+    let (site, ring) = (Site::new(), Shm::new("past-stopped-repair"));
+    site.segment(FIRST_DAY).messages(4..=20).close();
+    let (publisher, mut reader) = live(&site, &ring, captured);
+    drop(publisher);
+    assert_eq!(Ranges::read(&mut reader, 0), "");
+    site.repair("", repair);
+
+    assert_eq!(Ranges::read(&mut reader, 3), "1..3");
+    assert!(!reader.reader().store_warnings().concat().contains("has missed"));
+}
+
+#[test]
+fn a_cursor_before_a_repaired_morning_gets_it() {
+    let (_, captured, repair) = STORIES[1];
+    let site = repaired(captured, &[], true, "");
+    drop(site.open(Path::new(""), Begin::Oldest, Save::OnRequest).expect("opens"));
+    site.repair("", repair);
+
+    site.expect(NO_RING, &["--cursor", &site.cursor, "--count", "3"], 0, "1..2");
+    site.expect(NO_RING, &["--cursor", &site.cursor], 0, "3..9");
+}
+
+#[test]
+fn an_open_reader_warns_of_a_morning_that_it_did_not_know() {
+    let (_, captured, repair) = STORIES[1];
+    let site = repaired(captured, &[], true, "");
+    let mut reader = site.open(Path::new(""), Begin::Oldest, Save::OnRequest).expect("opens");
+    site.repair("", repair);
+
+    assert_eq!(Ranges::read(&mut reader, 0), "4..9");
+    assert!(reader.reader().store_warnings().concat().contains(&missed("1 to 3")));
+}
+
+/// Opens a reader at the oldest record, and reads until it is live. The ring continues the newest stream up to 20.
+fn live(site: &Site, ring: &Shm, captured: &[Piece]) -> (FeedPublisher, CursorReader) {
+    let (newest, sequences) = captured.last().expect("a piece");
+    let publisher = newest.publish(ring, *sequences.start()..=20);
+    let mut reader = site.open(ring.path(), Begin::Oldest, Save::OnRequest).expect("opens");
+    Ranges::read(&mut reader, 20);
+    assert!(!reader.is_in_store());
+    (publisher, reader)
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_live_reader_warns_of_a_repair() {
+    for (story, range) in [(1, "1 to 3"), (4, "4 to 6")] {
+        let (name, captured, repair) = STORIES[story];
+        let (site, ring) = (repaired(captured, &[], true, ""), Shm::new("past-live-repair"));
+        let (_publisher, mut reader) = live(&site, &ring, captured);
+        site.repair("", repair);
+
+        crate::support::wait::wait(name, || {
+            let got = reader.recv(Wait::default(), Duration::from_millis(20)).expect("readable");
+            assert!(!matches!(got, Received::Record { .. }), "{name}: {got:?}");
+            reader.reader().store_warnings().concat().contains(&missed(range))
+        });
+    }
+}
+
+#[test]
+fn the_next_reader_warns_if_a_live_one_stops_just_after_a_repair() {
+    let (_, captured, repair) = STORIES[1];
+    let (site, ring) = (repaired(captured, &[], true, ""), Shm::new("past-stops-repair"));
+    let (_publisher, mut reader) = live(&site, &ring, captured);
+    reader.save().expect("saved");
+    drop(reader);
+
+    // The cursor's place is behind the repair.
+    site.repair("", repair);
+    site.segment(FIRST_DAY).messages(10..=22).close();
+    let errors = site.expect(NO_RING, &["--cursor", &site.cursor], 3, "21..22");
+    assert!(errors.contains(&missed("1 to 3")), "{errors}");
+}
+
+#[test]
+fn a_cursor_gets_no_warning_for_a_repair_before_its_beginning_or_of_a_gap() {
+    let (_, captured, repair) = STORIES[1];
+    let site = repaired(captured, repair, true, "");
+    site.segment(FIRST_DAY).gap(10, 11).messages(12..=13).close();
+    site.expect(NO_RING, &["--from", "6", "--cursor", &site.cursor, "--count", "2"], 0, "6..7");
+
+    let mut fills = site.segment(FIRST_DAY);
+    fills.store.set_clock(StampSource::File, 0);
+    fills.late(10, 10).late(11, 11).close();
+    site.expect(NO_RING, &["--cursor", &site.cursor], 0, "8..13");
 }
 
 #[test]

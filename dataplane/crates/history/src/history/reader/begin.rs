@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::head::Head;
 use super::identity::{Check, protocols_without_ring, refused};
+use super::later_repairs::LaterRepairs;
 use super::live::Live;
 use super::order::Order;
 use super::part::{OWN, Store};
@@ -140,6 +141,7 @@ impl<H: Host> Reader<H> {
             store: Store::new(store),
             surveyor: Surveyor::default(),
             repaired: None,
+            later_repairs: LaterRepairs::default(),
             has_warned_of_order: false,
             has_caught_up: false,
             live: Live::new(ring, follower, absent.is_some(), is_in_ring),
@@ -180,6 +182,7 @@ impl<H: Host> Reader<H> {
         }
         reader.find_repaired(given, begin)?;
         reader.note_coverage(begin);
+        reader.watch_repairs(given, begin, now_ns);
         reader.saved.1 = reader.from_ns;
         Ok(reader)
     }

@@ -76,6 +76,8 @@ pub(super) struct Live<H: Host> {
     attach_ns: Option<i64>,
     /// The reader began at the ring's head, and has got all records since then.
     is_complete: bool,
+    /// The reader has returned the producer's end, and no later event.
+    pub has_stopped: bool,
     /// By their numbers in the ring.
     names: BTreeMap<u32, Name>,
     lapped: u64,
@@ -95,6 +97,7 @@ impl<H: Host> Live<H> {
             path: path.into(),
             attach_ns: awaits_ring.then_some(0),
             is_complete,
+            has_stopped: false,
             names: BTreeMap::new(),
             lapped: 0,
             written_ns: i64::MIN,
@@ -259,6 +262,7 @@ impl<H: Host> Reader<H> {
             }
             Some(&Copied::Event(event)) => {
                 self.live.pop();
+                self.live.has_stopped = matches!(event, Received::Died);
                 if let Some(order) = &mut self.order {
                     order.has_new_ring = matches!(event, Received::Replaced { followed: true, .. });
                 }

@@ -15,7 +15,7 @@ use crate::store::{RecordKind, Select, StoreError, without_parts};
 pub(super) struct Order {
     /// The store must give all records before the oldest copy.
     pub needs_store: bool,
-    /// The reader has followed to a new ring. It can have missed a complete ring between the two.
+    /// The reader has followed to a new ring, and can have missed a complete ring between the two. Or a stopped store was repaired.
     pub has_new_ring: bool,
     /// The next record of the ring may come after a gap, because the store does not have the missing records either.
     pub may_miss: bool,

@@ -10,7 +10,7 @@ use crate::history::{HistoryError, fills, published};
 use crate::ring::Received;
 use crate::store::{Select, StoreError, parts};
 use crate::units::NANOS_PER_MILLI;
-use crate::wire::feed_record::{FeedMeta, FeedRecord};
+use crate::wire::feed_record::{FeedMeta, FeedRecord, StampOrigin};
 
 /// Each part is checked once in this time. A reader that is twice as much behind the store goes back to it.
 const CHECK_EVERY_NS: i64 = 500 * NANOS_PER_MILLI;
@@ -86,13 +86,29 @@ impl<H: Host> Reader<H> {
 
         let before_ns = self.streams.message_ns();
         let has_begun = self.order.as_ref().is_some_and(|order| order.has_begun);
+        let is_imported = head.meta.stamp_source == StampOrigin::File as u8;
+        let is_repaired_mark = is_imported && matches!(record.kind, FeedRecord::StreamBegin | FeedRecord::Gap);
         let offer = match !has_begun && self.leaves_out(&record) {
             true => Offer::Known,
+            false if is_repaired_mark && self.is_before_position(&record)? => {
+                if record.kind == FeedRecord::Gap {
+                    let after = record.last.saturating_add(1);
+                    self.pass_pending(&Extent { first: after, last: after, ..record });
+                }
+                Offer::Known
+            }
             false if self.finds_earlier(index, &record, now_ns)? => return Ok(Step::Again),
             false => self.offer(&head)?,
         };
         match offer {
-            Offer::GapFirst => return Ok(Step::Record),
+            Offer::GapFirst => {
+                // A running store takes a whole run as a gap with late fills.
+                if is_imported {
+                    let fill = self.head;
+                    self.check_order(&fill, before_ns);
+                }
+                return Ok(Step::Record);
+            }
             Offer::Given => self.check_order(&head, before_ns),
             Offer::Known | Offer::Hole => {}
         }
@@ -225,6 +241,9 @@ impl<H: Host> Reader<H> {
         if !self.has_ring() {
             let ends = !self.live.awaits_ring() && !self.has_ended && !self.store.has_more();
             self.has_ended |= ends;
+            if ends {
+                self.check_repairs_at_end(now_ns);
+            }
             return Ok(if ends { Step::Event(Received::Died) } else { Step::Wait });
         }
         if !self.has_parts() {
@@ -274,6 +293,7 @@ impl<H: Host> Reader<H> {
     /// Checks the next part. For a reader of the ring, another thread reads the files.
     pub(super) fn check_part(&mut self, now_ns: i64) -> Result<Step, HistoryError> {
         self.close_files();
+        self.check_repairs(now_ns);
         if !self.has_parts() {
             self.store.check_ns = now_ns + if self.in_store { PARTS_EVERY_NS } else { CHECK_EVERY_NS };
             if self.in_store {

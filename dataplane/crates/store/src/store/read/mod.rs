@@ -2,7 +2,7 @@
 //!
 //! Begin with [`answer`], which gives a user the selected records of all parts. For each part it has a [`reader`], which knows the
 //! segments, and a [`query`], which walks their blocks. `export` and [`verify`] build on these.
-//! `snapshot` looks up single messages for a repair.
+//! `snapshot` looks up single messages for a repair, and `repair_scan` finds those that one has added.
 
 pub(super) mod answer;
 #[cfg(feature = "capture")]
@@ -12,6 +12,7 @@ pub mod known_channels;
 pub mod moved_streams;
 pub(super) mod query;
 pub(super) mod reader;
+pub(super) mod repair_scan;
 #[cfg(feature = "capture")]
 pub(super) mod snapshot;
 pub mod stream_groups;

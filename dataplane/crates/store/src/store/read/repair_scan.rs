@@ -1,0 +1,148 @@
+//! Finds the messages that repairs add to a store's directory, for a reader that has it open.
+//!
+//! A repair ends with a seal, and its blocks have the clock of a capture file (docs/formats/tri.md). So the footers of the new
+//! segments show it. Never does: read a segment that is still being written, or a record of one without a repair.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use crate::store::segments::file_list::{SEALED_SUFFIX, segment_paths};
+use crate::store::segments::scan::{ScanMode, read_footer, read_info};
+use crate::store::segments::segment::{Segment, open};
+use crate::store::{QueryResult, Reader, Select, StoreError};
+use crate::wire::tri::{RangeClass, SegmentIndex, StampSource};
+
+/// The messages of one stream that repairs have put into one segment: either late fills, or usual ones.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct RepairedRange {
+    pub key: String,
+    pub are_late_fills: bool,
+    pub first: u64,
+    pub last: u64,
+    /// The capture times of the first and the last message.
+    pub first_ns: i64,
+    pub last_ns: i64,
+}
+
+/// How far a directory was searched for repairs.
+#[derive(Clone, Debug)]
+pub struct RepairScan {
+    directory: PathBuf,
+    /// The records before this arrival index were searched.
+    arrival: u64,
+    /// The last segment that was searched to its end. The names of segments rise with their numbers.
+    last_segment: Option<PathBuf>,
+    /// The latest capture time of the searched records.
+    latest_ns: i64,
+    /// A live capture has written to the directory. Otherwise imports that follow each other in time are no repair.
+    has_capture: bool,
+}
+
+impl RepairScan {
+    /// Begins at an arrival index. `segments` are those of the directory, oldest first.
+    pub fn new(directory: &Path, segments: &[Segment], arrival: u64) -> RepairScan {
+        let with_records = segments.iter().filter(|segment| segment.summary.blocks > 0);
+        let searched = with_records.take_while(|segment| segment.summary.arrivals.1 < arrival);
+        RepairScan {
+            directory: directory.into(),
+            arrival,
+            last_segment: searched.clone().filter(|segment| segment.sealed).last().map(|segment| segment.path.clone()),
+            latest_ns: searched
+                .clone()
+                .filter_map(|segment| segment.summary.times())
+                .fold(i64::MIN, |ns, (_, last)| ns.max(last)),
+            has_capture: searched.into_iter().any(|segment| segment.summary.stamp_source != StampSource::File),
+        }
+    }
+
+    /// The records before this arrival index were searched.
+    pub fn arrival(&self) -> u64 {
+        self.arrival
+    }
+
+    /// Searches the segments that were sealed since the last call. After an error, the next call continues there.
+    pub fn search(&mut self, found: &mut Vec<RepairedRange>) -> Result<(), StoreError> {
+        let paths = segment_paths(&self.directory)?;
+        // Retention has emptied the directory, and its next writer has begun again.
+        if self.last_segment.is_some() && paths.last() < self.last_segment.as_ref() {
+            *self = RepairScan::new(&self.directory, &[], 0);
+        }
+
+        let new = paths.partition_point(|path| Some(path) <= self.last_segment.as_ref());
+        let is_sealed = |path: &&PathBuf| path.to_str().is_some_and(|path| path.ends_with(SEALED_SUFFIX));
+        for path in paths[new..].iter().filter(is_sealed) {
+            match read_index(path) {
+                Ok(index) => found.extend(with_exact_times(path, self.search_segment(&index.unwrap_or_default()))),
+                Err(error) if error.is_shortage() => return Err(error),
+                // Retention has deleted it, or it is damaged. A reader of its records reports both.
+                Err(_) => {}
+            }
+            self.last_segment = Some(path.clone());
+        }
+        Ok(())
+    }
+
+    /// The ranges have the times of their blocks.
+    fn search_segment(&mut self, index: &SegmentIndex) -> Vec<RepairedRange> {
+        let mut is_repair = Vec::with_capacity(index.blocks.len());
+        for block in &index.blocks {
+            let is_imported = block.stamp_source == StampSource::File;
+            let is_behind = self.has_capture || block.time_max < self.latest_ns;
+            is_repair.push(is_imported && is_behind && block.arrival_last >= self.arrival);
+
+            self.has_capture |= !is_imported;
+            self.latest_ns = self.latest_ns.max(block.time_max);
+            self.arrival = self.arrival.max(block.arrival_last.saturating_add(1));
+        }
+
+        let mut ranges = BTreeMap::new();
+        for range in index.ranges.iter().filter(|range| range.class != RangeClass::Mark) {
+            let (block, are_late_fills) = (range.block as usize, range.class == RangeClass::Late);
+            if !is_repair[block] {
+                continue;
+            }
+            let known = ranges.entry((range.stream, are_late_fills)).or_insert_with(|| RepairedRange {
+                key: index.streams[range.stream as usize].clone(),
+                are_late_fills,
+                first: range.min,
+                last: range.max,
+                first_ns: i64::MIN,
+                last_ns: i64::MIN,
+            });
+            known.first = known.first.min(range.min);
+            known.last = known.last.max(range.max);
+            known.last_ns = known.last_ns.max(index.blocks[block].time_max);
+            known.first_ns = known.last_ns;
+        }
+        ranges.into_values().collect()
+    }
+}
+
+/// A block also has the times of other streams and of marks. They stay for a message that cannot be read, so it counts as wanted.
+fn with_exact_times(path: &Path, mut ranges: Vec<RepairedRange>) -> Vec<RepairedRange> {
+    let opened = (!ranges.is_empty()).then(|| Reader::open_part(path, ScanMode::Index, None));
+    let Some(Ok(mut reader)) = opened else { return ranges };
+
+    for range in &mut ranges {
+        range.first_ns = time_of(&mut reader, &range.key, range.first).unwrap_or(range.first_ns);
+        range.last_ns = time_of(&mut reader, &range.key, range.last).unwrap_or(range.last_ns);
+    }
+    ranges
+}
+
+fn time_of(reader: &mut Reader, key: &str, sequence: u64) -> Option<i64> {
+    let stream = reader.stream_with_key(key)?;
+    let mut query = reader.query(Select::Sequence { stream, first: sequence, last: sequence });
+    loop {
+        if let QueryResult::Record(found) = query.step().ok()??
+            && found.header.kind.is_data()
+        {
+            return Some(found.header.capture_ns);
+        }
+    }
+}
+
+fn read_index(path: &Path) -> Result<Option<SegmentIndex>, StoreError> {
+    let file = open(path)?;
+    read_footer(&file, path, &read_info(&file, path)?)
+}
