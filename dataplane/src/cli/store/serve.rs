@@ -80,7 +80,7 @@ fn access(args: &Args) -> Result<Access, Failure> {
 fn bind(listen: Listen) -> Result<TcpListener, Failure> {
     let mut refused = None;
     for address in listen.candidates() {
-        match TcpListener::bind(address) {
+        match TcpListener::bind(address).and_then(tcp::with_long_queue) {
             Ok(listener) => return Ok(listener),
             Err(error) => refused = refused.or(Some(format!("--listen {listen}: {error}; {}", tcp::unbound(&error)))),
         }

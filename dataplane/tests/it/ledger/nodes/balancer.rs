@@ -2,32 +2,36 @@
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
 use super::History::First;
-use super::{Site, address, url};
+use super::{Site, address, get, url};
 use crate::support::ledger::command::command;
+use crate::support::wait::wait;
 
-/// Gives each connection to the next server. If that one is down, it answers 404, as Traefik does without a route.
-fn round_robin(servers: &[SocketAddr]) -> SocketAddr {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let (address, servers) = (listener.local_addr().expect("bound"), servers.to_vec());
+/// Joins a connection to a server. If that one is down, it answers 404, as Traefik does without a route.
+fn pass(mut near: TcpStream, server: SocketAddr) {
+    let Ok(far) = TcpStream::connect(server) else {
+        let _ = near.read(&mut [0; 4096]);
+        let _ = near.write_all(b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n");
+        return;
+    };
     let copy = |mut from: &TcpStream, mut to: &TcpStream| {
         let _ = io::copy(&mut from, &mut to);
         let _ = to.shutdown(Shutdown::Write);
     };
-    let pass = move |mut near: TcpStream, server: SocketAddr| {
-        let Ok(far) = TcpStream::connect(server) else {
-            let _ = near.read(&mut [0; 4096]);
-            let _ = near.write_all(b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n");
-            return;
-        };
-        thread::scope(|scope| {
-            scope.spawn(|| copy(&near, &far));
-            copy(&far, &near);
-        });
-    };
+    thread::scope(|scope| {
+        scope.spawn(|| copy(&near, &far));
+        copy(&far, &near);
+    });
+}
+
+/// Gives each connection to the next server.
+fn round_robin(servers: &[SocketAddr]) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let (address, servers) = (listener.local_addr().expect("bound"), servers.to_vec());
     thread::spawn(move || {
         for (near, server) in listener.incoming().flatten().zip(servers.into_iter().cycle()) {
             thread::spawn(move || pass(near, server));
@@ -104,6 +108,56 @@ fn status_404_ends_only_a_client_that_never_had_the_stream() {
     let _server = site.server("a", at, First, (6, 9));
     assert_eq!(follower.ends(0).ledgers(), site.expected(First, 2, 9));
     relay.has(2, 9);
+}
+
+/// Passes connections to a server. The test can cut the first one, and decides when the later ones pass.
+fn gate(server: SocketAddr) -> (SocketAddr, mpsc::Receiver<TcpStream>, mpsc::Sender<()>) {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = listener.local_addr().expect("bound");
+    let ((send_first, first), (open, opened)) = (mpsc::channel(), mpsc::channel());
+    thread::spawn(move || {
+        for (number, near) in listener.incoming().flatten().enumerate() {
+            match number {
+                0 => send_first.send(near.try_clone().expect("a socket")).expect("the test waits"),
+                1 => opened.recv().expect("the test opens"),
+                _ => {}
+            }
+            thread::spawn(move || pass(near, server));
+        }
+    });
+    (address, first, open)
+}
+
+#[test]
+fn a_client_of_an_empty_server_gets_the_ledgers_that_came_between_two_connections() {
+    let Some(site) = Site::new() else { return };
+    let server = site.start("a", address(), First, (4, 3));
+    wait("the server listens", || get(server.address, "/healthz").is_some());
+    let (front, first, open) = gate(server.address);
+    let follower = site.follow(&[front], &["--end=9", "--stdout-framed"]);
+    follower.logs(&["connected"]);
+
+    first.recv().expect("a connection").shutdown(Shutdown::Both).expect("cut");
+    server.order("tip", 6);
+    server.reaches(6);
+    open.send(()).expect("the gate waits");
+    follower.prints(3);
+
+    server.order("tip", 9);
+    assert_eq!(follower.ends(0).ledgers(), site.expected(First, 4, 9));
+}
+
+#[test]
+fn a_client_of_an_empty_server_warns_if_the_next_one_has_earlier_ledgers() {
+    let Some(site) = Site::new() else { return };
+    let (empty, full) = (site.start("a", address(), First, (4, 3)), site.server("b", address(), First, (4, 6)));
+    wait("the server listens", || get(empty.address, "/healthz").is_some());
+    let both = || [round_robin(&[empty.address, full.address])];
+    let (follower, relay) = (site.follow(&both(), &["--stdout-framed"]), site.relay(&both(), &[]));
+    [&follower, &relay.process].iter().for_each(|client| client.logs(&["connected"]));
+
+    empty.stop();
+    [&follower, &relay.process].iter().for_each(|client| client.logs(&["beginning with ledger 7"]));
 }
 
 #[test]

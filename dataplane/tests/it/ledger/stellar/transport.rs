@@ -1,10 +1,13 @@
 //! HTTP and the objects of JSON-RPC 2.0, with their limits.
 
 use std::fs;
-use std::io::Read;
+use std::io::{self, Read};
+use std::net::TcpStream;
 use std::process::Command;
 use std::time::Duration;
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use serde_json::{Value, json};
 
 use super::{Client, RPC, address, imported, loaded};
@@ -132,6 +135,21 @@ fn a_client_that_reads_nothing_holds_one_place_and_one_ledger() {
     // More silent connections than the server has room for.
     let _silent: Vec<Client> = (0..70).map(|_| Client::of(&server)).collect();
     Client::of(&server).reach(10_048, 10_053);
+}
+
+/// A paused server accepts nothing, as one at its limit.
+#[test]
+fn hundreds_of_connections_wait_in_the_kernels_queue() {
+    let Some(site) = imported() else { return };
+    let server = site.serve(&RPC);
+    let rpc = address(&server).parse().expect("an address");
+    let signal = |signal| kill(Pid::from_raw(server.id() as i32), signal).expect("it runs");
+
+    signal(Signal::SIGSTOP);
+    let connect = |_| TcpStream::connect_timeout(&rpc, Duration::from_secs(5));
+    let waiting: io::Result<Vec<TcpStream>> = (0..300).map(connect).collect();
+    signal(Signal::SIGCONT);
+    waiting.expect("the queue has room");
 }
 
 #[test]

@@ -109,6 +109,20 @@ pub fn listen(address: &SocketAddr) -> io::Result<OwnedFd> {
     }
 }
 
+/// Lets as many connections wait as `net.core.somaxconn` allows, for a server that stops accepting at a limit. The standard library
+/// allows only 128. A second `listen` changes only that number (`__inet_listen_sk` in Linux's net/ipv4/af_inet.c).
+///
+/// # Errors
+/// As `listen`.
+#[doc(hidden)]
+pub fn with_long_queue(listener: std::net::TcpListener) -> io::Result<std::net::TcpListener> {
+    // SAFETY: listen() takes no pointer.
+    match unsafe { libc::listen(listener.as_raw_fd(), libc::c_int::MAX) } {
+        0 => Ok(listener),
+        _ => Err(io::Error::last_os_error()),
+    }
+}
+
 /// Whether a socket can be bound to `address` now, for datagrams or for connections. It is closed at once and never listens: a
 /// server that starts meanwhile is not in its way.
 ///

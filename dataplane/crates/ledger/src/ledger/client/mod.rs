@@ -92,6 +92,11 @@ pub struct Client {
     run_now: Option<String>,
     /// For a request of the newest ledger: the run and the next ledger that the server named before the first ledger.
     tip: Option<(Option<String>, u32)>,
+    /// The run of the last server, if that had no ledger at a request for the newest one. All its ledgers are then wanted.
+    empty_run: Option<String>,
+    /// Another run has followed that server, and this is its next ledger. Its earlier ones may have come while the client waited.
+    #[cfg_attr(not(feature = "ledger"), allow(dead_code))]
+    late_start: Option<u32>,
 }
 
 impl Client {
@@ -123,6 +128,8 @@ impl Client {
             run: None,
             run_now: None,
             tip: None,
+            empty_run: None,
+            late_start: None,
         })
     }
 
@@ -329,11 +336,21 @@ impl Client {
     /// Stores which ledger comes next after a request for the newest one. If the run has changed, the newest ledger is requested
     /// again.
     fn judge_tip(&mut self, now: &Option<String>) -> Result<(), ClientError> {
+        let has_left_empty = self.empty_run.take_if(|run| Some(&*run) != now.as_ref()).is_some();
+        self.late_start = self.coming().filter(|_| has_left_empty && self.range().is_tip() && self.last().is_none());
+
         if self.last().is_some() {
-            self.tip = None;
+            (self.tip, self.empty_run) = (None, None);
         } else if self.tip.as_ref().is_some_and(|(run, _)| run != now) && !self.keeps_tip {
             self.tip = None;
             self.assembler.begin_at(0);
+            self.lines[0].close(close::NORMAL, close::CONSUMER_DONE);
+            return Err(ClientError::FlowsApart);
+        } else if self.range().is_tip() && self.coming().is_none() {
+            self.empty_run.clone_from(now);
+        } else if self.range().is_tip() && self.empty_run.is_some() {
+            // Its first ledgers came between two connections. It names its oldest one when it refuses ledger 1.
+            self.tip = Some((now.clone(), 1));
             self.lines[0].close(close::NORMAL, close::CONSUMER_DONE);
             return Err(ClientError::FlowsApart);
         } else if self.range().is_tip() {
@@ -372,6 +389,20 @@ impl Client {
     pub(crate) fn leave_silent(&mut self) {
         self.has_left_silent = true;
         self.stop();
+    }
+
+    /// A warning if this connection may leave out ledgers that came while the client waited at an empty server.
+    #[cfg(feature = "ledger")]
+    pub(crate) fn late_start_warning(&self) -> Option<String> {
+        let next = self.late_start?;
+        Some(format!(
+            "beginning with ledger {next}: the server had none before, and now has earlier ones. To get them, name the first ledger"
+        ))
+    }
+
+    /// Whether it asks for the first ledgers of a server that was empty.
+    pub(crate) fn seeks_first_ledgers(&self) -> bool {
+        self.empty_run.is_some() && self.tip.is_some()
     }
 
     /// Whether the next attempt has one connection, unlike the last one.
@@ -457,6 +488,13 @@ impl Client {
                         Err(ClientError::TooFarBehind { requested, bounds: Some((oldest, _)) })
                             if self.merge.flows() > 1 && requested >= oldest =>
                         {
+                            Err(ClientError::FlowsApart)
+                        }
+                        // The oldest ledger is 0 while the first one is still open.
+                        Err(ClientError::TooFarBehind { bounds: Some((oldest, _)), .. })
+                            if self.seeks_first_ledgers() && self.last().is_none() =>
+                        {
+                            self.tip = Some((self.run_now.clone(), oldest.max(1)));
                             Err(ClientError::FlowsApart)
                         }
                         // The silent server was far behind, and the caller wants only the newest ledger.

@@ -124,7 +124,8 @@ impl RpcServer {
         let Some(listen) = config.rpc.listen else { return Ok(None) };
         let name = config.names.key_of("rpc: listen");
         let unbound = |error: io::Error| format!("{name} {listen}: {error}; {}", tcp::unbound(&error));
-        let listener = Arc::new(tcp::patiently(|| TcpListener::bind(&listen.candidates()[..])).map_err(unbound)?);
+        let bound = tcp::patiently(|| TcpListener::bind(&listen.candidates()[..]));
+        let listener = Arc::new(bound.and_then(tcp::with_long_queue).map_err(unbound)?);
         let address = listener.local_addr().map_err(unbound)?;
         let clients_max = config.rpc.clients_max as usize;
         let methods = Methods {

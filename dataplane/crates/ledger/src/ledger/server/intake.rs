@@ -65,7 +65,7 @@ impl Intake {
                 latest,
                 open,
                 next = begin.sequence,
-                "retention reset: the source did not continue after the latest ledger; deleted all stored ledgers"
+                "retention reset: the source has begun another history; deleted all stored ledgers"
             );
             self.reset(ledgers);
         } else if is_real && begin.sequence <= latest {

@@ -192,6 +192,10 @@ impl<F: FnMut(Notice<'_>)> Follower<F> {
                 return Ok(false);
             }
         }
+        #[cfg(feature = "cli")]
+        if let Some(warning) = self.client.late_start_warning() {
+            crate::log::warn!("{}: {warning}", self.url);
+        }
         if std::mem::take(&mut self.servers.is_repeated) {
             return Ok(false);
         }
@@ -311,6 +315,11 @@ impl<F: FnMut(Notice<'_>)> Follower<F> {
 
     fn failed(&mut self, error: FollowError) -> Result<(), FollowError> {
         let trouble = match &error {
+            FollowError::Stream { source: ClientError::FlowsApart, .. } if self.client.seeks_first_ledgers() => {
+                let wait_ns = self.servers.choice.pause_ns(u64::from_le_bytes(random::bytes()?));
+                let what = io::Error::other(format!("{}: its first ledgers came between two connections", self.url));
+                return self.wait(&what.into(), wait_ns);
+            }
             FollowError::Stream {
                 source: ClientError::TooFarBehind { .. } | ClientError::RunChanged { .. } | ClientError::FlowsApart,
                 ..

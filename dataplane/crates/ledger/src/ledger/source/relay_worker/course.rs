@@ -43,6 +43,9 @@ impl RelayWorker {
             Answered::Unknown => self.ask_again = Some(turn.now + ASK_AGAIN_NS),
             Answered::Read => {}
         }
+        if let Some(warning) = self.client.late_start_warning() {
+            crate::log::warn!(relay = self.parts.name, upstream = %self.parts.url, "{warning}");
+        }
         let is_repeated = self.asks_again;
         self.found_run = None;
         self.show_connected(run.as_deref());
