@@ -9,7 +9,7 @@ use sluice::ring::consumer::StartAt;
 
 use crate::support::command::{captured, tied_in};
 use crate::support::hosts::{Host, cable, switch};
-use crate::support::ring::mirrors::Shm;
+use crate::support::ring::mirrors::{Checker, Shm, Source, Tick};
 use crate::support::ring::rings::{Reader, Writer};
 use crate::support::wait::{BOUND, together, until};
 
@@ -138,6 +138,38 @@ fn stream_live(writer: &Writer, reader: &mut Reader, last: u64) {
 fn assert_by_datagrams(told: &serde_json::Value) {
     let get = |key: &str| told[key].as_u64().unwrap_or_else(|| panic!("{key} in {told}"));
     assert!(get("datagrams") > 0 && get("records") - get("repaired_records") > 1_000, "{told}");
+}
+
+/// A number of a host's network namespace: the word `index` in the last line of `/proc/net/FILE` that has `label`.
+fn network_count(host: &Host, file: &str, label: &str, index: usize) -> u64 {
+    let table = host.run(|| std::fs::read_to_string(format!("/proc/thread-self/net/{file}"))).expect("readable");
+    let line = table.lines().rfind(|line| line.contains(label)).expect("its line");
+    line.split_whitespace().nth(index).and_then(|word| word.parse().ok()).expect("a number")
+}
+
+/// On a long link, TCP could not repair an overflow of the socket in time.
+#[test]
+fn ring_a_paused_mirror_keeps_the_datagrams_of_a_busy_feed() {
+    /// They have as many bytes as 0.3 s of IEX TOPS at a million messages a second.
+    const RECORDS: u64 = 500_000;
+
+    let Some((hosts, _switch)) = lan(2) else { return };
+    let (source, copy) = (Shm::new("paused"), Shm::new("paused-m"));
+    let mut producer = Source::create(&source, 1 << 19, 1);
+    let serving = serve(&hosts[0], &source, "10.7.0.1", By::Unicast);
+    let mirroring = mirror(&hosts[1], "10.7.0.1", &copy, "10.7.0.2", By::Unicast, "oldest");
+    until("the mirror reads datagrams", || (network_count(&hosts[1], "snmp", "Udp: ", 1) > 0).then_some(()));
+
+    // A backlog leaves in full datagrams, as a busy feed does.
+    [&mirroring, &serving].iter().for_each(|paused| paused.signal(Signal::SIGSTOP));
+    producer.push(RECORDS, 0);
+    serving.signal(Signal::SIGCONT);
+    let bytes = RECORDS * size_of::<Tick>() as u64;
+    until("the datagrams arrive", || (network_count(&hosts[1], "dev", "eth0:", 1) > bytes).then_some(()));
+    assert_eq!(network_count(&hosts[1], "snmp", "Udp: ", 5), 0, "RcvbufErrors");
+
+    mirroring.signal(Signal::SIGCONT);
+    Checker::attach(&copy, 1).whole_until(RECORDS);
 }
 
 #[test]

@@ -313,7 +313,7 @@ pub struct Mirror {
     /// Accept datagrams from these addresses too, for a source that sends multicast from another address.
     #[serde(default, deserialize_with = "fields::addresses", skip_serializing_if = "Vec::is_empty")]
     pub datagrams_from: Vec<IpAddr>,
-    /// The receive buffer for datagrams that the kernel is asked for.
+    /// The receive buffer for datagrams, which must last through a pause of the mirror. `net.core.rmem_max` limits it.
     #[serde(default = "Mirror::receive_buffer_default")]
     pub receive_buffer: Bytes,
     /// Use huge pages for the local ring if there are any.
@@ -370,8 +370,10 @@ impl Mirror {
     fn silence_stream_default() -> Span {
         Span(Duration::from_secs(1))
     }
+    /// At a million messages a second, a pause of 80 ms overflowed 8 MiB. On a long link, TCP then needs longer for the repair than
+    /// the source's ring lasts. The kernel uses the memory only while datagrams wait.
     fn receive_buffer_default() -> Bytes {
-        Bytes(8 << 20)
+        Bytes(64 << 20)
     }
 }
 

@@ -6,7 +6,7 @@ use std::path::Path;
 use super::{FIFTH, FIRST, FOURTH, Released, SECOND, SIXTH, THIRD};
 
 /// The released lines whose defaults have changed on purpose, and their present form. CHANGELOG.md has each of them.
-const NEW_DEFAULTS: [(&str, &str); 3] = [
+const NEW_DEFAULTS: [(&str, &str); 4] = [
     // A core that only records naps.
     ("key core[].idle: string, default \"park\"", "key core[].idle: string"),
     // A feed's ring must outlast a mirror's repair or reconnection.
@@ -17,6 +17,11 @@ const NEW_DEFAULTS: [(&str, &str); 3] = [
     (
         "key ring.mirror[].reconnect: string, default \"500ms\", min 1ms, max 1day",
         "key ring.mirror[].reconnect: string, default \"10ms\", min 1ms, max 1day",
+    ),
+    // A mirror on a long link must outlast a pause of its CPU.
+    (
+        "key ring.mirror[].receive_buffer: integer, string, default \"8MiB\", min 0",
+        "key ring.mirror[].receive_buffer: integer, string, default \"64MiB\", min 0",
     ),
 ];
 
