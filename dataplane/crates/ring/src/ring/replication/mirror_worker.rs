@@ -108,6 +108,8 @@ pub(crate) struct MirrorWorker {
     group: Option<UdpSocket>,
     datagram_sockets: DatagramSockets,
     batch: Box<ReceiveBatch>,
+    /// The last call for datagrams has brought some.
+    had_datagrams: bool,
     polled: bool,
     poll_number: u64,
     stale_poll: Option<u64>,
@@ -165,6 +167,7 @@ impl MirrorWorker {
             group: None,
             datagram_sockets: DatagramSockets { connected: true, ..DatagramSockets::default() },
             batch: Box::default(),
+            had_datagrams: false,
             polled: false,
             poll_number: 0,
             stale_poll: None,

@@ -82,29 +82,29 @@ impl MirrorWorker {
         }
     }
 
-    /// At most [`DATAGRAMS_PER_STEP`] datagrams.
+    /// At most [`DATAGRAMS_PER_STEP`] datagrams, from at most one system call.
+    ///
+    /// A caller that reads the copy between steps would wait for each further call: 2 µs in the median at 200,000 records a second.
     pub(super) fn take_datagrams(&mut self, now: i64) -> usize {
         let Some(socket) = self.group.as_ref().or(self.datagram_sockets.unicast.as_deref()) else { return 0 };
-        let mut taken = 0;
-        let mut call = 1;
-        while taken < DATAGRAMS_PER_STEP {
-            // The first call asks for one datagram: a single record must not wait while the kernel looks for a second.
-            if self.batch.is_empty() && !matches!(socket.receive(&mut self.batch, call), Ok(1..)) {
-                break;
-            }
-            call = CALL_MESSAGES;
-            while let Some((from, bytes, segment)) = self.batch.front() {
-                let room = (DATAGRAMS_PER_STEP - taken) * usize::from(segment);
-                let part = &bytes[..bytes.len().min(room)];
-                let used = self.receiver.on_datagrams(from, part, segment, now).clamp(1, part.len().max(1));
-                taken += used.div_ceil(usize::from(segment));
-                self.batch.consume(used);
-                if taken >= DATAGRAMS_PER_STEP {
-                    break;
-                }
-            }
+        if self.batch.is_empty() {
+            // A lone record must not wait while the kernel looks for a second datagram.
+            let messages = if self.had_datagrams { CALL_MESSAGES } else { 1 };
+            self.had_datagrams = matches!(socket.receive(&mut self.batch, messages), Ok(1..));
         }
-        taken
+
+        let mut taken = 0;
+        while taken < DATAGRAMS_PER_STEP
+            && let Some((from, bytes, segment)) = self.batch.front()
+        {
+            let room = (DATAGRAMS_PER_STEP - taken) * usize::from(segment);
+            let part = &bytes[..bytes.len().min(room)];
+            let used = self.receiver.on_datagrams(from, part, segment, now).clamp(1, part.len().max(1));
+            taken += used.div_ceil(usize::from(segment));
+            self.batch.consume(used);
+        }
+        // A call that has brought only cut datagrams is work too: the socket can have more.
+        taken.max(usize::from(self.had_datagrams))
     }
 
     /// Logs when TCP replaces the datagrams, and when they return.
