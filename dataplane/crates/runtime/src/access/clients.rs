@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::net::{Shutdown, TcpStream};
+use std::os::fd::AsFd;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::sys::clock;
+use crate::sys::poll::{self, PollEvents};
 use crate::sys::process::usage::usage;
 use crate::units::{NANOS_PER_MILLI, NANOS_PER_SECOND};
 
@@ -27,6 +29,11 @@ const STANDSTILL: Duration = Duration::from_secs(3);
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Whether the client has sent bytes that its thread has not read yet. On a busy host, that thread can wait for seconds.
+fn has_unread(stream: &TcpStream) -> bool {
+    poll::wait([(stream.as_fd(), PollEvents::Readable)], Some(Duration::ZERO)).is_ok_and(|ready| ready != 0)
 }
 
 /// The open connections.
@@ -93,11 +100,12 @@ impl Open {
     fn close_silent(&mut self) {
         let now = clock::monotonic_ns();
         let request_ns = if self.aside > OTHERS_MAX { BUSY_REQUEST_NS } else { REQUEST_NS };
-        let Some(oldest) = self.silent.first_entry().filter(|oldest| now - oldest.get().1 >= request_ns) else {
-            return;
-        };
+        let mut overdue = self.silent.iter().take_while(|(_, (_, since_ns))| now - since_ns >= request_ns);
+        let oldest = overdue.find(|(_, (stream, _))| !has_unread(stream)).map(|(&number, _)| number);
+        let Some((stream, _)) = oldest.and_then(|number| self.silent.remove(&number)) else { return };
+
         // Its thread wakes up, and closes it.
-        let _ = oldest.remove().0.shutdown(Shutdown::Both);
+        let _ = stream.shutdown(Shutdown::Both);
         if self.logged_at.is_none_or(|at| now - at >= LOG_EVERY_NS) {
             self.logged_at = Some(now);
             crate::log::warn!("{} connections are open: new clients replace those that send no request", self.count);
@@ -189,5 +197,30 @@ impl Drop for Permit<'_> {
         let mut state = locked(&self.0.state);
         *state = (state.0 + 1, state.1 + 1);
         self.0.freed.notify_one();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+    use std::net::TcpListener;
+
+    use super::*;
+
+    #[test]
+    fn a_client_whose_request_waits_in_the_socket_is_not_replaced() {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let connections = Connections::new(1, 0);
+        let connect = || {
+            let client = TcpStream::connect(listener.local_addr().expect("bound")).expect("connects");
+            (client, connections.admit(listener.accept().expect("a connection").0))
+        };
+        let ((mut client, asking), (_client, silent)) = (connect(), connect());
+        client.write_all(b"POST / HTTP/1.1\r\n\r\n").expect("sent");
+        asking.stream().peek(&mut [0]).expect("it has arrived");
+
+        clock::sleep(Duration::from_nanos(REQUEST_NS as u64));
+        connections.close_silent();
+        assert!(asking.has_asked() && !silent.has_asked());
     }
 }
