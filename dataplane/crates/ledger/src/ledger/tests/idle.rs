@@ -32,13 +32,24 @@ fn ask(client: &mut Client, ledgers: &mut LedgerBuffer, server: Server<'_>) -> (
 }
 
 #[test]
-fn a_client_that_lost_its_connection_requests_the_ledger_that_was_next() {
+fn a_client_that_lost_an_empty_server_requests_its_first_ledger() {
     let (mut ledgers, mut client) =
         (LedgerBuffer::default(), Client::new(Range::TIP, Limits::default()).expect("zstd"));
-    // No ledger is known yet.
     assert_eq!(ask(&mut client, &mut ledgers, SERVER).0, "GET /stream?start=0 HTTP/1.1");
     assert_eq!(client.poll(), Ok(Polled::Wait));
     assert!(client.disconnected().is_err());
+
+    (5..=6).for_each(|sequence| publish(&mut ledgers, sequence));
+    assert_eq!(ask(&mut client, &mut ledgers, SERVER).0, "GET /stream?start=0 HTTP/1.1");
+    assert!(client.poll().is_err_and(|error| error.is_retryable()));
+    let _ = client.disconnected();
+    assert_eq!(ask(&mut client, &mut ledgers, SERVER).0, "GET /stream?start=1 HTTP/1.1");
+}
+
+#[test]
+fn a_client_that_lost_its_connection_requests_the_ledger_that_was_next() {
+    let (mut ledgers, mut client) =
+        (LedgerBuffer::default(), Client::new(Range::TIP, Limits::default()).expect("zstd"));
     (5..=6).for_each(|sequence| publish(&mut ledgers, sequence));
     for line in ["GET /stream?start=0 HTTP/1.1", "GET /stream?start=7 HTTP/1.1", "GET /stream?start=7 HTTP/1.1"] {
         assert_eq!(ask(&mut client, &mut ledgers, SERVER).0, line);
