@@ -502,6 +502,9 @@ impl<M: Record> BlobConsumer<M> {
     ) -> Result<Received<BlobRecord<M>>, RingError> {
         let mut waiting = Waiting::new(wait, timeout);
         loop {
+            if let Some(restart) = self.reader.take_restart() {
+                return Ok(restart);
+            }
             if let Some(record) = self.try_recv(out) {
                 return Ok(Received::Record { sequence: record.sequence, record });
             }

@@ -230,6 +230,9 @@ impl BytesConsumer {
     pub fn recv(&mut self, wait: Wait, timeout: Duration, out: &mut Vec<u8>) -> Result<Received<u32>, RingError> {
         let mut waiting = Waiting::new(wait, timeout);
         loop {
+            if let Some(restart) = self.reader.take_restart() {
+                return Ok(restart);
+            }
             if let Some((sequence, record)) = self.try_recv(out) {
                 return Ok(Received::Record { sequence, record });
             }

@@ -70,7 +70,7 @@ pub struct ConsumerSettings {
     /// When another producer replaces the ring, continue with the new one. [`Received::Replaced`] comes first.
     ///
     /// A program that only polls, and calls neither `recv` nor `producer`, follows too: the reader's `incarnation` then changes.
-    /// Only `recv` can report a new ring with other records.
+    /// Its next `recv` still returns [`Received::Replaced`]. Only `recv` can report a new ring with other records.
     pub follow: bool,
     /// Map every page before the first record is read.
     pub prefault: bool,
@@ -384,6 +384,7 @@ impl Reader {
         let view = open_view(&self.path, &self.settings, &self.expected)?;
         self.unregister();
         self.moving = Move::NotTried;
+        self.polls.has_followed = false;
         self.watch = ProducerWatch::new(&view);
         self.reported = self.watch.producer();
         self.is_sparse = view.geometry.is_sparse();
@@ -566,6 +567,9 @@ impl<T: Record> RingConsumer<T> {
         self.pace.keep_distance(&self.reader.view, self.reader.cursor);
         let mut waiting = Waiting::new(wait, timeout);
         loop {
+            if let Some(restart) = self.reader.take_restart() {
+                return Ok(restart);
+            }
             if let Some(record) = self.try_recv() {
                 return Ok(Received::Record { sequence: self.cursor().wrapping_sub(1), record });
             }

@@ -301,6 +301,40 @@ fn a_reader_that_only_polls_follows_a_restart() {
 }
 
 #[test]
+fn a_wait_reports_the_restart_that_a_poll_has_followed() {
+    let path = Shm::new("polls-then-waits");
+    let old = RingProducer::<u64>::create(&path, &small(8)).expect("made");
+    let mut reader = RingConsumer::<u64>::open(&path, StartAt::Oldest, &ConsumerSettings::following()).expect("a ring");
+    drop(old);
+
+    let mut new = RingProducer::<u64>::create(&path, &small(8)).expect("made");
+    crate::support::wait::wait("it follows", || {
+        reader.try_recv().is_none() && reader.incarnation() == new.incarnation()
+    });
+    new.push(&7);
+
+    let received = [(); 3].map(|()| reader.recv(Wait::Spin, Duration::ZERO).expect("readable"));
+    let restart = Received::Replaced { followed: true, incarnation: new.incarnation() };
+    assert_eq!(received, [restart, Received::Record { sequence: 1, record: 7 }, Received::TimedOut]);
+}
+
+#[test]
+fn a_wait_for_a_blob_reports_the_restart_that_a_poll_has_followed() {
+    let path = Shm::new("polls-then-waits-blobs");
+    let old = BlobProducer::<u64>::create(&path, &small(8), 2048).expect("made");
+    let mut reader = BlobConsumer::<u64>::open(&path, StartAt::Oldest, &ConsumerSettings::following()).expect("a ring");
+    drop(old);
+
+    let mut new = BlobProducer::<u64>::create(&path, &small(8), 2048).expect("made");
+    new.push(&7, 0, b"body").expect("short");
+    let mut body = Vec::new();
+    assert_eq!(crate::support::wait::until("a record comes", || reader.try_recv(&mut body)).meta, 7);
+
+    let received = [(); 2].map(|()| reader.recv(Wait::Spin, Duration::ZERO, &mut body).expect("readable"));
+    assert_eq!(received, [Received::Replaced { followed: true, incarnation: new.incarnation() }, Received::TimedOut]);
+}
+
+#[test]
 fn a_smaller_record_is_refused_without_a_signature() {
     let path = Shm::new("smaller");
     let record = sluice::ring::RecordType { bytes: 56, align: 8, name: None };

@@ -1,6 +1,6 @@
 //! Takes a reader that only polls to the ring of a restarted producer. `include/sluice/wait.h` does the same in C.
 
-use super::Reader;
+use super::{Reader, Received};
 use crate::ring::producer_liveness::{BEAT_CHECK_EVERY_NS, CHECK_EVERY_NS};
 use crate::sys::clock::monotonic_ns;
 
@@ -14,6 +14,8 @@ const SPIN_NS_MAX: i64 = 1_000_000;
 pub(super) struct Polls {
     /// The program waits for events, or asks for the producer's state. A poll must not take a restart away from it.
     pub is_watched: bool,
+    /// A poll has followed to a new ring, and no wait has reported that yet.
+    pub has_followed: bool,
     left: u32,
     period: u32,
     clock_ns: i64,
@@ -58,7 +60,18 @@ impl Reader {
 
         // A poll can return neither an event nor an error, so they stay for a later wait.
         let reported = self.reported;
-        _ = self.check_producer::<()>(now_ns);
+        let event = self.check_producer::<()>(now_ns);
+        self.polls.has_followed |= matches!(event, Ok(Some(Received::Replaced { .. })));
         self.reported = reported;
+    }
+
+    /// The restart that a poll has followed. A wait returns it before its next record.
+    #[inline(always)]
+    pub fn take_restart<T>(&mut self) -> Option<Received<T>> {
+        if !self.polls.has_followed {
+            return None;
+        }
+        (self.polls.has_followed, self.polls.is_watched) = (false, true);
+        Some(Received::Replaced { followed: true, incarnation: self.view.incarnation })
     }
 }
