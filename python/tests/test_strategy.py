@@ -24,6 +24,18 @@ class Strategy(Case):
         self.assertEqual([warning.category for warning in found], [sluice.AmbiguousWarning])
         self.assertIn("message 101 has come after later ones", str(found[0].message))
 
+    def test_a_live_reader_warns_of_a_repair_behind_it(self) -> None:
+        """The reader stays in its ring, so it does not get the repaired beginning."""
+        store = self.copy(store_of("101..300"))
+        self.play(store_of("101..300"), "--rate", "5")
+
+        with sluice.feed(self.ring, store=store, start="oldest") as feed, caught() as found:
+            wait_until(lambda: feed.read(timeout=0.05) is None and feed.is_live)
+            run("store", "repair", store, store_of("1..300"))
+            wait_until(lambda: feed.read(timeout=0.05) is None and found)
+        self.assertEqual([warning.category for warning in found], [sluice.LossWarning])
+        self.assertIn("such as 1 to 100 of", str(found[0].message))
+
     def test_a_reader_without_its_ring_says_so_and_is_not_live(self) -> None:
         """A deadline that has passed does not wait."""
         with self.assertWarnsRegex(sluice.AmbiguousWarning, self.ring.name):

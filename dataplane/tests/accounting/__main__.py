@@ -16,6 +16,7 @@ from typing import TypeVar
 
 import seeded
 import table
+from backtests import play_backtests
 from day_questions import Score
 from deliveries import play_deliveries
 from feeds import VARIANTS
@@ -146,6 +147,7 @@ def _seeds(pool: Executor, arguments: argparse.Namespace) -> bool:
     feeds = [*protocols, *VARIANTS] if is_default else []
     nights = pool.map(partial(play_nightly, arguments.keep), feeds)
     deliveries = pool.map(partial(play_deliveries, arguments.keep), protocols)
+    backtests = pool.map(partial(play_backtests, arguments.keep), protocols)
     failed = []
     for seed, events, faults in zip(seeds, days, results, strict=True):
         if faults:
@@ -163,6 +165,7 @@ def _seeds(pool: Executor, arguments: argparse.Namespace) -> bool:
         _table(lines, prints_all=False),
         _jobs("--nightly", feeds, nights),
         _jobs("--deliveries", protocols, deliveries),
+        _jobs("--backtests", protocols, backtests),
     )
     return all(parts) and not failed
 
@@ -192,6 +195,7 @@ def _passes() -> bool:
     only.add_argument("--nightly", nargs="*", metavar="FEED", help="only play the nightly job from files")
     only.add_argument("--mornings", nargs="*", metavar="FEED", help="only watch the verdict of the last trading day")
     only.add_argument("--deliveries", nargs="*", metavar="PROTOCOL", help="only read the folders of a vendor")
+    only.add_argument("--backtests", nargs="*", metavar="PROTOCOL", help="only repair a store behind its reader")
     arguments = seeded.parse(parser, _event)
     with ProcessPoolExecutor(arguments.jobs) as pool:
         if plays := arguments.venues:
@@ -199,15 +203,14 @@ def _passes() -> bool:
         if arguments.two_hosts is not None:
             live = [pair for matches in arguments.two_hosts for pair in matches] or default_pairs()
             return _jobs("--two-hosts", live, pool.map(partial(play_pair, arguments.keep), live))
-        if arguments.nightly is not None:
-            feeds = arguments.nightly or [*table.protocols(), *VARIANTS]
-            return _jobs("--nightly", feeds, pool.map(partial(play_nightly, arguments.keep), feeds))
-        if arguments.mornings is not None:
-            feeds = arguments.mornings or MORNING_FEEDS
-            return _jobs("--mornings", feeds, pool.map(partial(play_mornings, arguments.keep), feeds))
-        if arguments.deliveries is not None:
-            feeds = arguments.deliveries or table.protocols()
-            return _jobs("--deliveries", feeds, pool.map(partial(play_deliveries, arguments.keep), feeds))
+        for flag, named, job, default in (
+            ("--nightly", arguments.nightly, play_nightly, [*table.protocols(), *VARIANTS]),
+            ("--mornings", arguments.mornings, play_mornings, MORNING_FEEDS),
+            ("--deliveries", arguments.deliveries, play_deliveries, table.protocols()),
+            ("--backtests", arguments.backtests, play_backtests, table.protocols()),
+        ):
+            if named is not None:
+                return _jobs(flag, named or default, pool.map(partial(job, arguments.keep), named or default))
         if arguments.table:
             return _table(pool.map(partial(table.line, arguments.keep), table.protocols()), prints_all=True)
         return _planted(pool) if arguments.planted else _seeds(pool, arguments)

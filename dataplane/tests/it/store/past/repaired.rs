@@ -273,6 +273,46 @@ fn a_live_reader_warns_of_a_repair() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn a_live_reader_warns_of_a_repair_in_a_damaged_segment() {
+    let (_, captured, repair) = STORIES[1];
+    let cut_footer: fn(&mut Vec<u8>) = |bytes| bytes.truncate(bytes.len() - 1);
+    let clear_header: fn(&mut Vec<u8>) = |bytes| bytes[..64].fill(0);
+
+    for (damage, warning) in [(cut_footer, missed("1 to 3")), (clear_header, "may miss repaired messages".into())] {
+        let (site, ring) = (repaired(captured, &[], true, ""), Shm::new("past-damaged-repair"));
+        let (_publisher, mut reader) = live(&site, &ring, captured);
+
+        // The reader searches only during its calls, so it never sees the segment whole.
+        site.repair("", repair);
+        let paths = std::fs::read_dir(&site.store).expect("a store").map(|entry| entry.expect("listed").path());
+        let newest = paths.filter(|path| path.extension().is_some_and(|end| end == "tri")).max().expect("a segment");
+        let mut bytes = std::fs::read(&newest).expect("readable");
+        damage(&mut bytes);
+        std::fs::write(&newest, bytes).expect("written");
+
+        crate::support::wait::wait(&warning, || {
+            reader.recv(Wait::default(), Duration::from_millis(20)).expect("readable");
+            reader.reader().store_warnings().concat().contains(&warning)
+        });
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_reader_of_a_replay_warns_of_a_repair_that_also_has_later_messages() {
+    let (site, ring, imported) = (Site::new(), Shm::new("past-replay-repair"), STORIES[2].1);
+    add(site.segment(FIRST_DAY), imported, StampSource::File).close();
+    let (_publisher, mut reader) = live(&site, &ring, imported);
+    site.repair("", &[(SECOND_RUN, 1..=3), (SECOND_DAY, 30..=30)]);
+
+    crate::support::wait::wait("the warning comes", || {
+        reader.recv(Wait::default(), Duration::from_millis(20)).expect("readable");
+        reader.reader().store_warnings().concat().contains(&format!("1 to 3 of {}", SECOND_RUN.key))
+    });
+}
+
+#[test]
 fn the_next_reader_warns_if_a_live_one_stops_just_after_a_repair() {
     let (_, captured, repair) = STORIES[1];
     let (site, ring) = (repaired(captured, &[], true, ""), Shm::new("past-stops-repair"));

@@ -27,6 +27,8 @@ struct Search {
     store: PathBuf,
     parts: BTreeMap<Option<usize>, RepairScan>,
     found: Vec<RepairedRange>,
+    /// Why the search has left out a segment or a part.
+    failure: Option<String>,
 }
 
 impl Search {
@@ -35,8 +37,11 @@ impl Search {
         for (index, path) in paths.iter().enumerate() {
             let number = parts::number_of(path).filter(|_| index > 0);
             let scan = self.parts.entry(number).or_insert_with(|| RepairScan::new(path, &[], 0));
-            // The ring alone is enough for a live reader. The next search tries again.
-            _ = scan.search(&mut self.found);
+
+            // The next search makes up for a shortage, and a store that does not exist has no repair.
+            let error =
+                scan.search(&mut self.found).err().filter(|error| !error.is_shortage() && !error.is_not_found());
+            self.failure = self.failure.or(error.map(|error| error.to_string()));
         }
         self
     }
@@ -64,6 +69,8 @@ pub(super) struct LaterRepairs {
     settled: Vec<SearchedPart>,
     /// The warning covers all that one search has found.
     has_warned: bool,
+    /// Only the first failure of a search gives a warning.
+    has_failed: bool,
     pub has_missed: bool,
 }
 
@@ -160,9 +167,14 @@ impl<H: Host> Reader<H> {
 
     fn search_repairs(&mut self, may_wait: bool, now_ns: i64) {
         let Some(mut search) = self.later_repairs.search(may_wait, now_ns) else { return };
-        let found = std::mem::take(&mut search.found);
+        let (found, failure) = (std::mem::take(&mut search.found), search.failure.take());
         self.later_repairs.search = search;
         self.later_repairs.has_warned &= found.is_empty();
+
+        if let Some(failure) = failure.filter(|_| !self.later_repairs.has_failed) {
+            self.later_repairs.has_failed = true;
+            self.store_warnings.push(format!("this reader may miss repaired messages without a warning: {failure}"));
+        }
 
         for range in found {
             let key = ring_key(&range.key).filter(|key| self.is_ours(key));

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use crate::store::segments::file_list::{SEALED_SUFFIX, segment_paths};
-use crate::store::segments::scan::{ScanMode, read_footer, read_info};
+use crate::store::segments::scan::{ScanMode, read_footer, read_info, scan};
 use crate::store::segments::segment::{Segment, open};
 use crate::store::{QueryResult, Reader, Select, StoreError};
 use crate::wire::tri::{RangeClass, SegmentIndex, StampSource};
@@ -60,7 +60,10 @@ impl RepairScan {
         self.arrival
     }
 
-    /// Searches the segments that were sealed since the last call. After an error, the next call continues there.
+    /// Searches the segments that were sealed since the last call.
+    ///
+    /// # Errors
+    /// The directory or a segment cannot be read. The next call tries that segment again only after a shortage of the host.
     pub fn search(&mut self, found: &mut Vec<RepairedRange>) -> Result<(), StoreError> {
         let paths = segment_paths(&self.directory)?;
         // Retention has emptied the directory, and its next writer has begun again.
@@ -70,24 +73,28 @@ impl RepairScan {
 
         let new = paths.partition_point(|path| Some(path) <= self.last_segment.as_ref());
         let is_sealed = |path: &&PathBuf| path.to_str().is_some_and(|path| path.ends_with(SEALED_SUFFIX));
+        let mut result = Ok(());
         for path in paths[new..].iter().filter(is_sealed) {
             match read_index(path) {
-                Ok(index) => found.extend(with_exact_times(path, self.search_segment(&index.unwrap_or_default()))),
-                Err(error) if error.is_shortage() => return Err(error),
-                // Retention has deleted it, or it is damaged. A reader of its records reports both.
-                Err(_) => {}
+                Ok(index) => found.extend(with_exact_times(path, self.search_segment(&index))),
+                Err(error) if error.is_shortage() => return result.and(Err(error)),
+                // Retention has deleted it, so no reader can get its messages.
+                Err(error) if error.is_not_found() => {}
+                Err(error) => result = result.and(Err(error)),
             }
             self.last_segment = Some(path.clone());
         }
-        Ok(())
+        result
     }
 
     /// The ranges have the times of their blocks.
     fn search_segment(&mut self, index: &SegmentIndex) -> Vec<RepairedRange> {
+        // The blocks of one import overlap in time, so only earlier segments count.
+        let earlier_ns = self.latest_ns;
         let mut is_repair = Vec::with_capacity(index.blocks.len());
         for block in &index.blocks {
             let is_imported = block.stamp_source == StampSource::File;
-            let is_behind = self.has_capture || block.time_max < self.latest_ns;
+            let is_behind = self.has_capture || block.time_min < earlier_ns;
             is_repair.push(is_imported && is_behind && block.arrival_last >= self.arrival);
 
             self.has_capture |= !is_imported;
@@ -142,7 +149,11 @@ fn time_of(reader: &mut Reader, key: &str, sequence: u64) -> Option<i64> {
     }
 }
 
-fn read_index(path: &Path) -> Result<Option<SegmentIndex>, StoreError> {
+/// The blocks have the same index as a footer that is damaged.
+fn read_index(path: &Path) -> Result<SegmentIndex, StoreError> {
     let file = open(path)?;
-    read_footer(&file, path, &read_info(&file, path)?)
+    match read_footer(&file, path, &read_info(&file, path)?)? {
+        Some(index) => Ok(index),
+        None => Ok(scan(&file, path, ScanMode::Index, false)?.index),
+    }
 }
