@@ -27,7 +27,8 @@ pub(super) const ENDED_MAX: usize = 1_024;
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Position {
     version: u32,
-    /// The stream of the last message or gap that the reader returned. A repaired run that came before its place in the store does not count.
+    /// The stream of the last message or gap that the reader returned. A repaired run that came before its place in the store does not
+    /// count. A gap of messages that neither the ring nor the store has counts only as the first record.
     pub stream: String,
     /// Its sequence; for a gap, the last one.
     pub sequence: u64,

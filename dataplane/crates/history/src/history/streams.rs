@@ -92,7 +92,7 @@ pub(super) struct Streams {
     digests: (Option<u32>, Option<u32>),
     /// How often the caller has confirmed the returned records.
     confirmations: u64,
-    /// The current record is a repaired one, and does not show the reader's place in the store.
+    /// The current record does not show the reader's place in the store: it is a repaired one, or a gap that is not held.
     pub keeps_anchor: bool,
     /// Stands in for `anchor` while the reader has returned only such records.
     beginning: Option<Position>,

@@ -35,6 +35,24 @@ fn a_missing_segment_is_a_gap_only_in_the_asked_range() {
 }
 
 #[test]
+fn a_cursor_behind_a_lost_segment_repeats_no_message_of_an_ended_stream() {
+    for reads_ahead in [false, true] {
+        let site = Site::new();
+        site.segment(FIRST_DAY).messages(1..=3).end(3).close();
+        site.segment(SECOND_DAY).messages(4..=6).close();
+        site.segment(SECOND_DAY).close();
+        site.zero(1);
+
+        let mut reader = site.open(Path::new(""), Begin::Oldest, Save::OnRequest).expect("opens");
+        assert_eq!(Ranges::read(&mut reader, 0), "1..3 lost 4..6");
+        if reads_ahead { reader.save_through(reader.returned()) } else { reader.save() }.expect("saved");
+        drop(reader);
+
+        site.expect(NO_RING, &["--cursor", &site.cursor], 0, "");
+    }
+}
+
+#[test]
 fn damage_in_the_first_and_in_the_last_segment_is_reported() {
     let site = Site::with_segments(4);
     site.zero(0);

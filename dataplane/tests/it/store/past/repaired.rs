@@ -304,11 +304,11 @@ fn a_reader_of_a_replay_warns_of_a_repair_that_also_has_later_messages() {
     let (site, ring, imported) = (Site::new(), Shm::new("past-replay-repair"), STORIES[2].1);
     add(site.segment(FIRST_DAY), imported, StampSource::File).close();
     let (_publisher, mut reader) = live(&site, &ring, imported);
-    site.repair("", &[(SECOND_RUN, 1..=3), (SECOND_DAY, 30..=30)]);
+    site.repair("", &[(SECOND_RUN, 1..=30)]);
 
     crate::support::wait::wait("the warning comes", || {
         reader.recv(Wait::default(), Duration::from_millis(20)).expect("readable");
-        reader.reader().store_warnings().concat().contains(&format!("1 to 3 of {}", SECOND_RUN.key))
+        reader.reader().store_warnings().concat().contains(&format!("1 to 30 of {}", SECOND_RUN.key))
     });
 }
 

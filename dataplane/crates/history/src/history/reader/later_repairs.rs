@@ -254,12 +254,12 @@ impl<H: Host> Reader<H> {
         self.later_repairs.settle();
     }
 
-    /// Reports the pending messages that a reader at the end of the ring has passed in time.
+    /// Reports the pending ranges whose first message a reader at the end of the ring has passed in time.
     fn give_up_pending(&mut self, patience_ns: i64, now_ns: i64) {
         // A mirror's copy can be behind the store, so it may still bring later messages.
         let reached_ns = self.streams.anchor().map_or(i64::MIN, |(.., capture_ns)| capture_ns);
         let is_missed = |pending: &mut Pending| {
-            pending.range.last_ns <= reached_ns && now_ns - *pending.passed_ns.get_or_insert(now_ns) >= patience_ns
+            pending.range.first_ns <= reached_ns && now_ns - *pending.passed_ns.get_or_insert(now_ns) >= patience_ns
         };
 
         let mut missed = Vec::new();

@@ -8,7 +8,7 @@ use crate::history::{HistoryError, published, ring_key};
 use crate::store::coverage::{self, Cause, FileNotes, Span};
 use crate::store::scan::{Damage, LostSequences};
 use crate::store::{RecordKind, Select};
-use crate::wire::feed_record::FeedMeta;
+use crate::wire::feed_record::{FeedMeta, FeedRecord};
 
 /// The part of a gap that begins at `first`: the late `fill`, or the messages before it. The body of a fill goes into `body`.
 ///
@@ -58,6 +58,10 @@ impl<H: Host> Reader<H> {
         (self.head, not_held) = gap_part(gap, first, lowest, self.before_store, &mut self.body);
         self.not_held = self.not_held.saturating_add(not_held);
         let given = self.head.extent().unwrap_or(extent);
+
+        // The next reader could not find such a gap in the store. By its time, it would return messages of ended streams again.
+        let is_not_held = given.kind == FeedRecord::Gap && given.flags & FeedMeta::FLAG_NOT_HELD != 0;
+        self.streams.keeps_anchor |= is_not_held && self.streams.anchor().is_some();
         self.streams.pass(&given);
         Ok(given.last >= extent.last)
     }
