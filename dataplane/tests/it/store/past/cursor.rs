@@ -54,6 +54,23 @@ fn the_position_of_an_earlier_record_is_saved() {
 }
 
 #[test]
+fn a_cursor_whose_last_message_the_store_has_lost_repeats_no_ended_stream() {
+    let (site, ring) = (Site::new(), Shm::new("past-lost-last"));
+    let later = Stream { key: TUESDAY, ..FIRST_DAY };
+    site.segment(FIRST_DAY).messages(1..=3).end(3).close();
+    site.segment(later).messages(4..=5).close();
+
+    let _publisher = later.publish(&ring, 4..=6);
+    let mut reader = site.open(ring.path(), Begin::Oldest, Save::OnRequest).expect("opens");
+    assert_eq!(Ranges::read(&mut reader, 6), "1..6");
+    reader.save().expect("written");
+    drop(reader);
+
+    site.segment(later).messages(7..=9).close();
+    site.expect(NO_RING, &["--cursor", &site.cursor], 0, "7..9");
+}
+
+#[test]
 fn the_earlier_release_can_read_a_new_cursor() {
     /// As in ab1974bc.
     #[derive(serde::Deserialize, PartialEq, Debug)]

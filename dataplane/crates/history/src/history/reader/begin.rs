@@ -524,8 +524,36 @@ impl<H: Host> Reader<H> {
         }
         // The store does not have the record yet, or it has lost it and has later ones.
         let has_later = stream.and_then(|(_, info)| info.sequences).is_some_and(|(_, last)| last >= sequence);
+        if has_later && let Some(arrival) = self.before_the_last()? {
+            self.go_to(OWN, arrival);
+            return Ok(arrival.saturating_add(1));
+        }
         self.go_to_time(OWN, capture_ns.saturating_sub(if has_later { DISORDER_NS } else { 0 }))?;
         Ok(self.store.parts[OWN].offset())
+    }
+
+    /// The arrival index of the stream's stored record just before the last returned one, which the store has lost.
+    /// From an earlier place, the reader would repeat the streams that ended meanwhile, because a position lacks them.
+    fn before_the_last(&mut self) -> Result<Option<u64>, StoreError> {
+        let Some((key, sequence, capture_ns)) = self.streams.anchor() else { return Ok(None) };
+        let Some(records) = &mut self.store.parts[OWN].records else { return Ok(None) };
+        let Some((stream, _)) = records.stream(key) else { return Ok(None) };
+
+        let mut arrival = None;
+        let recent =
+            Select::Time { from: capture_ns.saturating_sub(DISORDER_NS), to: capture_ns, stream: Some(stream) };
+        records.find(recent, |found| {
+            let is_in_order = matches!(found.header.kind, RecordKind::Message | RecordKind::StreamBegin);
+            if !is_in_order || is_late(&found.header) {
+                return None;
+            }
+            if found.header.sequence > sequence {
+                return Some(());
+            }
+            arrival = Some(found.arrival);
+            None
+        })?;
+        Ok(arrival)
     }
 
     /// Goes to the place of a reader that has returned no message yet, and returns it.
