@@ -36,20 +36,22 @@ fn a_missing_segment_is_a_gap_only_in_the_asked_range() {
 
 #[test]
 fn a_cursor_behind_a_lost_segment_repeats_no_message_of_an_ended_stream() {
-    for reads_ahead in [false, true] {
-        let site = Site::new();
-        site.segment(FIRST_DAY).messages(1..=3).end(3).close();
-        site.segment(SECOND_DAY).messages(4..=6).close();
-        site.segment(SECOND_DAY).close();
-        site.zero(1);
+    let site = Site::new();
+    site.segment(FIRST_DAY).messages(1..=3).end(3).close();
+    site.segment(SECOND_DAY).messages(4..=6).close();
+    site.segment(SECOND_DAY).close();
+    site.zero(1);
 
-        let mut reader = site.open(Path::new(""), Begin::Oldest, Save::OnRequest).expect("opens");
-        assert_eq!(Ranges::read(&mut reader, 0), "1..3 lost 4..6");
-        if reads_ahead { reader.save_through(reader.returned()) } else { reader.save() }.expect("saved");
-        drop(reader);
+    site.expect(NO_RING, &["--from", "oldest", "--cursor", &site.cursor], 3, "1..3 lost 4..6");
+    site.expect(NO_RING, &["--cursor", &site.cursor], 0, "");
 
-        site.expect(NO_RING, &["--cursor", &site.cursor], 0, "");
-    }
+    // A program that reads ahead saves its position by a ticket.
+    std::fs::remove_file(&site.cursor).expect("a cursor");
+    let mut reader = site.open(Path::new(""), Begin::Oldest, Save::OnRequest).expect("opens");
+    assert_eq!(Ranges::read(&mut reader, 0), "1..3 lost 4..6");
+    reader.save_through(reader.returned()).expect("saved");
+    drop(reader);
+    site.expect(NO_RING, &["--cursor", &site.cursor], 0, "");
 }
 
 #[test]
