@@ -373,7 +373,7 @@ impl<H: Host> Reader<H> {
         self.later_repairs.mark(position)
     }
 
-    /// Whether it has warned of repaired messages that it does not return.
+    /// Whether it has warned of repaired messages that it does not return, or could not search for.
     #[cfg(feature = "cli")]
     pub(super) fn has_missed_repair(&self) -> bool {
         self.later_repairs.has_missed

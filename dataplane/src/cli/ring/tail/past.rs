@@ -175,7 +175,7 @@ pub(super) fn feed(args: &Args, store: &Path, out: &mut Out<'_>) -> Result<(), E
     save(&mut reader, out)?;
     let reader = reader.reader();
     if reader.has_missed_repair() {
-        out.missing.push("repaired messages left out, as the warning says".into());
+        out.missing.push("repaired messages may be missing, as the warning says".into());
     }
     let fills = gaps.late_fills(store, &|| interrupt.came()).map_err(|error| failed(error.into()))?;
     for (count, unit, what) in [

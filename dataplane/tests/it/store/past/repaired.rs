@@ -279,7 +279,7 @@ fn a_live_reader_warns_of_a_repair_in_a_damaged_segment() {
     let cut_footer: fn(&mut Vec<u8>) = |bytes| bytes.truncate(bytes.len() - 1);
     let clear_header: fn(&mut Vec<u8>) = |bytes| bytes[..64].fill(0);
 
-    for (damage, warning) in [(cut_footer, missed("1 to 3")), (clear_header, "may miss repaired messages".into())] {
+    for (damage, warning) in [(cut_footer, missed("1 to 3")), (clear_header, "cannot search the store".into())] {
         let (site, ring) = (repaired(captured, &[], true, ""), Shm::new("past-damaged-repair"));
         let (_publisher, mut reader) = live(&site, &ring, captured);
 
@@ -295,6 +295,7 @@ fn a_live_reader_warns_of_a_repair_in_a_damaged_segment() {
             reader.recv(Wait::default(), Duration::from_millis(20)).expect("readable");
             reader.reader().store_warnings().concat().contains(&warning)
         });
+        assert!(reader.reader().has_missed_repair(), "ring tail ends with 3 after {warning}");
     }
 }
 

@@ -33,17 +33,25 @@ struct Search {
 
 impl Search {
     fn run(mut self) -> Search {
-        let (paths, _) = parts::list(&self.store).unwrap_or_default();
+        let (paths, _) = parts::list(&self.store).unwrap_or_else(|error| {
+            self.note_failure(&error);
+            Default::default()
+        });
         for (index, path) in paths.iter().enumerate() {
             let number = parts::number_of(path).filter(|_| index > 0);
             let scan = self.parts.entry(number).or_insert_with(|| RepairScan::new(path, &[], 0));
-
-            // The next search makes up for a shortage, and a store that does not exist has no repair.
-            let error =
-                scan.search(&mut self.found).err().filter(|error| !error.is_shortage() && !error.is_not_found());
-            self.failure = self.failure.or(error.map(|error| error.to_string()));
+            if let Err(error) = scan.search(&mut self.found) {
+                self.note_failure(&error);
+            }
         }
         self
+    }
+
+    /// After a shortage, the next search tries again. A store that does not exist has no repair.
+    fn note_failure(&mut self, error: &StoreError) {
+        if !error.is_shortage() && !error.is_not_found() {
+            self.failure.get_or_insert_with(|| error.to_string());
+        }
     }
 }
 
@@ -171,9 +179,12 @@ impl<H: Host> Reader<H> {
         self.later_repairs.search = search;
         self.later_repairs.has_warned &= found.is_empty();
 
+        // A reader in the store reports the damage when it gets there.
+        self.later_repairs.has_missed |= failure.is_some() && !self.in_store;
         if let Some(failure) = failure.filter(|_| !self.later_repairs.has_failed) {
             self.later_repairs.has_failed = true;
-            self.store_warnings.push(format!("this reader may miss repaired messages without a warning: {failure}"));
+            self.store_warnings
+                .push(format!("cannot search the store for repaired messages, so some may be missing: {failure}"));
         }
 
         for range in found {
