@@ -22,6 +22,7 @@ const THIRD: &str = "4b3a5073";
 const FOURTH: &str = "f6515726";
 const FIFTH: &str = "0e89cce2";
 const SIXTH: &str = "059f6fac";
+const SEVENTH: &str = "a4590974";
 
 /// A copy of what one released version wrote, named after its commit; removed at the end.
 struct Released {

@@ -1,6 +1,6 @@
 //! Rings and cursors of the releases.
 
-use super::{FIRST, Released, SECOND, SIXTH, THIRD};
+use super::{FIRST, Released, SECOND, SEVENTH, SIXTH, THIRD};
 use crate::support;
 use crate::support::ring::mirrors::{Shm, Sluice};
 use crate::support::wait::until;
@@ -54,6 +54,18 @@ fn a_released_cursor_of_two_parts_gives_the_other_records() {
 #[test]
 fn a_released_cursor_that_has_read_nothing_gives_all_records() {
     cursor_gives_the_rows(SIXTH, "store-heartbeats", 0..43);
+}
+
+#[test]
+fn a_released_cursor_inside_a_repaired_morning_gives_the_rest_of_the_day() {
+    let Some(released) = Released::copy(SEVENTH) else { return };
+    let lines =
+        released.output(&["ring", "tail", "none", "--store", "store-morning", "--cursor", "cursor.json", "--json"]);
+
+    let records = lines.lines().map(|line| serde_json::from_str::<serde_json::Value>(line).expect("JSON"));
+    let sequences =
+        records.filter(|record| record["kind"] == "message").filter_map(|record| record["sequence"].as_u64());
+    assert_eq!(Vec::from_iter(sequences), Vec::from_iter(41..=600));
 }
 
 fn cursor_gives_the_rows(commit: &str, store: &str, rows: std::ops::Range<usize>) {

@@ -4,7 +4,7 @@
 
 use serde_json::{Value, json};
 
-use super::{FIFTH, Released, Rows, SIXTH, copy};
+use super::{FIFTH, Released, Rows, SEVENTH, SIXTH, copy};
 use crate::support::command::sluice_in;
 
 /// The first of these times ends before the only loss of `store-repaired`, and the second includes it.
@@ -104,4 +104,28 @@ fn a_released_heartbeat_proves_the_time_before_its_gap() {
     let until = |end| verdict(&released, "store-heartbeats", &["--time", &format!("2026-03-02T14:00:00..{end}")]);
     assert_eq!(until("14:00:58"), complete());
     assert_eq!(until("14:01:05"), (Some(1), json!([["moldudp64/0000000301/r0", 21, 25]])));
+}
+
+#[test]
+fn a_released_repair_of_a_morning_or_a_lap_is_complete() {
+    let Some(released) = Released::copy(SEVENTH) else { return };
+    for (store, count) in [("store-morning", 604), ("store-lapped-repaired", 606)] {
+        rows(&released, store).equal(&released.printed(&format!("{store}.csv.gz")), count);
+        assert_eq!(verdict(&released, store, &[]), complete(), "{store}");
+    }
+}
+
+#[test]
+fn a_released_lap_is_a_loss_of_this_host_until_its_repair() {
+    let Some(released) = Released::copy(SEVENTH) else { return };
+    let output = sluice_in(released.folder.path(), &["store-lapped", "--check", "--json"]);
+    let report: Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    let spans = report["channels"][0]["spans"].as_array().expect("a list").iter();
+    let lost =
+        spans.filter(|span| span["cause"] == "lost_on_this_host").map(|span| json!([span["first"], span["last"]]));
+    assert_eq!((output.status.code(), Value::from_iter(lost)), (Some(1), json!([[151, 290], [292, 292]])), "{report}");
+
+    let repaired = released.output(&["store", "repair", "store-lapped", "whole.pcap.gz"]);
+    assert!(repaired.starts_with("141 messages stored"), "{repaired}");
+    assert_eq!(verdict(&released, "store-lapped", &[]), complete());
 }
