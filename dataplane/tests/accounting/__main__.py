@@ -19,6 +19,7 @@ import table
 from backtests import play_backtests
 from day_questions import Score
 from deliveries import play_deliveries
+from disorder import play_disorder
 from feeds import VARIANTS
 from morning import MORNING_FEEDS, play_mornings
 from nightly import play_nightly
@@ -148,6 +149,7 @@ def _seeds(pool: Executor, arguments: argparse.Namespace) -> bool:
     nights = pool.map(partial(play_nightly, arguments.keep), feeds)
     deliveries = pool.map(partial(play_deliveries, arguments.keep), protocols)
     backtests = pool.map(partial(play_backtests, arguments.keep), protocols)
+    disorders = pool.map(partial(play_disorder, arguments.keep), protocols)
     failed = []
     for seed, events, faults in zip(seeds, days, results, strict=True):
         if faults:
@@ -166,6 +168,7 @@ def _seeds(pool: Executor, arguments: argparse.Namespace) -> bool:
         _jobs("--nightly", feeds, nights),
         _jobs("--deliveries", protocols, deliveries),
         _jobs("--backtests", protocols, backtests),
+        _jobs("--disorder", protocols, disorders),
     )
     return all(parts) and not failed
 
@@ -196,6 +199,7 @@ def _passes() -> bool:
     only.add_argument("--mornings", nargs="*", metavar="FEED", help="only watch the verdict of the last trading day")
     only.add_argument("--deliveries", nargs="*", metavar="PROTOCOL", help="only read the folders of a vendor")
     only.add_argument("--backtests", nargs="*", metavar="PROTOCOL", help="only repair a store behind its reader")
+    only.add_argument("--disorder", nargs="*", metavar="PROTOCOL", help="only bring packets of one line late or twice")
     arguments = seeded.parse(parser, _event)
     with ProcessPoolExecutor(arguments.jobs) as pool:
         if plays := arguments.venues:
@@ -208,6 +212,7 @@ def _passes() -> bool:
             ("--mornings", arguments.mornings, play_mornings, MORNING_FEEDS),
             ("--deliveries", arguments.deliveries, play_deliveries, table.protocols()),
             ("--backtests", arguments.backtests, play_backtests, table.protocols()),
+            ("--disorder", arguments.disorder, play_disorder, table.protocols()),
         ):
             if named is not None:
                 return _jobs(flag, named or default, pool.map(partial(job, arguments.keep), named or default))
