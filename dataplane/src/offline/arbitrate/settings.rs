@@ -81,7 +81,7 @@ impl Settings {
             jump_max: self.jump_max,
             ..ArbiterSettings::files(2)
         };
-        let mut arbiter = Arbiter::keeping(settings, self.fingerprints as usize);
+        let mut arbiter = Arbiter::for_files(settings, self.fingerprints as usize);
         arbiter.reserve_repeats(REPEAT_SLOTS);
 
         // A sum of streams has no gaps to list or to compare.

@@ -42,7 +42,8 @@ pub(super) struct Comparison {
 
 /// The table of one arbiter. An *owner* is a number that only one stream ever has.
 pub(super) struct Fingerprints {
-    prints: Vec<[u64; PAGE]>,
+    /// The pages, one after the other. `vec!` gets zeroed memory for plain words, but would write each long array.
+    prints: Vec<u64>,
     labels: Vec<Label>,
     /// For each hash, the serial number of the newest page.
     newest: Vec<u64>,
@@ -74,7 +75,7 @@ impl Fingerprints {
     pub fn new(messages: usize) -> Fingerprints {
         let pages = Fingerprints::pages(messages);
         Fingerprints {
-            prints: vec![[0; PAGE]; pages],
+            prints: vec![0; PAGE * pages],
             labels: vec![Label::default(); pages],
             newest: vec![0; pages],
             made: 2 * pages as u64,
@@ -86,7 +87,7 @@ impl Fingerprints {
 
     /// Makes the kernel give the memory now, and not when a packet needs it.
     pub fn touch(&mut self) {
-        for words in [self.prints.as_flattened_mut(), &mut self.newest] {
+        for words in [&mut self.prints, &mut self.newest] {
             words.iter_mut().step_by(TOUCH_EVERY).for_each(|word| *word = black_box(*word));
         }
     }
@@ -131,15 +132,15 @@ impl Fingerprints {
         let (number, serial) = (sequence / PAGE as u64, self.made);
         let to = (serial & self.mask) as usize;
         match found.map(|old| (old.serial & self.mask) as usize) {
-            Some(from) => self.prints.copy_within(from..=from, to),
-            None => self.prints[to].fill(0),
+            Some(from) => self.prints.copy_within(from * PAGE..(from + 1) * PAGE, to * PAGE),
+            None => self.prints[to * PAGE..][..PAGE].fill(0),
         }
         let hash = self.hash(owner, number);
         let older = std::mem::replace(&mut self.newest[hash], serial);
         self.labels[(serial & self.mask) as usize] = Label { owner, number, older };
         (self.made, self.young) = (self.made + 1, self.young + 1);
         // The table is larger than the caches. So the next page is loaded before a stream clears it.
-        prefetch_from(&self.prints[(self.made & self.mask) as usize][0], PAGE);
+        prefetch_from(&self.prints[(self.made & self.mask) as usize * PAGE], PAGE);
         Cursor { number, serial }
     }
 
@@ -160,7 +161,7 @@ impl Fingerprints {
         if !self.is_at(cursor, sequence) {
             *cursor = self.find(owner, sequence)?;
         }
-        self.prints.get((cursor.serial & self.mask) as usize)
+        self.prints.as_chunks().0.get((cursor.serial & self.mask) as usize)
     }
 
     /// The page of `sequence` for writing, and the keys that its fingerprints need.
@@ -169,7 +170,7 @@ impl Fingerprints {
         if !self.is_at(cursor, sequence) {
             *cursor = self.open(owner, sequence);
         }
-        (&mut self.prints[(cursor.serial & self.mask) as usize], &self.keys)
+        (&mut self.prints.as_chunks_mut().0[(cursor.serial & self.mask) as usize], &self.keys)
     }
 
     /// Makes these messages unknown again.
@@ -203,7 +204,7 @@ impl Fingerprints {
         let Some(offsets) = self.offsets(cursor, claim) else {
             return self.note_each(owner, cursor, claim.first..claim.end, prints);
         };
-        for print in &mut self.prints.as_flattened_mut()[offsets] {
+        for print in &mut self.prints[offsets] {
             *print = prints.next().unwrap_or_default();
         }
     }
@@ -241,7 +242,7 @@ impl Fingerprints {
             return self.proves_each(owner, cursor, claim.first..claim.end, prints);
         };
         let mut is_equal = true;
-        for known in &self.prints.as_flattened()[offsets] {
+        for known in &self.prints[offsets] {
             is_equal &= Some(*known) == prints.next();
         }
         is_equal

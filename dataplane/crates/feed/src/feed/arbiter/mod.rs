@@ -242,6 +242,19 @@ impl Arbiter {
     /// # Panics
     /// A setting is outside its limits. The configuration's check finds this before.
     pub fn new(settings: ArbiterSettings) -> Arbiter {
+        Arbiter::reserved(settings, 0).touched()
+    }
+
+    /// Makes the kernel give the memory now, and not when a packet needs it.
+    fn touched(mut self) -> Arbiter {
+        self.pool.touch(u32::MAX);
+        self.suspects.touch(u32::MAX);
+        self.kept = vec![Kept::default(); self.suspects.capacity() as usize];
+        self.prints.touch();
+        self
+    }
+
+    fn reserved(settings: ArbiterSettings, fingerprints: usize) -> Arbiter {
         assert!((1..=SIDES_MAX).contains(&settings.sides), "sides = {}", settings.sides);
         let window = settings.window_messages;
         assert!((1..=WINDOW_MESSAGES_MAX).contains(&window), "window_messages = {window}");
@@ -251,12 +264,12 @@ impl Arbiter {
             index: SessionIndex::default(),
             clock: CaptureClock::Recorder,
             streams: Vec::new(),
-            pool: SlotPool::new(settings.slots()),
-            suspects: SlotPool::new(settings.suspect_slots()),
+            pool: SlotPool::on_demand(settings.slots()),
+            suspects: SlotPool::on_demand(settings.suspect_slots()),
             believed: Vec::with_capacity(settings.sides * SUSPECTS_PER_SIDE_MAX),
-            kept: vec![Kept::default(); settings.suspect_slots() as usize],
+            kept: Vec::new(),
             buffers: (0..2).map(|_| Vec::with_capacity(BODY_BYTES_MAX)).collect(),
-            prints: Fingerprints::new(settings.fingerprints(0)),
+            prints: Fingerprints::new(settings.fingerprints(fingerprints)),
             stream_slots: StreamSlots::default(),
             tally: GroupTally::default(),
             outbox: Outbox::default(),
@@ -276,9 +289,13 @@ impl Arbiter {
     /// owner must [take the unplaced packets](Arbiter::take_unplaced).
     #[doc(hidden)]
     pub fn keeping(settings: ArbiterSettings, fingerprints: usize) -> Arbiter {
-        let mut arbiter = Arbiter::new(settings);
-        arbiter.prints = Fingerprints::new(settings.fingerprints(fingerprints));
-        arbiter.prints.touch();
+        Arbiter::for_files(settings, fingerprints).touched()
+    }
+
+    /// As [`Arbiter::keeping`], but it takes memory only when a packet needs it. A file can wait for that, and a small one needs little.
+    #[doc(hidden)]
+    pub fn for_files(settings: ArbiterSettings, fingerprints: usize) -> Arbiter {
+        let mut arbiter = Arbiter::reserved(settings, fingerprints);
         arbiter.outbox.encoded = Some(Vec::with_capacity(settings.outbox_bytes()));
         arbiter.stream_slots.over_max = OVER_MAX;
         arbiter
@@ -301,8 +318,7 @@ impl Arbiter {
     #[cfg(feature = "cli")]
     #[doc(hidden)]
     pub fn reserve_repeats(&mut self, slots: u32) {
-        let slots = self.settings.suspect_slots() + slots;
-        (self.suspects, self.kept) = (SlotPool::new(slots), vec![Kept::default(); slots as usize]);
+        self.suspects = SlotPool::on_demand(self.settings.suspect_slots() + slots);
     }
 
     /// Keeps a frame as unplaced. Its capture time is by [the current clock](Arbiter::set_clock).

@@ -79,6 +79,8 @@ pub struct SlotPool {
     slots: Vec<Slot>,
     free_head: u32,
     free_count: u32,
+    /// The last free slots are only reserved in `slots`, so their pages need no memory yet. The free list leads to them in order.
+    untouched: u32,
     /// The memory in which a body of several slots is joined.
     scratch: Vec<u8>,
     /// The memory in which an envelope and a body are joined.
@@ -88,7 +90,35 @@ pub struct SlotPool {
 impl SlotPool {
     /// A pool of `slots` slots (at least 1), written once here so that its pages are present.
     pub fn new(slots: u32) -> SlotPool {
+        let mut pool = SlotPool::on_demand(slots);
+        pool.touch(slots.max(1));
+        pool
+    }
+
+    /// A pool whose pages come when a body needs them.
+    pub(super) fn on_demand(slots: u32) -> SlotPool {
         let slots = slots.clamp(1, NONE - 1);
+        SlotPool {
+            slots: Vec::with_capacity(slots as usize),
+            free_head: 0,
+            free_count: slots,
+            untouched: slots,
+            scratch: vec![0; BODY_BYTES_MAX],
+            wrapped: vec![0; BODY_BYTES_MAX],
+        }
+    }
+
+    /// Makes sure that so many slots at the head of the free list exist.
+    #[inline(always)]
+    fn prepare(&mut self, slots: u32) {
+        if self.free_count - self.untouched < slots {
+            self.touch(slots);
+        }
+    }
+
+    /// Writes up to so many more slots, so that their pages are present.
+    #[cold]
+    pub(super) fn touch(&mut self, slots: u32) {
         let (side, clock) = (Side::A, 0);
         let empty = Slot {
             capture_ns: 0,
@@ -102,18 +132,14 @@ impl SlotPool {
             wrapping: Wrapping::Unknown,
             body: [0; SLOT_BYTES],
         };
-        let mut pool = SlotPool {
-            slots: vec![empty; slots as usize],
-            free_head: 0,
-            free_count: slots,
-            scratch: vec![0; BODY_BYTES_MAX],
-            wrapped: vec![0; BODY_BYTES_MAX],
-        };
-        for (index, slot) in pool.slots.iter_mut().enumerate() {
-            slot.next = if index + 1 == slots as usize { NONE } else { index as u32 + 1 };
-            slot.later = (index as u32).saturating_add(packets::AHEAD_MESSAGES as u32);
+
+        let first = self.slots.len() as u32;
+        let count = slots.min(self.untouched);
+        self.untouched -= count;
+        for index in first..first + count {
+            let later = index.saturating_add(packets::AHEAD_MESSAGES as u32);
+            self.slots.push(Slot { next: index + 1, later, ..empty });
         }
-        pool
     }
 
     /// The number of slots for a body of `bytes`.
@@ -135,7 +161,7 @@ impl SlotPool {
 
     /// All slots.
     pub fn capacity(&self) -> u32 {
-        self.slots.len() as u32
+        self.slots.len() as u32 + self.untouched
     }
 
     /// Copies a body in. `None` when too few slots are free, or the body is longer than [`BODY_BYTES_MAX`].
@@ -144,6 +170,8 @@ impl SlotPool {
         if needed > self.free_count || stored.body.len() > BODY_BYTES_MAX {
             return None;
         }
+
+        self.prepare(needed);
         let head = self.free_head;
         let last = spread(&mut self.slots, head, stored.body);
         self.free_head = self.slots[last as usize].next;
@@ -462,7 +490,7 @@ mod tests {
 
     #[test]
     fn bodies_of_every_length_come_back_and_their_slots_too() {
-        let mut pool = SlotPool::new(700);
+        let mut pool = SlotPool::on_demand(700);
         let body: Vec<u8> = (0..BODY_BYTES_MAX).map(|i| (i * 7 % 251) as u8).collect();
         for bytes in [0, 1, 127, 128, 129, 256, 257, 5000, 65_535] {
             let clock = CaptureClock::Nic;

@@ -57,6 +57,11 @@ impl Arbiter {
         let block_at = (!is_blank(segment.block)).then_some(if segment.block.is_empty() { 0 } else { offset as u32 });
         let locate = |part: &[u8]| (range_in(frame.bytes, part).start as u32, part.len() as u16);
         let envelope = frame.envelope.map(|envelope| envelope.map(locate));
+
+        // Only an arbiter for files can lack the entry.
+        if self.kept.len() <= copy as usize {
+            self.kept.resize(copy as usize + 1, Kept::default());
+        }
         self.kept[copy as usize] = Kept {
             block_at,
             block_bytes: segment.block.len() as u32,

@@ -78,7 +78,8 @@ impl Lane {
 
         stream.index.reach(stream.next, sequences.end);
         let send_ns = segment.send_ns.unwrap_or(NO_TIME);
-        let mut slots = pool.begin_packet(Stored { side: self.route.side, capture_ns, clock, send_ns, body: &[] });
+        let mut slots =
+            pool.begin_packet(Stored { side: self.route.side, capture_ns, clock, send_ns, body: &[] }, slots_max);
         let mut messages = segment.messages();
         let copied = self.note_each(
             reader,

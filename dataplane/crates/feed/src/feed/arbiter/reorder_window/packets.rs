@@ -42,7 +42,12 @@ pub struct HeldPacket<'a> {
 impl SlotPool {
     /// Begins a packet. The caller has checked that the pool has enough free slots for it.
     #[inline(always)]
-    pub(in crate::feed::arbiter) fn begin_packet(&mut self, arrival: Stored<'static>) -> PacketWriter<'_> {
+    pub(in crate::feed::arbiter) fn begin_packet(
+        &mut self,
+        arrival: Stored<'static>,
+        slots_max: u32,
+    ) -> PacketWriter<'_> {
+        self.prepare(slots_max);
         let head = self.free_head;
         PacketWriter { pool: self, arrival, last: head, next: head, slots: 0 }
     }
