@@ -82,6 +82,41 @@ mod tests {
         assert_eq!(BTreeSet::from_iter(names()).len(), names().len());
     }
 
+    /// Runs the functions of the cache, and then the program of a clone. Returns its output, and whether cargo compiled it.
+    fn run_in_cache(clone: &Path, before: &str, after: &str) -> (String, bool) {
+        let script = format!("set -euo pipefail; . \"$0\"; {before}; open_cache; enter_copy; {after}; cargo run");
+        let mut bash = std::process::Command::new("bash");
+        bash.args(["-c", &script]).arg(shell::root().join(".ci/cache.sh"));
+        let output = bash.current_dir(clone).env("XDG_CACHE_HOME", clone.with_file_name("cache")).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+
+        (String::from_utf8(output.stdout).unwrap(), String::from_utf8_lossy(&output.stderr).contains("Compiling"))
+    }
+
+    #[test]
+    #[ignore = "slow"]
+    fn each_clone_gets_its_own_program_and_an_equal_one_compiles_nothing() {
+        let parent = tempfile::tempdir().unwrap();
+        let [old, new, equal] = [("old one", "old"), ("new", "new"), ("equal", "new")].map(|(name, word)| {
+            let clone = parent.path().join(name);
+            shell::write(&clone.join("Cargo.toml"), "[package]\nname = 'word'\nedition = '2024'\n").unwrap();
+            shell::write(&clone.join("src/main.rs"), &format!("fn main() {{ print!({word:?}) }}")).unwrap();
+            shell::write(&clone.join(name).join("file"), "").unwrap();
+            shell::quiet(shell::command("git").arg("init").arg(&clone)).unwrap();
+            clone
+        });
+        let compiled = |word: &str| (word.to_string(), true);
+
+        assert_eq!(run_in_cache(&new, ":", ":"), compiled("new"));
+        assert_eq!(run_in_cache(&equal, ":", "test -e equal/file -a ! -e new"), ("new".into(), false));
+        assert_eq!(run_in_cache(&old, "git add .; rm 'old one/file'", "git status >&2"), compiled("old"));
+        assert_eq!(run_in_cache(&old, ":", "empty_cache"), compiled("old"));
+        assert_eq!(run_in_cache(&old, "CACHE_GIB_MAX=0", ":"), compiled("old"));
+
+        let released = "rm -r $cache/target; (cd ../new; cargo build --target-dir $cache/target); touch $cache/clone";
+        assert_eq!(run_in_cache(&old, released, ":"), compiled("old"));
+    }
+
     #[test]
     fn the_tests_with_data_run_with_the_steps_that_list_them() {
         assert_eq!(select(&[]), names());
