@@ -182,24 +182,27 @@ pub fn ensure(groups: &[Group]) -> Result<(), String> {
     if groups.contains(&Group::Verify) {
         crate::checks::page::ensure();
         crate::checks::s3::ensure();
-        if let Err(reason) = promtool() {
+        if let Err(reason) = unpack("nginx", None) {
+            println!("setup: continuing without nginx. Skipped: a test of ledgers behind it: {reason}");
+        }
+        // Debian 12 has no package for the tool alone.
+        if let Err(reason) = unpack("promtool", Some("prometheus")) {
             println!("setup: continuing without promtool. Skipped: the tests of the alerts: {reason}");
         }
     }
     Ok(())
 }
 
-/// Unpacks Debian's `promtool` below the target folder. An installation of `prometheus` would start a server.
-fn promtool() -> Result<(), String> {
-    if shell::find("promtool").is_some() {
+/// Unpacks Debian's package of a program, or else `other_package`, below the target folder. An installation would start a server.
+fn unpack(program: &str, other_package: Option<&str>) -> Result<(), String> {
+    if shell::find(program).is_some() {
         return Ok(());
     }
-    let folder = shell::target_folder().join("promtool");
+    let folder = shell::target_folder().join(program);
     tools::make_once(&folder, "", || {
-        println!("setup: unpacking promtool for the tests of the alerts");
+        println!("setup: unpacking {program} for the tests");
         let download = |package| shell::quiet(apt(&[], &["download", package]).current_dir(&folder));
-        // Debian 12 has no package for the tool alone.
-        let either = || download("promtool").or_else(|_| download("prometheus"));
+        let either = || download(program).or_else(|reason| download(other_package.ok_or(reason)?));
         if let Err(reason) = either() {
             shell::quiet(&mut apt(elevation().ok_or(reason)?, &["update"]))?;
             either()?;

@@ -10,6 +10,7 @@ from typing import Any
 from capture import PORT, Capture, Settings, section
 from exchange import FIRST_CHANNELS, SIDES, group
 from host import Host, cpus
+from moved_clock import MovedClock
 from sandbox import Sandbox, wait
 from week import CLOSE, FILE_NS, HOUR, NOON, OPEN, Week
 
@@ -50,18 +51,18 @@ def run_over_file(sandbox: Sandbox, week: Week, store: str) -> None:
     sandbox.run("run", "files.toml")
 
 
-def capture_live_day(host: Host, week: Week, settings: Settings) -> dict[str, Any]:
-    """Send the live day within a moment, and give its daily report. The week gets the real times."""
+def capture_live_day(host: Host, week: Week, settings: Settings, clock: MovedClock) -> dict[str, Any]:
+    """Send the live day within a moment, and give its daily report. The week gets the times of the clock."""
     capture = Capture(host, settings)
-    week.rests_ns.append(time.time_ns())
+    week.rests_ns.append(clock.now_ns())
     today = (packet for packet in week.packets if packet.day == week.live_day)
     for _, packets in groupby(today, lambda packet: bisect(RESTS, packet.planned_ns)):
         for packet in packets:
-            packet.fields.ns = time.time_ns()
+            packet.fields.ns = clock.now_ns()
             for side, data in week.frames(packet).items():
                 capture.send(side, data)
         wait("the capture has read all", capture.has_read_all)
-        week.rests_ns.append(time.time_ns())
+        week.rests_ns.append(clock.now_ns())
     week.hours[-1] = range(week.rests_ns[1], week.rests_ns[-2])
     capture.end(signal.SIGTERM, (0,))
     (file,) = (host.folder / "reports").glob("quality-*.json")

@@ -1,7 +1,6 @@
 """One seed: chooses the events, plays the day and the week, asks the readers, and shrinks a failure."""
 
 import os
-import time
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
@@ -30,7 +29,7 @@ from repairs import REPAIRS
 from rule import Account
 from sandbox import ProgramError
 from venues import END, SECOND, VENUES, Venue
-from week import DAY, TUESDAY_NS, Week
+from week import Week
 from wire import PROTOCOLS
 
 ACTIONS = LIVE | REPAIRS | IMPORTS
@@ -176,8 +175,7 @@ def _week(host: Host, seed: int, events: list[Event]) -> Iterator[tuple[str, Bre
         return
     random = Random(f"week {seed}")
     days = random.choice((1, 2, 3, 3)) if seed >= len(WEEKS) else 3
-    is_live = any(event.name == "live_day" for event in events)
-    week = Week(_venue(seed), random, days, (time.time_ns() // DAY + 1 - days) * DAY if is_live else TUESDAY_NS)
+    week = Week(_venue(seed), random, days)
     for event in outages:
         OUTAGES[event.name](week, Random(event.seed))
     week.break_seams()

@@ -66,9 +66,9 @@ class Sent:
 class Week:
     """The packets of consecutive days. At first, each arrives on both sides."""
 
-    def __init__(self, venue: Venue, random: Random, days: int, begin_ns: int = TUESDAY_NS) -> None:
+    def __init__(self, venue: Venue, random: Random, days: int) -> None:
         self.venue = venue
-        self.dates = [range(ns, ns + DAY) for ns in range(begin_ns, begin_ns + days * DAY, DAY)]
+        self.dates = [range(ns, ns + DAY) for ns in range(TUESDAY_NS, TUESDAY_NS + days * DAY, DAY)]
         self.hours = [range(date.start + OPEN, date.start + CLOSE) for date in self.dates]
         # The day that a running capture gets, and the times of that day at which no packet was on its way.
         self.live_day: int | None = None

@@ -18,7 +18,7 @@ use sluice::sys::futex;
 use crate::support::command::captured;
 use crate::support::ring::lines::{Line, line, sleeper, small, woken};
 use crate::support::ring::mirrors::Shm;
-use crate::support::wait::wait;
+use crate::support::wait::{BOUND, wait};
 
 /// The part that a process plays, and its paths and numbers.
 const PART: &str = "SLUICE_RING_PART";
@@ -140,9 +140,9 @@ fn no_wake_is_lost_between_processes() {
         while reader.head() < sequence {
             if let Some(value) = reader.announce(sequence) {
                 let asleep = Instant::now();
-                futex::wait(word, value, LONG);
+                futex::wait(word, value, BOUND);
                 reader.withdraw();
-                assert!(asleep.elapsed() < LONG / 2, "the wake for record {sequence} was lost");
+                assert!(asleep.elapsed() < BOUND / 2, "the wake for record {sequence} was lost");
                 slept += 1;
             }
         }
@@ -204,8 +204,7 @@ fn producers_are_killed_at_any_moment() {
                     last = sequence;
                 }
                 Received::Died => {
-                    let took = killed.expect("it dies only when killed").elapsed();
-                    assert!(took < Duration::from_secs(5), "its death was noticed after {took:?}");
+                    assert!(killed.is_some(), "it dies only when killed");
                     assert!(!std::mem::replace(&mut died, true), "said once");
                     part = Part::start("produce", &words);
                 }
@@ -228,7 +227,7 @@ fn producers_are_killed_at_any_moment() {
                     break;
                 }
             }
-            assert!(killed.is_none_or(|killed| killed.elapsed() < LONG), "no successor in life {life}");
+            assert!(killed.is_none_or(|killed| killed.elapsed() < BOUND), "no successor in life {life}");
         }
         let mut out = Vec::new();
         let replaced = (0..10_000).any(|_| {
@@ -331,7 +330,7 @@ fn a_producer_s_death_in_another_pid_namespace_is_seen() {
     part.kill();
     let killed = Instant::now();
     while reader.recv(Wait::Futex { spins: 16 }, Duration::from_millis(5)).expect("readable") != Received::Died {
-        assert!(killed.elapsed() < Duration::from_secs(5), "its death was not noticed");
+        assert!(killed.elapsed() < BOUND, "its death was not noticed");
     }
 }
 

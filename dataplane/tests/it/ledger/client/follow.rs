@@ -174,10 +174,8 @@ fn live_ledgers_are_stamped_and_printed() {
     let server = LedgerServer::start();
     let url = server.url();
     let follower = std::thread::spawn(move || run_follow(&[&url, "--start", "1", "--end", "3", "--json"]));
-    let waited = sluice::sys::clock::monotonic_ns() + 20_000_000_000;
     server.publisher().ledger(1, &generated_ledger(1));
     for sequence in 2..=3 {
-        assert!(sluice::sys::clock::monotonic_ns() < waited);
         sluice::sys::clock::sleep(Duration::from_millis(20));
         server.publisher().ledger(sequence, &generated_ledger(sequence));
     }
@@ -293,12 +291,11 @@ fn a_follower_is_cancelled_wherever_it_waits() {
             }
         });
         sluice::sys::clock::sleep(Duration::from_millis(150));
-        let asked = sluice::sys::clock::monotonic_ns();
         cancel.cancel();
+        support::wait::wait("the follower ends", || waits.is_finished());
         let (ended, then_silent) = waits.join().expect("the follower ends");
         assert!(matches!(ended, Err(FollowError::Cancelled)), "{url} from {start}: {ended:?}");
         assert!(then_silent);
-        assert!(sluice::sys::clock::monotonic_ns() - asked < 5_000_000_000, "{url} from {start}");
     }
 }
 

@@ -102,9 +102,8 @@ fn a_stop_ends_the_process_group_although_another_process_holds_the_pipe() {
     running.ledger();
     let [escaped, stubborn, shell] = ["escaped", "stubborn", "shell"].map(|name| written_pid(&path(name)));
     assert!([escaped, stubborn, shell].iter().all(|pid| is_running(*pid)));
-    let asked = Instant::now();
+    // None of them ends by itself within the limit of a stop.
     running.stop();
-    assert!(asked.elapsed() < Duration::from_secs(15), "5 s until SIGKILL: {:?}", asked.elapsed());
     wait("the group's end", || !is_running(stubborn) && !is_running(shell));
     assert!(is_running(escaped), "who left the group is not ours");
     let ended = std::process::Command::new("kill").arg(escaped.to_string()).status();

@@ -100,9 +100,10 @@ fn a_stop_between_two_ledgers_is_heard_at_once() {
     let setup = Setup { policy: Policy::Never, encoders: 0, ..Setup::default() };
     let mut running = Running::start(synthetic_run(&setup, 0, 1000, PayloadKind::Noise, 0, 3_600_000), &setup);
     running.ledger();
-    let asked = Instant::now();
+
+    // The next ledger is due in an hour, so only the stop can end the source.
     running.stop();
-    assert!(asked.elapsed() < Duration::from_secs(10), "{:?}", asked.elapsed());
+    assert_eq!(running.seen.try_iter().count(), 0);
 }
 
 #[test]

@@ -339,7 +339,7 @@ impl Running {
     }
 
     fn stop(&mut self) {
-        self.launched.take().expect("running").stop(Duration::from_secs(20)).expect("drains");
+        self.launched.take().expect("running").stop(BOUND).expect("drains");
     }
 }
 

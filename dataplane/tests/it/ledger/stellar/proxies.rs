@@ -55,15 +55,25 @@ fn serve(site: &Site, host: &str) -> Server {
     server
 }
 
+/// The program that `cargo xtask setup verify` has unpacked, or else the installed one.
+fn program(name: &str) -> std::path::PathBuf {
+    let unpacked = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("../{name}/usr/sbin/{name}"));
+    if unpacked.is_file() { unpacked } else { name.into() }
+}
+
 /// Starts the proxy with the manual's block of its name. Only the addresses differ.
 fn start_proxy(site: &Site, name: &str, [front, a, b]: &[String; 3]) -> Running {
     let (_, rest) = MANUAL.split_once(&format!("```{name}\n")).expect("the block");
     let settings =
         rest.split_once("```").expect("its end").0.replace("10.0.0.5", front).replace("node-a", a).replace("node-b", b);
-    let (path, mut command) = (site.path("proxy.conf"), Command::new(name));
+    let (path, mut command) = (site.path("proxy.conf"), Command::new(program(name)));
     let settings = if name == "nginx" {
         command.args(["-e", "stderr", "-p"]).arg(site.path("")).arg("-c");
-        format!("daemon off; master_process off; pid pid; events {{}} http {{ access_log off; {settings} }}")
+        // Only an installed package has the default folders.
+        let folders =
+            ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map(|kind| format!("{kind}_temp_path {kind};"));
+        let folders = folders.concat();
+        format!("daemon off; master_process off; pid pid; events {{}} http {{ access_log off; {folders} {settings} }}")
     } else {
         command.args(["-db", "-n", "200", "-f"]);
         settings
@@ -91,8 +101,8 @@ fn backfill(front: &str, is_over: &AtomicBool) {
 /// `first_host` selects three loopback addresses that no other test has.
 fn restart_and_stall_behind(name: &str, first_host: u8) {
     let Some(site) = Site::new() else { return };
-    if Command::new(name).arg("-v").output().is_err() {
-        return crate::support::skip(&format!("no {name}"), name == "haproxy");
+    if Command::new(program(name)).arg("-v").output().is_err() {
+        return crate::support::skip(&format!("no {name}"), true);
     }
 
     let [_, _, middle, low] = std::process::id().to_be_bytes();

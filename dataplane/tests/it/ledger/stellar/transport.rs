@@ -10,7 +10,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
 
-use super::{Client, RPC, address, imported, loaded};
+use super::{Client, RPC, Site, address, import_of, imported, loaded};
 use crate::support::command::text;
 use crate::support::wait::{together, until};
 
@@ -101,7 +101,10 @@ fn each_form_of_a_request_is_read_or_refused() {
 #[test]
 #[ignore = "slow"]
 fn a_client_that_reads_nothing_holds_one_place_and_one_ledger() {
-    let Some(site) = loaded("10053") else { return };
+    // Ledger 93 has 20 KB, and ledger 94 has 1.8 MB.
+    let Some(site) = Site::new() else { return };
+    let ledgers = site.stellar.join("framed/load-test-ledgers-v23.xdr.zstd");
+    import_of("load test network", 0, &ledgers, &site.path("data"), &["--end", "94"]);
     let server = site.serve(&[&RPC[..], &["--rpc-clients-max", "1"]].concat());
     let resident_kib = || {
         let status = fs::read_to_string(format!("/proc/{}/status", server.id())).expect("it runs");
@@ -109,32 +112,32 @@ fn a_client_that_reads_nothing_holds_one_place_and_one_ledger() {
         line.trim().trim_end_matches(" kB").parse::<u64>().expect("a number")
     };
     let mut slow = Client::of(&server);
-    slow.page(10_053);
+    slow.page(94);
     let (before, page) =
-        (resident_kib(), r#"{"jsonrpc":"2.0","id":1,"method":"getLedgers","params":{"startLedger":10048}}"#);
-    // An answer of more than 600 MB.
+        (resident_kib(), r#"{"jsonrpc":"2.0","id":1,"method":"getLedgers","params":{"startLedger":93}}"#);
+    // An answer of more than 200 MB.
     slow.ask(&format!("[{}]", [page; 100].join(",")));
     assert!(slow.head().starts_with("HTTP/1.1 200 "));
     slow.bytes(40 << 20);
     assert!(resident_kib() < before + (24 << 10), "{before} KiB, then {}", resident_kib());
-    server.follow(0, 10_052, 10_053);
+    server.follow(0, 93, 94);
 
     // More clients wait than there are connections, and other calls still get their answers.
     let mut waiting = Vec::new();
     for _ in 0..70 {
         let mut client = Client::of(&server);
-        client.ask(&HEALTH.replace("Health", "LatestLedger"));
+        client.ask(&page.replace("93", r#"93,"pagination":{"limit":1}"#));
         waiting.push(client);
     }
-    assert_eq!(Client::of(&server).call("getHealth", Value::Null)["latestLedger"], 10_053);
+    assert_eq!(Client::of(&server).call("getHealth", Value::Null)["latestLedger"], 94);
     drop(slow);
-    // On a busy host, the answers of all would take longer than the longest wait.
-    assert!(waiting[0].head().starts_with("HTTP/1.1 200 "));
-    drop(waiting);
+    for mut client in waiting {
+        assert!(client.head().starts_with("HTTP/1.1 200 "));
+    }
 
     // More silent connections than the server has room for.
     let _silent: Vec<Client> = (0..70).map(|_| Client::of(&server)).collect();
-    Client::of(&server).reach(10_048, 10_053);
+    Client::of(&server).reach(93, 94);
 }
 
 /// A paused server accepts nothing, as one at its limit.

@@ -4,7 +4,7 @@ use sluice::wire::ring::{Geometry, RingLayoutRequest};
 
 use super::*;
 use crate::support::ring::lines::{sleeper, woken};
-use crate::support::wait::wait;
+use crate::support::wait::{BOUND, wait};
 
 #[test]
 fn sleepers_wake() {
@@ -43,10 +43,12 @@ fn each_kind_of_publication_wakes() {
     woken(asleep);
 }
 
-/// The next event of a reader, except timeouts, and the time until it came.
-fn told(reader: &mut RingConsumer<Line>, wait: Wait) -> (Received<Line>, Duration) {
+/// The next event of a reader, except timeouts.
+fn told(reader: &mut RingConsumer<Line>, wait: Wait) -> Received<Line> {
     let begun = Instant::now();
-    (reader.recv(wait, LONG).expect("readable"), begun.elapsed())
+    let event = reader.recv(wait, BOUND).expect("readable");
+    assert!(begun.elapsed() < BOUND, "only the timeout has ended the wait for {event:?}");
+    event
 }
 
 #[test]
@@ -62,10 +64,8 @@ fn the_end_and_the_replacement_of_a_producer_are_reported_after_the_last_record(
         producer.push(&line(1));
         drop(producer);
         for reader in [&mut follower, &mut stayer] {
-            assert_eq!(told(reader, wait).0, Received::Record { sequence: 1, record: line(1) });
-            let (event, took) = told(reader, wait);
-            assert_eq!(event, Received::Died);
-            assert!(took < Duration::from_secs(5), "{took:?}");
+            assert_eq!(told(reader, wait), Received::Record { sequence: 1, record: line(1) });
+            assert_eq!(told(reader, wait), Received::Died);
             assert_eq!(reader.recv(wait, Duration::from_millis(5)).expect("once"), Received::TimedOut);
             assert_eq!(reader.producer(), Producer::Died);
         }
@@ -74,10 +74,10 @@ fn the_end_and_the_replacement_of_a_producer_are_reported_after_the_last_record(
         producer.push(&line(9));
         let incarnation = producer.incarnation();
         let old = stayer.incarnation();
-        assert_eq!(told(&mut follower, wait).0, Received::Replaced { followed: true, incarnation });
-        assert_eq!(told(&mut follower, wait).0, Received::Record { sequence: 1, record: line(9) });
+        assert_eq!(told(&mut follower, wait), Received::Replaced { followed: true, incarnation });
+        assert_eq!(told(&mut follower, wait), Received::Record { sequence: 1, record: line(9) });
         assert_eq!((follower.geometry().capacity, follower.producer()), (16, Producer::Alive));
-        assert_eq!(told(&mut stayer, wait).0, Received::Replaced { followed: false, incarnation: old });
+        assert_eq!(told(&mut stayer, wait), Received::Replaced { followed: false, incarnation: old });
         assert_eq!(stayer.try_recv(), None, "histories are never spliced");
         (2..=19).for_each(|sequence| assert_eq!(producer.push(&line(sequence)), sequence));
         assert_eq!(stayer.follow().expect("a ring"), incarnation);
@@ -129,7 +129,7 @@ fn the_state_of_a_producer_is_known_without_waiting() {
     let mut reader = open(&path, StartAt::Oldest);
     drop(producer);
     wait("its death is found", || reader.producer() == Producer::Died);
-    assert_eq!(told(&mut reader, Wait::Backoff).0, Received::Died);
+    assert_eq!(told(&mut reader, Wait::Backoff), Received::Died);
     assert_eq!(reader.recv(Wait::Backoff, Duration::from_millis(5)).expect("readable"), Received::TimedOut, "once");
 }
 
@@ -171,13 +171,11 @@ fn a_stall_and_its_end_are_reported() {
     let inspected = || sluice::ring::inspect::inspect(&path).expect("a ring").producer;
     assert_eq!(inspected(), Producer::Alive);
     stopped.store(false, Ordering::Relaxed);
-    let (event, took) = told(&mut reader, Wait::Backoff);
-    assert_eq!(event, Received::Stalled);
+    assert_eq!(told(&mut reader, Wait::Backoff), Received::Stalled);
     assert_eq!(inspected(), Producer::Stalled, "by a single look");
-    assert!(took < Duration::from_secs(5), "{took:?}");
     send.send(()).expect("the producer lives");
-    assert_eq!(told(&mut reader, Wait::Backoff).0, Received::Record { sequence: 1, record: line(1) });
-    assert_eq!(told(&mut reader, Wait::Backoff).0, Received::Resumed);
+    assert_eq!(told(&mut reader, Wait::Backoff), Received::Record { sequence: 1, record: line(1) });
+    assert_eq!(told(&mut reader, Wait::Backoff), Received::Resumed);
     send.send(()).expect("the producer lives");
     beats.join().expect("no panic");
 }
@@ -238,12 +236,12 @@ fn a_writer_that_adopts_its_ring_is_back() {
         let record = line(writer.next());
         writer.write(zerocopy::IntoBytes::as_bytes(&record), &[]).expect("no blob");
         writer.publish();
-        assert_eq!(told(&mut reader, Wait::Backoff).0, Received::Record { sequence: life, record });
+        assert_eq!(told(&mut reader, Wait::Backoff), Received::Record { sequence: life, record });
         if life > 1 {
-            assert_eq!(told(&mut reader, Wait::Backoff).0, Received::Resumed, "life {life}");
+            assert_eq!(told(&mut reader, Wait::Backoff), Received::Resumed, "life {life}");
         }
         drop(writer);
-        assert_eq!(told(&mut reader, Wait::Backoff).0, Received::Died, "life {life}");
+        assert_eq!(told(&mut reader, Wait::Backoff), Received::Died, "life {life}");
         writer = RawWriter::adopt(&path, &geometry, &settings).expect("free").expect("the same");
     }
 }

@@ -76,7 +76,8 @@ impl Site {
 fn replayed(site: &Site) -> String {
     let ring = Shm::new("past-replay");
     let play = ["ring", "play", site.path(), ring.text(), "--flat-out", "--arena", "1MiB"];
-    let mut player = tied_in(site.folder.path(), &play).stdout(Stdio::null()).spawn().expect("starts");
+    let mut player =
+        tied_in(site.folder.path(), &play).stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("starts");
     crate::support::wait::wait("the ring is there", || sluice::ring::inspect::inspect(ring.path()).is_ok());
 
     let printed = sluice(&["ring", "tail", ring.text(), "--json", "--from", "oldest"]);
