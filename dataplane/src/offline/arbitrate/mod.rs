@@ -38,6 +38,7 @@ use crate::feed::arbiter::{ArbiterReport, Residue, StreamReport};
 use crate::feed::truth::compare;
 use crate::store::coverage::FileNotes;
 use crate::store::repair::import::Importer;
+use crate::store::repair::import::target::Mornings;
 use crate::store::repair::import::target::store_around;
 use crate::store::{StoreError, archive, split_run};
 use crate::sys::process::stop;
@@ -120,7 +121,7 @@ fn merge_inputs(
         .flat_map(|files| files.iter())
         .map(|input| std::fs::metadata(input).ok().filter(Metadata::is_file));
     let input_bytes = files.map(|file| Some(file?.len())).sum();
-    let mut output = open_output(out, settings.zstd, input_bytes).map_err(MergeError::Store)?;
+    let mut output = open_output(out, settings.zstd, input_bytes, Mornings::OwnRun).map_err(MergeError::Store)?;
     begin_import(settings, &mut inputs, &mut import, &mut output).map_err(MergeError::Store)?;
 
     let mut arbiter = settings.arbiter();

@@ -11,7 +11,7 @@ use crate::feed::arbiter::unplaced::Unplaced;
 use crate::feed::arbiter::{Arrival, STREAMS_MAX_FILES, Sink, StoredRuns};
 use crate::offline::finding::Finding;
 use crate::store::coverage::{FileNotes, Import};
-use crate::store::repair::import::target::{Opened, Target, is_about_waiting_file};
+use crate::store::repair::import::target::{Mornings, Opened, Target, is_about_waiting_file};
 use crate::store::repair::import::{Importer, Step, end_reached};
 use crate::store::streams::groups::SideGroups;
 use crate::store::unplaced::{UNPLACED_STREAMS, unplaced_key, unplaced_place, unplaced_record};
@@ -92,7 +92,12 @@ impl LastPacket {
 }
 
 /// Opens the store at `path`, with segments that fit the size of the inputs. `zstd` is a level, or 0.
-pub fn open_output(path: Option<&Path>, zstd: i32, input_bytes: Option<u64>) -> Result<Output, StoreError> {
+pub fn open_output(
+    path: Option<&Path>,
+    zstd: i32,
+    input_bytes: Option<u64>,
+    mornings: Mornings,
+) -> Result<Output, StoreError> {
     // The disk works during the merge. Otherwise the last sync would wait for all bytes.
     let sync = SyncPolicy::Interval(SYNC_EVERY_NS);
     let mut settings = SyncSettings { direct: true, sync, blocks_in_flight: BLOCKS, ..SyncSettings::default() };
@@ -103,7 +108,7 @@ pub fn open_output(path: Option<&Path>, zstd: i32, input_bytes: Option<u64>) -> 
     if let Some(bytes) = input_bytes {
         settings.segment_bytes = settings.segment_bytes.min(bytes.saturating_mul(4).max(SEGMENT_BYTES_MIN));
     }
-    let opened = path.map(|path| Target::open(path, settings)).transpose()?;
+    let opened = path.map(|path| Target::open_for(path, settings, mornings)).transpose()?;
     let parts = |Opened { target, writer, stored_runs, importer }| (Some(target), Some(writer), stored_runs, importer);
     let (target, store, stored_runs, importer) = opened.map(parts).unwrap_or_default();
     Ok(Output {

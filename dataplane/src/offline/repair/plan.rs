@@ -43,6 +43,8 @@ pub(super) struct Fetch<'a> {
     pub whole: Option<Numbers>,
     /// Stored numbers that the importer gets too. See [`Wanted::compares_stored`].
     pub compared: Vec<(&'a Run, Numbers)>,
+    /// It begins below a stored run that can continue it. The importer decides that.
+    pub may_be_morning: bool,
 }
 
 impl<'a> Fetch<'a> {
@@ -323,6 +325,7 @@ impl<'a, 'b> ChannelPlan<'a, 'b> {
             stored: None,
             whole: None,
             compared: Vec::new(),
+            may_be_morning: false,
         })
     }
 
@@ -383,10 +386,27 @@ impl<'a, 'b> ChannelPlan<'a, 'b> {
             return None;
         }
 
+        let following = || self.stored.within((times.1, i64::MAX)).find(|own| own.has_session_of(&runs[0]));
+        let may_be_morning = match stored {
+            Some((lowest, _)) => numbers.0 < lowest,
+            None => following().is_some_and(|own| numbers.1 < own.numbers().0),
+        };
+
         // The importer gives marks only to a run that it has recognised. So the last common messages come with them.
         let session = self.stored_session(session);
-        let mut fetch =
-            Fetch { pair: self.pair, session, runs, numbers, times, windows, marks, stored, whole, compared };
+        let mut fetch = Fetch {
+            pair: self.pair,
+            session,
+            runs,
+            numbers,
+            times,
+            windows,
+            marks,
+            stored,
+            whole,
+            compared,
+            may_be_morning,
+        };
         let has_overlap = fetch.windows.iter().any(|window| !window.overlaps.is_empty());
         if !has_overlap && (fetch.compared.is_empty() || !fetch.may_be_loop()) {
             fetch.windows.extend(last_overlap);

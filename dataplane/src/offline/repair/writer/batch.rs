@@ -15,6 +15,7 @@ use crate::offline::repair::edges::Checked;
 use crate::store::RecordMeta;
 use crate::store::coverage::Notes;
 use crate::store::repair::import::Counts;
+use crate::store::repair::import::target::Mornings;
 use crate::store::streams::groups::SideGroups;
 use crate::units::StreamId;
 use crate::wire::framing::envelope::Envelope;
@@ -39,8 +40,13 @@ pub(super) struct Batch {
 
 impl Batch {
     /// It takes over the `counts` of the earlier batches.
-    pub fn open(store: &Path, planned_bytes: u64, counts: &mut Counts) -> Result<Batch, MergeError> {
-        let mut output = open_output(Some(store), 0, Some(planned_bytes)).map_err(MergeError::Store)?;
+    pub fn open(
+        store: &Path,
+        planned_bytes: u64,
+        mornings: Mornings,
+        counts: &mut Counts,
+    ) -> Result<Batch, MergeError> {
+        let mut output = open_output(Some(store), 0, Some(planned_bytes), mornings).map_err(MergeError::Store)?;
         output.importer.iter_mut().for_each(|importer| importer.swap_counts(counts));
         let free_streams = (0..STREAMS_MAX_FILES as u32).rev().map(StreamId).collect();
         Ok(Batch {

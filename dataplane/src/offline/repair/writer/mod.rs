@@ -20,6 +20,7 @@ use crate::offline::arbitrate::error::MergeError;
 use crate::offline::finding::Finding;
 use crate::store::repair::difference::runs::{Times, count};
 use crate::store::repair::import::Counts;
+use crate::store::repair::import::target::Mornings;
 use crate::units::counted;
 
 /// Messages between two updates of the progress bar.
@@ -83,7 +84,7 @@ pub(super) fn write(
 
 /// Notes in the store that all messages which a recorder has missed in these times are there now.
 pub(super) fn end_laps(laps: &[Times], store: &Path, added: &mut Added) -> Result<(), MergeError> {
-    let mut batch = Batch::open(store, 0, &mut Counts::default())?;
+    let mut batch = Batch::open(store, 0, Mornings::OwnRun, &mut Counts::default())?;
     laps.iter().for_each(|&times| batch.notes().lap_repaired(times));
     batch.store(store, None, None, added)
 }
@@ -180,7 +181,12 @@ impl<'a> Writer<'a> {
     #[cold]
     fn begin_batch(&mut self) -> Result<(), MergeError> {
         self.store_batch(false, None)?;
-        let mut batch = Batch::open(self.store, self.planned_messages.saturating_mul(MESSAGE_BYTES), &mut self.counts)?;
+
+        // Waiting costs a second write, so only a repair that can bring a morning pays for it.
+        let has_morning = self.runs.iter().any(|run| !run.is_finished && run.checked.fetch.may_be_morning);
+        let mornings = if has_morning { Mornings::Fills } else { Mornings::OwnRun };
+        let mut batch =
+            Batch::open(self.store, self.planned_messages.saturating_mul(MESSAGE_BYTES), mornings, &mut self.counts)?;
         batch.output.has_unknown_ends = self.runs.iter().any(|run| run.checked.fetch.marks.is_none());
         self.batch = Some(batch);
         Ok(())

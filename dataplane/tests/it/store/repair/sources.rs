@@ -270,7 +270,7 @@ fn a_lost_morning_of_more_than_one_batch_becomes_one_run() {
     let printed = expect(folder, "store repair own other --check --time 2024-01-08T00:00:01..04:11:00", 0);
     assert!(printed.contains("15000 messages stored"), "{printed}");
     let repaired = sluice::store::Reader::open(&folder.join("own/part-0")).unwrap();
-    assert_eq!(repaired.streams().len(), 2);
+    assert_eq!(repaired.streams().len(), 1);
     // Only the second batch finds a gap.
     assert!(printed.contains("gaps of the store were filled"), "{printed}");
 }

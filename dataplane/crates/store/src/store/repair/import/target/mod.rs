@@ -1,6 +1,6 @@
 //! The store that gets an import, with or without parts and a running writer.
 //!
-//! A stopped store without parts gets its missing records at once. For any other store they wait in a temporary file.
+//! A stopped store without parts gets its missing records at once, unless a repair brings a morning. Otherwise they wait in a temporary file.
 //! Only the end of the source shows which run a lost morning belongs to, and whether a session is over.
 
 mod routes;
@@ -31,6 +31,15 @@ use crate::sys::{clock, file, modes};
 const FOLDER_NAME: &str = ".sluice.missing";
 const FILE_NAME: &str = "records.tri";
 
+/// How a stopped store takes messages below the beginning of a stored run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Mornings {
+    /// As a run of their own. The records then need not wait for the end of the source.
+    OwnRun,
+    /// As late fills of that run, as a running store always does.
+    Fills,
+}
+
 /// All that an import writes with.
 pub struct Opened {
     pub target: Target,
@@ -57,6 +66,7 @@ struct Waiting {
     opened_ns: i64,
     /// Keeps a capture from starting in a stopped store.
     lock: Option<file::Lock>,
+    mornings: Mornings,
 }
 
 /// The result of [`Target::deliver`].
@@ -89,11 +99,17 @@ pub fn store_around(path: &Path) -> Option<PathBuf> {
 
 impl Target {
     pub fn open(path: &Path, settings: SyncSettings) -> Result<Opened, StoreError> {
+        Target::open_for(path, settings, Mornings::OwnRun)
+    }
+
+    pub fn open_for(path: &Path, settings: SyncSettings, mornings: Mornings) -> Result<Opened, StoreError> {
         let repair = path.is_dir().then(|| Repair::begin(path)).transpose()?;
         let _ = fs::remove_dir_all(path.join(FOLDER_NAME));
         let is_running = repair.as_ref().is_some_and(|repair| !repair.served().is_empty());
         let mut opened = match repair {
-            Some(repair) if is_running || parts::has_parts(path) => Target::open_waiting(path, settings, repair)?,
+            Some(repair) if is_running || parts::has_parts(path) || mornings == Mornings::Fills => {
+                Target::open_waiting(path, settings, repair, mornings)?
+            }
             repair => Target::open_directly(path, settings, repair)?,
         };
         // Retention in a store of files goes by the order of the imports, so it says nothing about a time.
@@ -114,7 +130,12 @@ impl Target {
         Ok(Opened { target: Target { waiting: None, repair }, writer, stored_runs, importer: Importer::new(snapshot) })
     }
 
-    fn open_waiting(store: &Path, settings: SyncSettings, repair: Repair) -> Result<Opened, StoreError> {
+    fn open_waiting(
+        store: &Path,
+        settings: SyncSettings,
+        repair: Repair,
+        mornings: Mornings,
+    ) -> Result<Opened, StoreError> {
         let _owner = act_as_writer_of(store);
         let lock = repair.served().is_empty().then(|| lock_directory(store)).transpose()?;
         let (paths, missing) = parts::list(store)?;
@@ -135,7 +156,7 @@ impl Target {
             };
             routes.add(part, files, is_writable);
         }
-        let waiting = Waiting { store: store.into(), settings, routes, opened_ns, lock };
+        let waiting = Waiting { store: store.into(), settings, routes, opened_ns, lock, mornings };
         let folder = store.join(FOLDER_NAME);
         modes::create_new_folder(&folder).map_err(|source| StoreError::io("create", &folder, source))?;
         let temporary = SyncSettings { sync: SyncPolicy::Never, ..settings };
@@ -170,9 +191,12 @@ impl Target {
             lines.extend(importer.keep_reached(&mut imports, path).into_iter().map(|line| (line, false)));
             ended.extend(imports.into_iter().map(|import| (part, import)));
         }
-        let is_running = !repair.served().is_empty();
-        let admission =
-            is_running.then(|| Admission::decide(importer, &waiting.store, waiting.opened_ns)).transpose()?;
+
+        let admission = match (repair.served(), waiting.mornings) {
+            ([], Mornings::OwnRun) => Admission::default(),
+            ([], Mornings::Fills) => Admission::of_stopped_store(importer)?,
+            _ => Admission::decide(importer, &waiting.store, waiting.opened_ns)?,
+        };
         let file = waiting.store.join(FOLDER_NAME).join(FILE_NAME);
         let mut transfer = Transfer::new(waiting, repair, admission, notes);
         if file.exists() {

@@ -1,4 +1,4 @@
-//! Decides which records of an import a running store takes, and names the others.
+//! Decides which records of an import a running store takes, and names the others. A stopped store takes all.
 //!
 //! The live arbiter owns the next numbers of its runs, and the next run of each session. A repair takes neither.
 
@@ -111,6 +111,32 @@ impl Admission {
         Ok(admission)
     }
 
+    /// Takes all records, and a morning in the same shape as a running store.
+    pub fn of_stopped_store(importer: &mut Importer) -> Result<Admission, StoreError> {
+        let Importer { snapshot, sessions, runs, summary, .. } = importer;
+        let last_runs: HashMap<usize, usize> =
+            runs.iter().enumerate().map(|(at, (_, session))| (*session, at)).collect();
+
+        let mut admission = Admission::default();
+        for (at, (run, session)) in runs.iter_mut().enumerate().filter(|(_, (run, _))| !run.meets_two_numberings()) {
+            let is_followed = at < last_runs[session];
+            let session = &mut sessions[*session];
+            for index in 0..run.pieces.len() {
+                let piece = &run.pieces[index];
+                if run.apart != Some(index)
+                    && session.created.contains(&piece.run)
+                    && let Some(above) = run_above(snapshot, run, piece, session, is_followed)?
+                {
+                    let key = stream_key(&run.session, piece.run);
+                    session.matched.insert(above.run);
+                    admission.shares.insert(key, Admitted::fills(run, index, above.run, above.base));
+                    summary.below = Warnings::default();
+                }
+            }
+        }
+        Ok(admission)
+    }
+
     /// `runs` are in the order of the source.
     fn add_session(
         &mut self,
@@ -134,7 +160,9 @@ impl Admission {
                     Admitted::Nothing(Reason::Differs)
                 } else if !session.created.contains(&piece.run) {
                     present.of_stored_run(run, piece, order.is_followed)?
-                } else if let Some((above, base)) = present.run_above(run, piece, session, order.is_followed)? {
+                } else if let Some(RunAbove { run: above, base }) =
+                    run_above(present.snapshot, run, piece, session, order.is_followed)?
+                {
                     session.matched.insert(above);
                     Admitted::fills(run, index, above, base)
                 } else if piece.run == 0 && run.session.protocol.names_session() {
@@ -232,39 +260,6 @@ impl Present<'_> {
         Ok(self.verdict.insert(verdict))
     }
 
-    /// The number and the base of the stored run that continues a new piece.
-    fn run_above(
-        &mut self,
-        run: &SourceRun,
-        piece: &Piece,
-        session: &Session,
-        is_followed: bool,
-    ) -> Result<Option<(u32, u64)>, StoreError> {
-        let mut matched = run.pieces.iter().filter(|own| !own.stored.is_empty()).peekable();
-        if matched.peek().is_some() {
-            let above = matched.filter(|own| own.stored.start >= piece.next && !own.is_mixed);
-            return Ok(above.map(|own| (own.run, own.stored.start)).min_by_key(|(_, base)| *base));
-        }
-        if is_followed || run.has_end_mark() {
-            return Ok(None);
-        }
-        // The source ends before the store begins. As after a restart, only the next run in time can continue it.
-        let mut later = Vec::new();
-        let times = [run.last.capture_ns, run.last.send_ns].map(|time_ns| (time_ns, time_ns));
-        for stored in self.snapshot.candidates(run.session, times) {
-            let Some(extent) = self.snapshot.extent((run.session, stored))? else { continue };
-            let pause_ns = since(&extent.first, &run.last).saturating_neg();
-            if pause_ns >= 0 || extent.base == piece.next {
-                later.push((pause_ns.saturating_abs(), stored, extent.base));
-            }
-        }
-        let continues = |&(pause_ns, stored, base): &(i64, u32, u64)| {
-            let is_near = pause_ns <= NEAR_NS || run.session.protocol.names_session();
-            is_near && base >= piece.next && !session.matched.contains(&stored)
-        };
-        Ok(later.into_iter().min().filter(continues).map(|(_, stored, base)| (stored, base)))
-    }
-
     /// Whether the capture can no longer get a run that the store lacks.
     fn is_missed(&mut self, run: &SourceRun, order: Order) -> Result<bool, StoreError> {
         let has_ended = order.is_followed || run.has_end_mark() || self.is_of_closed_day(run)?;
@@ -299,4 +294,43 @@ impl Present<'_> {
         let is_later = |span: &Span| span.cause == Cause::Complete && span.from_ns > run.last.capture_ns;
         Ok(channels.flat_map(|channel| &channel.spans).any(is_later))
     }
+}
+
+/// A stored run, and its lowest number.
+struct RunAbove {
+    run: u32,
+    base: u64,
+}
+
+/// The stored run that continues a new piece.
+fn run_above(
+    snapshot: &mut Snapshot,
+    run: &SourceRun,
+    piece: &Piece,
+    session: &Session,
+    is_followed: bool,
+) -> Result<Option<RunAbove>, StoreError> {
+    let mut matched = run.pieces.iter().filter(|own| !own.stored.is_empty()).peekable();
+    if matched.peek().is_some() {
+        let above = matched.filter(|own| own.stored.start >= piece.next && !own.is_mixed);
+        return Ok(above.map(|own| RunAbove { run: own.run, base: own.stored.start }).min_by_key(|above| above.base));
+    }
+    if is_followed || run.has_end_mark() {
+        return Ok(None);
+    }
+    // The source ends before the store begins. As after a restart, only the next run in time can continue it.
+    let mut later = Vec::new();
+    let times = [run.last.capture_ns, run.last.send_ns].map(|time_ns| (time_ns, time_ns));
+    for stored in snapshot.candidates(run.session, times) {
+        let Some(extent) = snapshot.extent((run.session, stored))? else { continue };
+        let pause_ns = since(&extent.first, &run.last).saturating_neg();
+        if pause_ns >= 0 || extent.base == piece.next {
+            later.push((pause_ns.saturating_abs(), stored, extent.base));
+        }
+    }
+    let continues = |&(pause_ns, stored, base): &(i64, u32, u64)| {
+        let is_near = pause_ns <= NEAR_NS || run.session.protocol.names_session();
+        is_near && base >= piece.next && !session.matched.contains(&stored)
+    };
+    Ok(later.into_iter().min().filter(continues).map(|(_, run, base)| RunAbove { run, base }))
 }

@@ -42,8 +42,7 @@ struct Stream {
 pub(super) struct Transfer<'a> {
     target: &'a mut Waiting,
     repair: &'a Repair,
-    /// If the store is running.
-    admission: Option<Admission>,
+    admission: Admission,
     /// By part. Each is opened for its first record.
     writers: BTreeMap<usize, Writer>,
     ids: u32,
@@ -61,12 +60,7 @@ fn meta_of(header: &RecordHeader, stream: StreamId) -> RecordMeta {
 }
 
 impl<'a> Transfer<'a> {
-    pub fn new(
-        target: &'a mut Waiting,
-        repair: &'a Repair,
-        admission: Option<Admission>,
-        notes: &FileNotes,
-    ) -> Transfer<'a> {
+    pub fn new(target: &'a mut Waiting, repair: &'a Repair, admission: Admission, notes: &FileNotes) -> Transfer<'a> {
         Transfer {
             target,
             repair,
@@ -101,11 +95,12 @@ impl<'a> Transfer<'a> {
 
     /// A key of the temporary file as the store has it, and the share of its records.
     fn in_store(&self, key: &str) -> (String, Admitted) {
-        let Some(admission) = &self.admission else { return (key.into(), Admitted::All) };
-        let share = admission.share(key);
+        let share = self.admission.share(key);
         let key = match (&share, key.strip_prefix(UNPLACED_PREFIX).and_then(|rest| rest.split_once('/'))) {
             (Admitted::Fills { key, .. }, _) => key.clone(),
-            (_, Some((_, side_and_reason))) => format!("{UNPLACED_PREFIX}{FEED_NAME}/{side_and_reason}"),
+            (_, Some((_, side_and_reason))) if !self.repair.served().is_empty() => {
+                format!("{UNPLACED_PREFIX}{FEED_NAME}/{side_and_reason}")
+            }
             _ => key.into(),
         };
         (key, share)
@@ -141,8 +136,7 @@ impl<'a> Transfer<'a> {
             }
             (share, RecordKind::Message) => {
                 let reason = if let Admitted::Nothing(reason) = share { *reason } else { Reason::Ahead };
-                let admission = self.admission.as_mut().expect("a stopped store takes all");
-                admission.leave_out(&stream.key, meta.sequence, reason);
+                self.admission.leave_out(&stream.key, meta.sequence, reason);
                 self.repaired_laps.retain(|&(from_ns, to_ns)| !(from_ns..=to_ns).contains(&meta.capture_ns));
                 return Ok(());
             }
@@ -190,7 +184,7 @@ impl<'a> Transfer<'a> {
         let path = &self.target.routes.parts[part].path;
         Ok(match self.writers.entry(part) {
             Entry::Occupied(writer) => writer.into_mut(),
-            Entry::Vacant(free) if self.admission.is_some() => {
+            Entry::Vacant(free) if !self.repair.served().is_empty() => {
                 free.insert(Writer::Inbox(Box::new(self.repair.file(path)?)))
             }
             Entry::Vacant(free) => {
@@ -268,7 +262,7 @@ impl<'a> Transfer<'a> {
     }
 
     pub fn lines(&self) -> impl Iterator<Item = (String, bool)> {
-        self.admission.iter().flat_map(Admission::lines)
+        self.admission.lines()
     }
 
     /// Waits until the parts have all records. Returns the number of new messages.
