@@ -11,6 +11,7 @@ from collections.abc import Iterable, Sequence
 from concurrent.futures import Executor, ProcessPoolExecutor
 from fnmatch import fnmatch
 from functools import partial
+from itertools import chain
 from pathlib import Path
 from typing import TypeVar
 
@@ -24,6 +25,7 @@ from feeds import VARIANTS
 from morning import MORNING_FEEDS, play_mornings
 from nightly import play_nightly
 from planted import PLANTS
+from repaired import all_stories, default_stories, play_story
 from trial import NAMES, THEMES, Event, Faults, choose, describe, play, shrink
 from two_hosts import default_pairs, pairs, play_pair
 from venue_plays import DEFAULT_PLAYS, PLAYS, Play, Result, play_venue
@@ -114,6 +116,16 @@ def _jobs(flag: str, cases: Sequence[object], results: Iterable[Faults]) -> bool
     return not failed
 
 
+def _backtests(pool: Executor, keep: Path | None, patterns: Sequence[str]) -> bool:
+    protocols = [pattern for pattern in patterns if ":" not in pattern]
+    stories = default_stories(protocols)
+    stories += (story for pattern in patterns if ":" in pattern for story in _matching(all_stories(), pattern))
+
+    of_cursors = pool.map(partial(play_backtests, keep), protocols)
+    of_stories = pool.map(partial(play_story, keep), stories)
+    return _jobs("--backtests", [*protocols, *stories], chain(of_cursors, of_stories))
+
+
 def _planted(pool: Executor) -> bool:
     """Play one week without a planted fault, and then with each."""
     events = [Event("outage_at_noon", 0), Event("outage_of_side", 1)]
@@ -149,6 +161,8 @@ def _seeds(pool: Executor, arguments: argparse.Namespace) -> bool:
     nights = pool.map(partial(play_nightly, arguments.keep), feeds)
     deliveries = pool.map(partial(play_deliveries, arguments.keep), protocols)
     backtests = pool.map(partial(play_backtests, arguments.keep), protocols)
+    stories = default_stories(protocols)
+    repaired = pool.map(partial(play_story, arguments.keep), stories)
     disorders = pool.map(partial(play_disorder, arguments.keep), protocols)
     failed = []
     for seed, events, faults in zip(seeds, days, results, strict=True):
@@ -168,6 +182,7 @@ def _seeds(pool: Executor, arguments: argparse.Namespace) -> bool:
         _jobs("--nightly", feeds, nights),
         _jobs("--deliveries", protocols, deliveries),
         _jobs("--backtests", protocols, backtests),
+        _jobs("--backtests", stories, repaired),
         _jobs("--disorder", protocols, disorders),
     )
     return all(parts) and not failed
@@ -198,7 +213,12 @@ def _passes() -> bool:
     only.add_argument("--nightly", nargs="*", metavar="FEED", help="only play the nightly job from files")
     only.add_argument("--mornings", nargs="*", metavar="FEED", help="only watch the verdict of the last trading day")
     only.add_argument("--deliveries", nargs="*", metavar="PROTOCOL", help="only read the folders of a vendor")
-    only.add_argument("--backtests", nargs="*", metavar="PROTOCOL", help="only repair a store behind its reader")
+    only.add_argument(
+        "--backtests",
+        nargs="*",
+        metavar="PATTERN",
+        help="only read repaired stores: of some protocols as in the default run, or in the stories like '*:noon:*'",
+    )
     only.add_argument("--disorder", nargs="*", metavar="PROTOCOL", help="only bring packets of one line late or twice")
     arguments = seeded.parse(parser, _event)
     with ProcessPoolExecutor(arguments.jobs) as pool:
@@ -207,11 +227,12 @@ def _passes() -> bool:
         if arguments.two_hosts is not None:
             live = [pair for matches in arguments.two_hosts for pair in matches] or default_pairs()
             return _jobs("--two-hosts", live, pool.map(partial(play_pair, arguments.keep), live))
+        if arguments.backtests is not None:
+            return _backtests(pool, arguments.keep, arguments.backtests or table.protocols())
         for flag, named, job, default in (
             ("--nightly", arguments.nightly, play_nightly, [*table.protocols(), *VARIANTS]),
             ("--mornings", arguments.mornings, play_mornings, MORNING_FEEDS),
             ("--deliveries", arguments.deliveries, play_deliveries, table.protocols()),
-            ("--backtests", arguments.backtests, play_backtests, table.protocols()),
             ("--disorder", arguments.disorder, play_disorder, table.protocols()),
         ):
             if named is not None:

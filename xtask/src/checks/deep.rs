@@ -9,6 +9,7 @@
 //! | `delivery` | deliveries over a slow link, through an outage, and to a command that hangs |
 //! | `rollback` | the accounting test, in which the program of an earlier release continues the store |
 //! | `pairs` | the nightly job of two live hosts: each incident for each kind of numbering, and some beside the last release |
+//! | `repairs` | each reader of a repaired store: each loss and each kind of store, for each kind of numbering |
 //! | `dist` | the release package on a minimal Debian |
 //! | `scripts` | all scripts of bench/nic in their short form |
 //! | `soak` | many rounds of load and faults, to find leaks of memory and file descriptors |
@@ -43,7 +44,7 @@ pub struct Args {
 
 type Part = (&'static str, fn(&Args) -> Result<String, String>);
 
-const PARTS: [Part; 10] = [
+const PARTS: [Part; 11] = [
     ("loom", |_| tests(&mut loom())),
     ("miri", miri),
     ("seeds", seeds::run),
@@ -51,6 +52,7 @@ const PARTS: [Part; 10] = [
     ("delivery", delivery),
     ("rollback", rollback::run),
     ("pairs", pairs),
+    ("repairs", repairs),
     ("dist", dist),
     ("scripts", scripts),
     ("soak", soak),
@@ -141,6 +143,16 @@ fn pairs(_: &Args) -> Result<String, String> {
     python.env("SLUICE_RELEASED_PROGRAM", rollback::program(release)?);
     crate::checks::accounting::play("accounting", python, &["--two-hosts".into(), "*".into()])?;
     Ok(format!("all incidents, and some beside {release}"))
+}
+
+fn repairs(_: &Args) -> Result<String, String> {
+    if !shell::is_root() {
+        return Err("needs root".into());
+    }
+
+    let python = shell::command(crate::release::python::environment()?.join("python"));
+    crate::checks::accounting::play("accounting", python, &["--backtests".into(), "*:*".into()])?;
+    Ok("all stories".into())
 }
 
 fn dist(_: &Args) -> Result<String, String> {
