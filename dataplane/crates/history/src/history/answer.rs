@@ -33,6 +33,7 @@ pub enum Answer {
 /// A store, and the damage that the last request has met.
 struct Source {
     parts: WholeStore,
+    order: runs::KnownOrder,
     /// The streams of which two parts have the same messages.
     doubled: Vec<(String, Damage)>,
     damage: Vec<Damage>,
@@ -70,7 +71,10 @@ impl RequestServer {
     pub fn open(store: &Path, stream: &str) -> Result<RequestServer, StoreError> {
         let parts = WholeStore::open(store, ScanMode::Index)?;
         let stream = StreamName::new(store, stream)?;
-        let (is_live, store) = (parts.is_live(), Source { parts, doubled: Vec::new(), damage: Vec::new() });
+        let (is_live, store) = (
+            parts.is_live(),
+            Source { parts, order: runs::KnownOrder::default(), doubled: Vec::new(), damage: Vec::new() },
+        );
         Ok(RequestServer { is_live, store, stream, refresh_ns: 0 })
     }
 

@@ -1,5 +1,6 @@
 //! Publishes a store as a ring, so that a program for a live ring can read an earlier day.
 
+mod borders;
 mod holes;
 pub(super) mod late_fills;
 mod stage;
@@ -8,6 +9,7 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use self::borders::{Filled, Unplayed};
 use self::holes::Holes;
 use self::late_fills::{FilledGaps, LateFills};
 use self::stage::Stage;
@@ -89,7 +91,8 @@ struct Input {
     streams: Vec<StreamInfo>,
     /// The earliest capture time.
     first_ns: i64,
-    only: Option<usize>,
+    /// For each stream.
+    is_selected: Vec<bool>,
     sequences: (u64, u64),
     is_by_time: bool,
 }
@@ -130,11 +133,10 @@ enum Source {
 }
 
 /// The streams that can be in a ring, and the layout of this ring's records.
-fn sources(Input { streams, only, .. }: &Input) -> Result<(Vec<Option<Source>>, RecordLayout), HistoryError> {
+fn sources(Input { streams, is_selected, .. }: &Input) -> Result<(Vec<Option<Source>>, RecordLayout), HistoryError> {
     let source = |(number, stream): (usize, &StreamInfo)| {
         let feed = || ring_key(&stream.key).map(Source::Feed);
-        let is_wanted = only.is_none_or(|only| only == number);
-        is_wanted.then(|| RingStream::parse(&stream.key).map(Source::Ring).or_else(feed)).flatten()
+        is_selected[number].then(|| RingStream::parse(&stream.key).map(Source::Ring).or_else(feed)).flatten()
     };
     let sources: Vec<_> = streams.iter().enumerate().map(source).collect();
     let of_ring = |source: &Source| match source {
@@ -207,7 +209,7 @@ pub fn play_answer(
         parts: answer.readers().map(|reader| reader.path().into()).collect(),
         streams: answer.streams().to_vec(),
         first_ns: answer.times().map_or(0, |(first, _)| first),
-        only: answer.stream(),
+        is_selected: answer.streams().iter().map(|info| answer.has_selected(&info.key)).collect(),
         sequences: sequences.unwrap_or((0, u64::MAX)),
         is_by_time,
     };
@@ -245,6 +247,7 @@ pub fn play_answer(
         passed_ns: 0,
         records: 0,
     };
+    let selected = Unplayed { first: sequences.map(|(first, _)| first), end: input.sequences.1.checked_add(1) };
     let mut player = Player {
         stage,
         schedule,
@@ -253,11 +256,28 @@ pub fn play_answer(
         asked_at: 0,
         fills: LateFills::new(input.parts.clone()),
         filled: FilledGaps::default(),
+        unplayed: vec![selected; sources.len()],
         left_out: LeftOut::default(),
         stopped: false,
     };
     player.play(answer, &input, &sources)?;
     Ok((player.played, player.left_out))
+}
+
+/// An event record that the selection does not have.
+fn made_up(kind: RecordKind, stream: usize, sequence: u64, capture_ns: i64) -> FoundRecord<'static> {
+    let header = RecordHeader {
+        kind,
+        side: Side::A,
+        flags: 0,
+        local: 0,
+        body_bytes: 0,
+        sequence,
+        capture_ns,
+        send_ns: NO_TIME,
+        wire_bytes: 0,
+    };
+    FoundRecord { stream, arrival: 0, header, body: &[], stamp_source: Default::default(), clock_epoch: 0 }
 }
 
 /// Publishes records when they are due.
@@ -270,6 +290,8 @@ struct Player<'a> {
     asked_at: i64,
     fills: LateFills,
     filled: FilledGaps,
+    /// For each stream.
+    unplayed: Vec<Unplayed>,
     left_out: LeftOut,
     /// The caller has asked for the end.
     stopped: bool,
@@ -277,11 +299,18 @@ struct Player<'a> {
 
 impl Player<'_> {
     fn play(&mut self, answer: &mut Answer, input: &Input, sources: &[Option<Source>]) -> Result<(), HistoryError> {
-        let (lowest, highest) = input.sequences;
         let by_key: HashMap<&str, usize> = input.streams.iter().map(|info| info.key.as_str()).zip(0..).collect();
         let mut holes = Holes::new(sources.len(), input.sequences, input.is_by_time);
-        // After a crash, the gap of the next process can begin inside the last one.
-        let mut gaps_from = vec![lowest; sources.len()];
+        let filled_by_time = |stream: usize| match (&sources[stream], &input.streams[stream]) {
+            (Some(Source::Feed(key)), info) if input.is_by_time && info.late_fills > 0 => {
+                Some(Filled { stream, key, stored_key: &info.key })
+            }
+            _ => None,
+        };
+        for filled in (0..sources.len()).filter_map(filled_by_time) {
+            self.begin_by_time(answer, filled)?;
+        }
+
         let mut records = 0_u64;
         while !self.stopped
             && let Some(result) = answer.step()?
@@ -300,7 +329,9 @@ impl Player<'_> {
             let (header, info) = (found.header, &input.streams[found.stream]);
             match &sources[found.stream] {
                 Some(Source::Feed(_)) if fills::is_late(&header) => {
-                    self.left_out.late_fills += u64::from(!self.filled.pass(found.stream, header.sequence));
+                    let comes_later = input.is_by_time && self.unplayed[found.stream].awaits(header.sequence);
+                    self.left_out.late_fills +=
+                        u64::from(!comes_later && !self.filled.pass(found.stream, header.sequence));
                 }
                 // The record can come after later messages, so the stream's sequences give the gap its place.
                 Some(Source::Feed(_)) if header.kind == RecordKind::Lost => {
@@ -314,20 +345,32 @@ impl Player<'_> {
                     if let Some(range) = holes.pass(found.stream, &header, found.body) {
                         self.not_held(found.stream, (key, info), range, header.capture_ns)?;
                     }
+
+                    let has_sequence = matches!(header.kind, RecordKind::Message | RecordKind::Gap);
+                    let has_begun = self.unplayed[found.stream].first.is_some();
+                    if let Some(filled) = filled_by_time(found.stream).filter(|_| has_sequence && has_begun) {
+                        self.fill_until(filled, header.sequence)?;
+                    }
+
+                    let last = header.sequence_last(found.body);
                     if header.kind == RecordKind::Gap && (info.late_fills > 0 || header.flags & FLAG_LAPPED != 0) {
-                        let from = &mut gaps_from[found.stream];
-                        let range = (header.sequence.max(*from), header.sequence_last(found.body).min(highest));
-                        *from = range.1.saturating_add(1).max(*from);
-                        self.fill_gap(&found, key, &info.key, range)?;
+                        self.fill_gap(&found, key, &info.key, (header.sequence, last))?;
                     } else {
                         self.of_feed(&found, key, header.capture_ns)?;
+                    }
+                    if header.kind == RecordKind::Message && input.is_by_time {
+                        self.unplayed[found.stream].pass(last);
                     }
                 }
                 Some(Source::Ring(stream)) if header.kind == RecordKind::Raw => self.of_ring(&found, stream)?,
                 _ => {}
             }
         }
+
         for (stream, source) in sources.iter().enumerate() {
+            if let Some((filled, end)) = filled_by_time(stream).zip(self.unplayed[stream].end) {
+                self.fill_until(filled, end)?;
+            }
             if let (Some(Source::Feed(key)), Some(range), false) = (source, holes.rest(stream), self.stopped) {
                 let time_ns = self.schedule.last_ns.unwrap_or(input.first_ns);
                 self.not_held(stream, (key, &input.streams[stream]), range, time_ns)?;
@@ -362,19 +405,7 @@ impl Player<'_> {
         (first, last): (u64, u64),
         capture_ns: i64,
     ) -> Result<(), HistoryError> {
-        let header = RecordHeader {
-            kind: RecordKind::Lost,
-            side: Side::A,
-            flags: 0,
-            local: 0,
-            body_bytes: 0,
-            sequence: first,
-            capture_ns,
-            send_ns: NO_TIME,
-            wire_bytes: 0,
-        };
-        let gap =
-            FoundRecord { stream, arrival: 0, header, body: &[], stamp_source: Default::default(), clock_epoch: 0 };
+        let gap = made_up(RecordKind::Lost, stream, first, capture_ns);
         match info.late_fills {
             0 => Ok(self.part_of_gap(&gap, key, first, last)?),
             _ => self.fill_gap(&gap, key, &info.key, (first, last)),
@@ -389,6 +420,14 @@ impl Player<'_> {
         stored_key: &str,
         (first, last): (u64, u64),
     ) -> Result<(), HistoryError> {
+        // After a crash, the gap of the next process can begin inside the last one.
+        let unplayed = &mut self.unplayed[gap.stream];
+        let first = first.max(unplayed.first.unwrap_or(0));
+        let Some(last) = unplayed.end.map_or(Some(last), |end| Some(last.min(end.checked_sub(1)?))) else {
+            return Ok(());
+        };
+        unplayed.pass(last);
+
         let (mut next, mut count) = (Some(first), 0);
         while let Some(mut from) = next.filter(|next| *next <= last && !self.stopped) {
             let fills = self.fills.lowest(stored_key, from, last)?;

@@ -6,11 +6,13 @@
 //! With parts, ring and store have no common order. The reader leaves the store when all parts are at their end. In the ring it compares
 //! the totals of each part with its streams, and so moves its place without reading. Without parts, `order` uses the common order.
 
+mod ahead;
 mod begin;
 mod first_position;
 mod head;
 mod host;
 mod identity;
+mod inside_repair;
 mod later_repairs;
 mod live;
 mod losses;
@@ -119,6 +121,10 @@ pub struct Reader<H: Host> {
     surveyor: Surveyor,
     /// `None` once all repaired runs were returned.
     repaired: Option<Box<RepairedRuns>>,
+    /// The filled gaps inside which the reader begins. They come before the records of the store.
+    first_gaps: VecDeque<Head>,
+    /// The warnings at the reader's opening cover the store up to this capture time.
+    judged_until_ns: Option<i64>,
     later_repairs: LaterRepairs,
     has_warned_of_order: bool,
     /// It has reached the newest record of the ring since it was in the store.
@@ -195,6 +201,7 @@ impl<H: Host> Reader<H> {
         let Head { ring_sequence, meta, record, .. } = self.head;
         match record {
             Some(FeedRecord::Message) => self.streams.note_digest(digest(&self.body)),
+            Some(FeedRecord::StreamBegin) => self.check_beginning(&meta),
             Some(FeedRecord::StreamEnd) => self.streams.touch(meta.stream_index as usize),
             _ => {}
         }

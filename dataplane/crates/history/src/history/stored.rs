@@ -140,6 +140,11 @@ impl StoredRecords {
         &self.reader
     }
 
+    /// The store, for queries. The caller must not refresh it.
+    pub fn reader_mut(&mut self) -> &mut Reader {
+        &mut self.reader
+    }
+
     /// As [`Reader::close_file`].
     pub fn close_file(&mut self) {
         self.reader.close_file();
@@ -245,17 +250,9 @@ impl StoredRecords {
     pub fn find<T>(
         &mut self,
         select: Select,
-        mut take: impl FnMut(&FoundRecord<'_>) -> Option<T>,
+        take: impl FnMut(&FoundRecord<'_>) -> Option<T>,
     ) -> Result<Option<T>, StoreError> {
-        let mut query = self.reader.query(select);
-        while let Some(step) = query.step()? {
-            if let QueryResult::Record(found) = step
-                && let Some(taken) = take(&found)
-            {
-                return Ok(Some(taken));
-            }
-        }
-        Ok(None)
+        self.reader.find_record(select, take)
     }
 
     /// The arrival index of the last message of the streams whose keys fit.

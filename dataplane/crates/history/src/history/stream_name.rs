@@ -23,6 +23,12 @@ fn without_id(session: SessionKey) -> SessionKey {
     SessionKey { session: SessionId([0; 10]), ..session }
 }
 
+/// Whether two keys differ only in their runs and session ids.
+pub(super) fn shares_channel(key: &str, other: &str) -> bool {
+    let channel_of = |key| session_of(key).map(without_id);
+    without_run(key) == without_run(other) || channel_of(key).is_some_and(|channel| Some(channel) == channel_of(other))
+}
+
 impl StreamName {
     /// # Errors
     /// The text is a group, and the store has no stream that shows its channel.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use super::position::{ENDED_MAX, Move, Moved, STREAMS_MAX};
-use super::stream_name::StreamName;
+use super::stream_name::{StreamName, shares_channel};
 use super::{Position, StreamPosition};
 use crate::wire::feed_record::{FeedMeta, FeedRecord};
 
@@ -173,6 +173,14 @@ impl Streams {
     pub fn progress(&self, key: &str) -> (Option<u64>, Option<u64>) {
         let stream = self.by_key.get(key).map(|index| &self.all[index]);
         stream.map_or((None, None), |stream| (stream.first, stream.next))
+    }
+
+    /// For a stream that has just begun for the first time: the run that its channel had last, and that run's next sequence.
+    pub fn run_before(&self, index: usize) -> Option<(&str, u64)> {
+        let own = self.all.get(&index).filter(|own| own.first.is_none() && own.continued_ns.is_none())?;
+        let others = self.all.range(..index).rev().map(|(_, other)| other);
+        let mut of_channel = others.filter(|other| shares_channel(&own.key, &other.key));
+        of_channel.find_map(|other| Some((&*other.key, other.next?)))
     }
 
     /// The selected streams that have not ended, with their next sequences.

@@ -186,7 +186,7 @@ fn hidden_trades_warning(table: usize, streams: &mut Streams, answer: &Answer) -
         return Ok(None);
     }
     let infos = answer.streams();
-    for place in answer.stream().map_or(0..infos.len(), |place| place..place + 1) {
+    for place in (0..infos.len()).filter(|&place| answer.has_selected(&infos[place].key)) {
         let key = &infos[place].key;
         let is_deep_plus = parse_key(key).is_some_and(|(session, _)| session.protocol_id == iextp::DEEP_PLUS_1_0);
         let Some(built_in) = BuiltIn::of(key).filter(|feed| *feed == BuiltIn::Itch || is_deep_plus) else { continue };

@@ -68,6 +68,8 @@ pub use read::answer::{LateWatch, RepairedRuns, UsualRecord};
 #[cfg(feature = "capture")]
 #[doc(inline)]
 pub use read::export;
+#[doc(hidden)]
+pub use read::numberings::{Numbering, Numberings, RunExtent};
 #[doc(inline)]
 pub use read::query::{FoundRecord, Query, QueryCost, QueryResult, Select};
 #[cfg(feature = "ring")]
@@ -77,6 +79,8 @@ pub use read::reader::without_parts;
 pub use read::reader::{Reader, StreamInfo, Wanted};
 #[doc(hidden)]
 pub use read::repair_scan::{RepairScan, RepairedRange};
+#[doc(hidden)]
+pub use read::time_border::TimeBorder;
 #[doc(inline)]
 pub use read::verify::{Verified, verify, verify_while};
 #[cfg(all(feature = "capture", feature = "ring"))]

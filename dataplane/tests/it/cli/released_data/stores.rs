@@ -295,3 +295,16 @@ fn segments_that_a_release_has_delivered_are_not_delivered_again() {
     remove("part-1/segments.handed-over").and(remove("part-1/segments.delivered")).expect("two lists");
     assert_eq!(delivered_by_a_run(), [0, 1]);
 }
+
+#[test]
+fn a_morning_that_a_release_has_stored_as_its_own_run_is_selected_by_number() {
+    let Some(released) = Released::copy(super::SEVENTH) else { return };
+    let rows = Rows::read(&released.output(&["store", "query", "store-morning", "--sequence", "2..599"]));
+
+    let messages = (0..rows.rows.len()).filter(|&row| rows.field(row, "kind") == "message");
+    let mut sequences =
+        Vec::from_iter(messages.map(|row| rows.field(row, "sequence").parse::<u64>().expect("a number")));
+    assert!(!sequences.is_sorted(), "a query keeps the order of arrival");
+    sequences.sort_unstable();
+    assert_eq!(sequences, Vec::from_iter(2..=599));
+}

@@ -3,6 +3,7 @@
 mod cursor;
 mod damage;
 mod identity;
+mod numberings;
 mod order;
 mod parts;
 mod repaired;

@@ -7,7 +7,7 @@ use sluice::store::StampSource;
 use super::*;
 use crate::support::command::tied_in;
 
-const SECOND_RUN: Stream = Stream { key: "moldudp64/SESSION001/r1", ..FIRST_DAY };
+pub(super) const SECOND_RUN: Stream = Stream { key: "moldudp64/SESSION001/r1", ..FIRST_DAY };
 const THIRD_DAY: Stream = Stream { key: "moldudp64/SESSION003/r0", start_ns: START_NS + 2 * DAY_NS, content: 0 };
 
 /// A whole run that a running store takes.
@@ -31,7 +31,7 @@ const STORIES: [(&str, &[Piece], &[Piece]); 7] = [
     ("all", &[(FIRST_DAY, 3..=3), (THIRD_DAY, 8..=9)], &[(SECOND_DAY, 6..=7), (FIRST_DAY, 4..=5), (SECOND_RUN, 1..=2)]),
 ];
 
-fn add(mut segment: Segment, pieces: &[Piece], source: StampSource) -> Segment {
+pub(super) fn add(mut segment: Segment, pieces: &[Piece], source: StampSource) -> Segment {
     segment.store.set_clock(source, 0);
     for (stream, sequences) in pieces {
         let (first, last) = sequences.clone().into_inner();
@@ -52,7 +52,7 @@ fn add(mut segment: Segment, pieces: &[Piece], source: StampSource) -> Segment {
 }
 
 /// A running store takes the repair into the capture's segment.
-fn repaired(captured: &[Piece], repair: &[Piece], is_running: bool, part: &str) -> Site {
+pub(super) fn repaired(captured: &[Piece], repair: &[Piece], is_running: bool, part: &str) -> Site {
     let mut site = Site::new();
     let store = site.store.clone();
     site.store.push(part);
@@ -67,7 +67,7 @@ fn repaired(captured: &[Piece], repair: &[Piece], is_running: bool, part: &str) 
 }
 
 impl Site {
-    fn repair(&self, part: &str, pieces: &[Piece]) {
+    pub(super) fn repair(&self, part: &str, pieces: &[Piece]) {
         let of_part = Site { store: self.store.join(part), ..Site::new() };
         add(of_part.segment(FIRST_DAY), pieces, StampSource::File).close();
     }

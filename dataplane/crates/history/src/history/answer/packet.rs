@@ -20,7 +20,7 @@ pub(super) fn each_message(
     (first, last): (u64, u64),
     mut each: impl FnMut(u64, &[u8]) -> bool,
 ) -> Result<(), StoreError> {
-    let Source { parts: WholeStore { readers, streams: all, .. }, doubled, damage: met } = store;
+    let Source { parts: WholeStore { readers, streams: all, .. }, doubled, damage: met, .. } = store;
     let keys = || streams.iter().map(|&stream| &all[stream].key);
     met.extend(doubled.iter().filter(|(key, _)| keys().any(|own| own == key)).map(|(_, damage)| damage.clone()));
     let parts = readers.len();

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use crate::history::fills::{self, Fill};
 use crate::store::scan::ScanMode;
-use crate::store::{FoundRecord, Reader, StoreError};
+use crate::store::{FoundRecord, Reader, StoreError, TimeBorder};
 #[cfg(feature = "cli")]
 use crate::store::{QueryResult, Select, WholeStore};
 
@@ -28,13 +28,22 @@ impl LateFills {
         LateFills(parts.into_iter().map(|path| (path, None)).collect())
     }
 
+    fn readers(&mut self) -> Result<Vec<&mut Reader>, StoreError> {
+        let opened = self.0.iter_mut().map(|(path, reader)| match reader {
+            Some(reader) => Ok(reader),
+            none => Ok(none.insert(Reader::open_part(path, ScanMode::Index, None)?)),
+        });
+        opened.collect()
+    }
+
+    /// As [`TimeBorder::find`].
+    pub(super) fn border(&mut self, key: &str, time_ns: i64) -> Result<Option<TimeBorder>, StoreError> {
+        TimeBorder::find(&mut self.readers()?, key, time_ns)
+    }
+
     /// The lowest late fills in `first..=last` of a stream, by their numbers. It is empty only if the range has none.
     pub(super) fn lowest(&mut self, key: &str, first: u64, last: u64) -> Result<BTreeMap<u64, Fill>, StoreError> {
-        for (path, reader) in &mut self.0 {
-            let reader = match reader {
-                Some(reader) => reader,
-                none => none.insert(Reader::open_part(path, ScanMode::Index, None)?),
-            };
+        for reader in self.readers()? {
             // Retention can have deleted the stream meanwhile. The first reader then reports the damage.
             let Some(stream) = reader.stream_with_key(key) else { continue };
             let fills = fills::lowest(reader, stream, first, last)?;

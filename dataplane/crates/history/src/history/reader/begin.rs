@@ -17,11 +17,11 @@ use crate::history::identity::{listed, protocol_of};
 use crate::history::position::{Beginning, PartPosition};
 use crate::history::stream_name::StreamName;
 use crate::history::streams::Streams;
-use crate::history::{DISORDER_NS, HistoryError, Position};
+use crate::history::{DISORDER_NS, HistoryError, Position, ring_key};
 use crate::ring::feed::follow::Followed;
 use crate::ring::inspect::name_with_store;
 use crate::ring::{ConsumerSettings, Received, RingError, StartAt, Wait};
-use crate::store::{RecordKind, Select, StoreError, has_parts};
+use crate::store::{Numberings, RecordKind, Select, StoreError, has_parts, without_run};
 use crate::wire::feed_record::FeedRecord;
 
 /// Records that are read to meet each part of a ring: a turn of each of 128 parts.
@@ -141,6 +141,8 @@ impl<H: Host> Reader<H> {
             store: Store::new(store),
             surveyor: Surveyor::default(),
             repaired: None,
+            first_gaps: VecDeque::new(),
+            judged_until_ns: None,
             later_repairs: LaterRepairs::default(),
             has_warned_of_order: false,
             has_caught_up: false,
@@ -341,26 +343,61 @@ impl<H: Host> Reader<H> {
     /// Goes to the first record with this sequence or a later one. The other streams begin at its time.
     fn begin_at(&mut self, sequence: u64, named: &[String]) -> Result<(), HistoryError> {
         let mut fitting: Vec<String> = named.iter().filter(|key| self.streams.wants(key)).cloned().collect();
-        if fitting.is_empty() {
+        let is_of_ring = !fitting.is_empty();
+        if !is_of_ring {
             fitting = self.store.keys().filter(|key| self.is_ours(key)).map(str::to_owned).collect();
             if self.has_parts() {
                 fitting.sort_unstable();
                 fitting.dedup();
-            } else if self.has_ring() && fitting.len() > 1 {
-                let (count, oldest) = (fitting.len(), &fitting[0]);
-                self.warnings
-                    .push(format!("the store has {count} streams: {sequence} is a sequence number of {oldest}"));
-                fitting.truncate(1);
             }
         }
-        let key = match &fitting[..] {
-            [key] => key,
-            [] => {
-                self.warnings.push(format!("sequence {sequence} has no effect, because the feed has no stream yet"));
-                return Ok(());
-            }
-            _ => return Err(HistoryError::Streams { sequence, streams: fitting }),
+        let Some(first) = fitting.first() else {
+            self.warnings.push(format!("sequence {sequence} has no effect, because the feed has no stream yet"));
+            return Ok(());
         };
+
+        let runs = self.numbering_of(first)?;
+        let is_other = |key: &String| !runs.contains(key);
+        if fitting.iter().any(is_other) {
+            if is_of_ring || self.has_parts() || !self.has_ring() {
+                return Err(HistoryError::Streams { sequence, streams: fitting });
+            }
+            let count = fitting.len();
+            self.warnings.push(format!("the store has {count} streams: {sequence} is a sequence number of {first}"));
+        }
+
+        let has_begun = |key: &String| self.store.sequences(key).is_some_and(|(lowest, _)| lowest <= sequence);
+        let own = runs.iter().rposition(has_begun).unwrap_or(0);
+        self.begin_in_run(&runs[own], sequence)?;
+
+        // A repair can have stored this run behind the later ones, or the earlier ones behind this one.
+        for key in &runs[own + 1..] {
+            if let Some((.., part, arrival)) = self.find(key, 0, u64::MAX)?
+                && arrival < self.store.parts[part].offset()
+            {
+                self.go_to(part, arrival);
+            }
+        }
+        for key in &runs[..own] {
+            let next = self.store.sequences(key).map(|(_, highest)| highest + 1);
+            self.streams.continue_repaired(key, next, self.is_stored_ahead(key));
+        }
+        Ok(())
+    }
+
+    /// The selected runs that share the numbering of a stream, in their order.
+    fn numbering_of(&mut self, key: &str) -> Result<Vec<String>, StoreError> {
+        let stored = self.store.all().find_map(|records| records.stream(key));
+        let Some(stored_key) = stored.map(|(_, info)| info.key.clone()) else { return Ok(vec![key.into()]) };
+
+        let is_of_session = |other: &str| without_run(other) == without_run(&stored_key);
+        let numberings = Numberings::find(&mut self.store.readers(), is_of_session)?;
+        let runs = numberings.around(&stored_key).iter().filter_map(|run| ring_key(&run.key));
+        let runs = Vec::from_iter(runs.filter(|key| self.streams.wants(key)));
+        Ok(if runs.is_empty() { vec![key.into()] } else { runs })
+    }
+
+    fn begin_in_run(&mut self, key: &str, sequence: u64) -> Result<(), StoreError> {
         self.streams.begin_at(key, sequence);
         self.streams.set_floors();
         if let Some((lowest, highest)) = self.store.sequences(key) {
@@ -395,6 +432,7 @@ impl<H: Host> Reader<H> {
     fn resume(&mut self, position: &Position) -> Result<(), StoreError> {
         position.ended.iter().for_each(|stream| self.streams.ended_at(&stream.key, stream.next));
         self.streams.resume(position);
+        self.later_repairs.resume(position);
         self.streams.set_floors();
         self.from_ns = position.from_ns;
         if !position.has_parts() {
@@ -501,12 +539,17 @@ impl<H: Host> Reader<H> {
             if index != OWN {
                 // The reader of the position was given one part.
                 self.go_to_time(OWN, capture_ns)?;
+            } else if !self.has_kept_the_last(arrival, read_to)? {
+                return self.go_to_the_loss(arrival);
             }
             // A part of a gap can remain.
             self.go_to(index, arrival);
             return Ok(arrival.saturating_add(1));
         }
         if let Some(arrival) = self.behind_the_last_fill()? {
+            if !self.has_kept_the_last(arrival, read_to)? {
+                return self.go_to_the_loss(arrival);
+            }
             self.go_to(OWN, arrival);
             return Ok(arrival);
         }
@@ -529,12 +572,15 @@ impl<H: Host> Reader<H> {
             return Ok(arrival.saturating_add(1));
         }
         self.go_to_time(OWN, capture_ns.saturating_sub(if has_later { DISORDER_NS } else { 0 }))?;
+        if !has_later && let Some(arrival) = self.start_with_earlier_clock(self.store.parts[OWN].offset()) {
+            self.go_to(OWN, arrival);
+        }
         Ok(self.store.parts[OWN].offset())
     }
 
     /// The arrival index of the stream's stored record just before the last returned one, which the store has lost.
     /// From an earlier place, the reader would repeat the streams that ended meanwhile, because a position lacks them.
-    fn before_the_last(&mut self) -> Result<Option<u64>, StoreError> {
+    pub(super) fn before_the_last(&mut self) -> Result<Option<u64>, StoreError> {
         let Some((key, sequence, capture_ns)) = self.streams.anchor() else { return Ok(None) };
         let Some(records) = &mut self.store.parts[OWN].records else { return Ok(None) };
         let Some((stream, _)) = records.stream(key) else { return Ok(None) };

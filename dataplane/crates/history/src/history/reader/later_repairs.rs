@@ -89,6 +89,16 @@ impl LaterRepairs {
         position
     }
 
+    /// Takes over how far the reader of a position has come.
+    pub fn resume(&mut self, position: &Position) {
+        self.settled.clone_from(&position.searched);
+    }
+
+    /// The reader has returned or reported all repairs before this arrival index of the store's own directory.
+    pub fn settled_to(&self) -> Option<u64> {
+        self.settled.iter().find(|searched| searched.part.is_none()).map(|searched| searched.arrival)
+    }
+
     #[inline]
     pub fn has_pending(&self) -> bool {
         !self.pending.is_empty()

@@ -136,7 +136,10 @@ impl<H: Host> Reader<H> {
 
     fn has_unread_in_store(&mut self) -> Result<bool, StoreError> {
         let unread = self.first_unread()?;
+        // The store has lost the last returned record, and has got its number again.
+        let is_replaced = unread.is_none() && self.find_the_last()?.is_some();
         Ok(self.streams.anchor().is_none()
+            || is_replaced
             || self.store.all().any(|records| unread.is_some_and(|at| at < records.end())))
     }
 
@@ -144,6 +147,10 @@ impl<H: Host> Reader<H> {
     fn first_unread(&mut self) -> Result<Option<u64>, StoreError> {
         self.store.parts[OWN].refresh()?;
         let Some((.., last)) = self.find_the_last()? else { return Ok(None) };
+        if !self.has_kept_the_last(last, None)? {
+            return Ok(None);
+        }
+
         let Some(records) = &mut self.store.parts[OWN].records else { return Ok(None) };
         let unread = records.find(Select::Arrival { first: last.saturating_add(1), last: u64::MAX }, |found| {
             matches!(found.header.kind, RecordKind::Message | RecordKind::Gap).then_some(found.arrival)

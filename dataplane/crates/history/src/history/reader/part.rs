@@ -264,6 +264,11 @@ impl Store {
         self.all().filter_map(|records| records.sequences(key)).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)))
     }
 
+    /// The reader of each part, for queries.
+    pub fn readers(&mut self) -> Vec<&mut crate::store::Reader> {
+        self.parts.iter_mut().flat_map(|part| &mut part.records).map(StoredRecords::reader_mut).collect()
+    }
+
     pub fn is_closed(&self) -> bool {
         self.all().all(StoredRecords::is_closed)
     }

@@ -33,6 +33,10 @@ impl<H: Host> Reader<H> {
     /// Reads one entry of the store.
     pub(super) fn step_store(&mut self, now_ns: i64) -> Result<Step, HistoryError> {
         self.has_caught_up = false;
+        if let Some(gap) = self.first_gaps.front().copied() {
+            return self.step_first_gap(&gap);
+        }
+
         self.forget_old();
         self.attach(now_ns)?;
         self.copy_ahead(now_ns)?;

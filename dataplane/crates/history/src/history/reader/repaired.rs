@@ -8,7 +8,7 @@ use super::{Begin, Host, Offer, Reader, Step};
 use crate::history::position::STREAMS_MAX;
 use crate::history::stored::{Entry, Stored, is_unsealed};
 use crate::history::{DISORDER_NS, HistoryError, StreamPosition, fills, published, ring_key};
-use crate::store::{RecordKind, RepairedRuns, Select, StoreError, UsualRecord};
+use crate::store::{RecordKind, RepairedRuns, Select, StampSource, StoreError, UsualRecord};
 use crate::wire::feed_record::{FeedMeta, FeedRecord, StampOrigin};
 
 fn usual<'a>(part: usize, stored: &'a Stored, body: &[u8]) -> UsualRecord<'a> {
@@ -27,6 +27,18 @@ impl<H: Host> Reader<H> {
             self.streams.continue_repaired(key, Some(*next), self.is_stored_ahead(key));
         }
 
+        self.open_repaired_runs(begin)?;
+        let is_inside_repair = match *begin {
+            Begin::Time(from_ns) => self.begin_inside_repairs(from_ns)?,
+            _ => false,
+        };
+        if is_inside_repair || self.repaired.is_some() {
+            self.streams.set_beginning(first_position);
+        }
+        Ok(())
+    }
+
+    fn open_repaired_runs(&mut self, begin: &Begin) -> Result<(), HistoryError> {
         let from_ns = match *begin {
             Begin::Time(time) => Some(time),
             Begin::Sequence(sequence) => Some(self.time_of(sequence).unwrap_or(i64::MAX)),
@@ -48,7 +60,7 @@ impl<H: Host> Reader<H> {
         for (key, is_passed) in Vec::from_iter(runs.streams().map(|(key, is_passed)| (key.to_owned(), is_passed))) {
             let stream = self.streams.index_of(&key);
             let next = match (self.streams.next(stream), from_ns) {
-                (None, Some(from_ns)) => self.first_since(&key, from_ns, runs.last_of_prefix(&key))?,
+                (None, Some(from_ns)) => self.first_since(&key, from_ns)?,
                 (next, _) => next,
             };
             self.streams.continue_repaired(&key, next, true);
@@ -60,13 +72,12 @@ impl<H: Host> Reader<H> {
             }
         }
 
-        self.streams.set_beginning(first_position);
         self.repaired = Some(Box::new(runs));
         Ok(())
     }
 
     /// Whether a segment at or after the reader's place has the stream.
-    fn is_stored_ahead(&self, key: &str) -> bool {
+    pub(super) fn is_stored_ahead(&self, key: &str) -> bool {
         self.store.all().any(|records| {
             let newest = records.stream(key).and_then(|(_, info)| info.segments.last());
             newest.is_some_and(|&at| records.reader().segments()[at].summary.arrivals.1 >= records.next_arrival())
@@ -74,7 +85,11 @@ impl<H: Host> Reader<H> {
     }
 
     /// The sequence at which a stream continues after its messages before `from_ns`. `None` if it has none of them.
-    fn first_since(&mut self, key: &str, from_ns: i64, last_of_prefix: Option<u64>) -> Result<Option<u64>, StoreError> {
+    pub(super) fn first_since(&mut self, key: &str, from_ns: i64) -> Result<Option<u64>, StoreError> {
+        if let Some(border) = self.filled_border(key, from_ns)? {
+            return Ok(Some(border.next));
+        }
+
         let Some((lowest, highest)) = self.store.sequences(key) else { return Ok(None) };
         let mut first = highest.saturating_add(1);
         for records in self.store.parts.iter_mut().filter_map(|part| part.records.as_mut()) {
@@ -85,13 +100,12 @@ impl<H: Host> Reader<H> {
             })?;
             first = first.min(found.unwrap_or(first));
 
-            let Some(last) = last_of_prefix else { continue };
-            records.find(Select::Sequence { stream, first: 0, last }, |found| {
-                if fills::is_late(&found.header) && found.header.capture_ns >= from_ns {
-                    first = first.min(found.header.sequence);
-                }
-                None::<()>
+            // A repaired beginning is stored behind the messages that follow it.
+            let found = records.find(Select::Sequence { stream, first: lowest, last: lowest }, |found| {
+                let is_repaired = fills::is_late(&found.header) && found.stamp_source == StampSource::File;
+                (is_repaired && found.header.capture_ns >= from_ns).then_some(lowest)
             })?;
+            first = first.min(found.unwrap_or(first));
         }
         Ok((first > lowest).then_some(first))
     }

@@ -131,8 +131,8 @@ impl BookAnswer {
         if selection.arrival.is_some() || selection.unplaced {
             return refusal("select the rows of the table book by time or by sequence number".into());
         }
-        let reader = Answer::open_with_notes(store, asked.notes(), &Selection::default())?;
-        let sessions = sessions::selected(store, &reader, asked, selection.sequence)?;
+        let mut reader = Answer::open_with_notes(store, asked.notes(), &Selection::default())?;
+        let sessions = sessions::selected(store, &mut reader, asked, selection.sequence)?;
         book.infos = reader.streams().to_vec();
         book.losses = reader.losses().to_vec();
         book.reader = Arc::new(Mutex::new(reader));

@@ -1,6 +1,6 @@
 //! Chooses the runs that a selection needs, and turns its times into sequences. A late fill then counts at its place.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::ControlFlow;
 use std::path::Path;
 
@@ -68,28 +68,37 @@ pub(super) struct Window {
 /// The sessions that meet the selection of `asked`, the earliest first. `all` has the whole store.
 pub(super) fn selected(
     store: &Path,
-    all: &Answer,
+    all: &mut Answer,
     asked: &Answer,
     sequences: Option<(u64, u64)>,
 ) -> Result<Vec<Session>, StoreError> {
-    let only = asked.stream().map(|stream| asked.streams()[stream].key.as_str());
     let (from_ns, to_ns) = asked.selected_times().unwrap_or(ALL_TIMES);
     let lookup = &mut Lookup::new(store);
     let marks = all.marks()?;
+    let mut channels = channels_between(&segment_times(all), &marks, from_ns, to_ns);
+    let named = all.streams().iter().filter(|info| asked.has_selected(&info.key));
+    let named: HashSet<&str> = named.map(|info| name_and_run(&info.key).0).collect();
+    channels.retain(|name| named.contains(name.as_str()));
+    let numberings = all.numberings(|key| channels.contains(name_and_run(key).0))?;
+
     let stored = segment_times(all);
-    let mut channels = channels_between(&stored, &marks, from_ns, to_ns);
-    channels.retain(|name, _| only.is_none_or(|key| name_and_run(key).0 == *name));
-    for (stream, info) in all.streams().iter().enumerate() {
-        if let Some(runs) = channels.get_mut(name_and_run(&info.key).0) {
-            runs.extend(Run::read(lookup, stream, info, stored.get(&*info.key).copied().unwrap_or(ALL_TIMES))?);
-        }
-    }
+    let streams: HashMap<&str, usize> = all.streams().iter().map(|info| info.key.as_str()).zip(0..).collect();
     let mut sessions = Vec::new();
-    for mut runs in channels.into_values().flat_map(split_at_restarts) {
-        let Some(last) = runs.iter().rposition(|run| only.is_none_or(|key| run.key == key)) else { continue };
+    for numbering in numberings.iter() {
+        let mut runs = Vec::new();
+        for key in numbering.runs.iter().map(|run| &*run.key) {
+            let times = stored.get(key).copied().unwrap_or(ALL_TIMES);
+            runs.extend(Run::read(lookup, streams[key], &all.streams()[streams[key]], times)?);
+        }
+        runs.last_mut().into_iter().for_each(|run| run.is_before_restart = numbering.is_before_restart);
+
+        let is_selected = |run: &Run| asked.has_selected(&run.key);
+        let Some((first, last)) = runs.iter().position(is_selected).zip(runs.iter().rposition(is_selected)) else {
+            continue;
+        };
         let is_continued = last + 1 < runs.len();
         runs.truncate(last + 1);
-        let begin = &runs[if only.is_some() { last } else { 0 }];
+        let begin = &runs[first];
         let end = &runs[last];
         let (from_ns, to_ns) = asked.selected_times_of(&end.key);
         let window_times = asked.selected_times().map(|_| (from_ns, to_ns));
@@ -143,35 +152,20 @@ fn segment_times(all: &Answer) -> BTreeMap<&str, (i64, i64)> {
     spans
 }
 
-/// An empty list for each channel that can have a book between some capture times.
-fn channels_between<'a>(
-    stored: &BTreeMap<&'a str, (i64, i64)>,
+/// The channels that can have a book between some capture times.
+fn channels_between(
+    stored: &BTreeMap<&str, (i64, i64)>,
     marks: &HashMap<String, Marks>,
     from_ns: i64,
     to_ns: i64,
-) -> BTreeMap<&'a str, Vec<Run>> {
+) -> HashSet<String> {
     let mut spans = BTreeMap::new();
     for (&key, &(first, last)) in stored {
         let last = marks.get(key).map_or(last, |marks| last_packet_ns(marks, last));
         widen(&mut spans, name_and_run(key).0, (first, last.saturating_add(QUIET_NS)));
     }
     spans.retain(|_, span| span.0 <= to_ns && from_ns <= span.1);
-    spans.into_keys().map(|name| (name, Vec::new())).collect()
-}
-
-fn split_at_restarts(mut runs: Vec<Run>) -> Vec<Vec<Run>> {
-    runs.sort_by_key(|run| run.times.0);
-    for later in 1..runs.len() {
-        runs[later - 1].is_before_restart = runs[later].sequences.0 <= runs[later - 1].sequences.1;
-    }
-    let mut sessions: Vec<Vec<Run>> = Vec::new();
-    for run in runs {
-        match sessions.last_mut() {
-            Some(session) if !session[session.len() - 1].is_before_restart => session.push(run),
-            _ => sessions.push(vec![run]),
-        }
-    }
-    sessions
+    spans.into_keys().map(String::from).collect()
 }
 
 /// The highest sequence that was captured up to a time; 0 if there is none.

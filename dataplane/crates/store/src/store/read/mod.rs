@@ -2,6 +2,7 @@
 //!
 //! Begin with [`answer`], which gives a user the selected records of all parts. For each part it has a [`reader`], which knows the
 //! segments, and a [`query`], which walks their blocks. `export` and [`verify`] build on these.
+//! `numberings` knows the order in which the runs were sent.
 //! `snapshot` looks up single messages for a repair, and `repair_scan` finds those that one has added.
 
 pub(super) mod answer;
@@ -10,12 +11,14 @@ pub mod export;
 #[cfg(feature = "capture")]
 pub mod known_channels;
 pub mod moved_streams;
+pub(super) mod numberings;
 pub(super) mod query;
 pub(super) mod reader;
 pub(super) mod repair_scan;
 #[cfg(feature = "capture")]
 pub(super) mod snapshot;
 pub mod stream_groups;
+pub(super) mod time_border;
 pub(super) mod verify;
 mod whole_packets;
 #[cfg(all(feature = "capture", feature = "ring"))]

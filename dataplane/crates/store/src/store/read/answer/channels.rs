@@ -7,7 +7,7 @@ use std::path::Path;
 use super::Selection;
 use crate::store::coverage::judge::Scope;
 use crate::store::coverage::{self, ALL_TIMES, FileNotes, Question, addresses};
-use crate::store::{StoreError, is_unplaced, selects, some_keys};
+use crate::store::{StoreError, is_unplaced, selects, some_keys, without_run};
 
 /// No record has a time in this range.
 pub(crate) const NO_TIMES: (i64, i64) = (i64::MAX, i64::MIN);
@@ -33,13 +33,17 @@ impl Selection {
         Ok(by_group(scopes, group)?.map(|scopes| scopes.into_iter().flat_map(|scope| scope.keys).collect()))
     }
 
+    pub(super) fn group(&self) -> Option<SocketAddr> {
+        self.stream.as_deref()?.parse().ok()
+    }
+
     /// The same selection with a key or nothing in `stream`, and with the times of all channels in `time`.
     pub(super) fn resolved(
         &self,
         store: &Path,
         notes: &FileNotes,
     ) -> Result<(Selection, Option<StreamTimes>), StoreError> {
-        let group = self.stream.as_deref().and_then(|text| text.parse::<SocketAddr>().ok());
+        let group = self.group();
         if group.is_none() && self.day.is_none() {
             return Ok((self.clone(), None));
         }
@@ -75,20 +79,30 @@ impl Selection {
         Ok((resolved, Some(StreamTimes { by_key: by_key.collect(), others })))
     }
 
-    /// The key of a group's only run. Sequences need one, because each run has its own.
+    /// The key of a group's only run. Sequences need one numbering, so they can also get the common part of its keys.
     fn only_run(&self, scopes: &[Scope], group: SocketAddr) -> Result<Option<String>, StoreError> {
         let mut keys = Vec::from_iter(scopes.iter().flat_map(|scope| scope.keys.clone()));
         keys.dedup();
         match keys.len() {
             1 => Ok(keys.pop()),
-            count @ 2.. if self.sequence.is_some() => Err(StoreError::Unsupported(format!(
-                "the group {group} has {count} runs, each with its own sequence numbers: give one of them as the stream: {}",
-                some_keys(&keys)
-            ))),
+            2.. if self.sequence.is_some() => {
+                let session = without_run(&keys[0]);
+                let has_one_session = keys.iter().all(|key| without_run(key) == session);
+                if has_one_session { Ok(Some(format!("{session}/r"))) } else { Err(several_runs(group, &keys)) }
+            }
             0 if self.sequence.is_some() => Err(StoreError::Unsupported(format!("the group {group} has no message"))),
             _ => Ok(None),
         }
     }
+}
+
+/// The refusal of sequence numbers for a group.
+pub(super) fn several_runs(group: SocketAddr, keys: &[String]) -> StoreError {
+    StoreError::Unsupported(format!(
+        "the group {group} has {} runs, each with its own sequence numbers: give one of them as the stream: {}",
+        keys.len(),
+        some_keys(keys)
+    ))
 }
 
 /// The channels that have a group, and the others.

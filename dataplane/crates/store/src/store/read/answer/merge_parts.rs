@@ -30,7 +30,7 @@ impl Answer {
                 }
             }
             let time = match &part.next {
-                Some(Next::Record(record)) => record.header.capture_ns,
+                Some(Next::Record(record)) => part.filled_until_ns.unwrap_or(record.header.capture_ns),
                 Some(Next::Damage(_)) => return Ok(Some(place)),
                 None => continue,
             };

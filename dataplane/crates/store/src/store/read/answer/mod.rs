@@ -7,6 +7,7 @@ use std::sync::OnceLock;
 use self::channels::StreamTimes;
 pub use self::order::{LateWatch, RepairedRuns, UsualRecord};
 pub use self::selection::Selection;
+use crate::store::read::numberings::Numberings;
 use crate::store::read::query::envelopes::Enveloped;
 use crate::store::read::query::{Next, Search};
 use crate::store::read::{moved_streams, whole_packets};
@@ -21,6 +22,7 @@ use crate::store::{coverage, parts};
 mod channels;
 mod merge_parts;
 mod order;
+mod selected_runs;
 mod selection;
 mod warnings;
 
@@ -61,8 +63,8 @@ pub struct Answer {
     /// Whether the readers have all segments, so that they can serve another selection.
     has_all: bool,
     streams: Vec<StreamInfo>,
-    /// The selected stream.
-    stream: Option<usize>,
+    /// The stream that the selection names, or the runs of one numbering. Empty if it names none.
+    selected: Vec<usize>,
     /// Parts that are missing, and parts that have the same messages.
     of_parts: Vec<Damage>,
     /// Those of them that the caller has got.
@@ -86,10 +88,16 @@ struct Part {
     /// `None` if the part has no more results.
     search: Option<Search>,
     next: Option<Next>,
+    /// Its next record is a gap whose late fills have reached this time.
+    filled_until_ns: Option<i64>,
     predecessors: moved_streams::Predecessors,
 }
 
 impl Part {
+    fn readers(parts: &mut [Part]) -> Vec<&mut Reader> {
+        parts.iter_mut().map(|part| &mut part.reader).collect()
+    }
+
     /// The last result of its search, with the stream's index in the answer.
     #[inline(always)]
     fn enveloped(&mut self, mut next: Next, is_wanted: bool) -> Option<Enveloped<'_>> {
@@ -130,7 +138,7 @@ impl Answer {
             parts: Vec::new(),
             has_all: false,
             streams: Vec::new(),
-            stream: None,
+            selected: Vec::new(),
             of_parts: Vec::new(),
             of_parts_given: Vec::new(),
             order: None,
@@ -158,6 +166,7 @@ impl Answer {
         self.order = None;
         self.has_all &= !selection.unplaced;
         self.parts.iter_mut().for_each(|part| part.search = None);
+        let group = selection.group();
         let (selection, stream_times) = selection.resolved(&self.path, &self.notes)?;
         let selection = &selection;
         self.stream_times = stream_times;
@@ -174,7 +183,13 @@ impl Answer {
             part.reader.selected_times =
                 self.stream_times.iter().flat_map(|times| keys().map(|key| times.of(key))).collect();
         }
-        self.stream = selection.stream_among(&self.streams).map_err(|error| self.unknown_stream(error, &of_parts))?;
+        let selected = self.find_selected(selection).map_err(|error| self.unknown_stream(error, &of_parts));
+        self.selected = selected.map_err(|error| match (group, error) {
+            (Some(group), StoreError::Stream { candidates, .. }) if candidates.len() > 1 => {
+                channels::several_runs(group, &candidates)
+            }
+            (_, error) => error,
+        })?;
         if selection.arrival.is_some() && paths > 1 {
             return Err(StoreError::Unsupported(
                 "each part of this store has its own arrival indexes: give one part".into(),
@@ -183,8 +198,9 @@ impl Answer {
         let predecessors = moved_streams::predecessors(self.readers());
         for (part, predecessors) in self.parts.iter_mut().zip(predecessors) {
             part.predecessors = predecessors;
-            let stream = part.places.iter().position(|&place| Some(place) == self.stream);
-            if stream.is_none() && self.stream.is_some() {
+            let mut streams = self.selected.iter().filter_map(|own| part.places.iter().position(|place| place == own));
+            let stream = streams.next();
+            if stream.is_none() && !self.selected.is_empty() {
                 continue;
             }
 
@@ -196,7 +212,8 @@ impl Answer {
             if self.record_before.is_none() {
                 self.record_before = whole_packets::record_before_first(&mut part.reader, select)?;
             }
-            part.search = Some(Search::new(&part.reader, select));
+            let others = streams.map(|stream| selection.select(&part.reader, Some(stream))).collect();
+            part.search = Some(Search::of_any(&part.reader, select, others));
         }
         self.of_parts = of_parts.into_iter().chain(self.doubled().filter(|_| !selection.unplaced)).collect();
         for (times, damage) in self.parts.iter().filter_map(|part| part.reader.coming.as_ref()) {
@@ -226,10 +243,9 @@ impl Answer {
 
     /// A selected stream of which several parts have the same messages.
     fn doubled(&self) -> Option<Damage> {
-        let is_selected = |key: &&str| self.stream.is_none_or(|only| self.streams[only].key == *key);
         moved_streams::doubled(self.readers())
             .into_iter()
-            .find(is_selected)
+            .find(|key| self.has_selected(key))
             .map(|key| moved_streams::doubled_damage(&self.path, key))
     }
 
@@ -249,6 +265,7 @@ impl Answer {
                     places: Vec::new(),
                     search: None,
                     next: None,
+                    filled_until_ns: None,
                     predecessors: Vec::new(),
                 }),
                 // Its writer has not begun, or retention has deleted all of it.
@@ -300,10 +317,23 @@ impl Answer {
         &self.streams
     }
 
-    /// The selected stream.
+    /// The selected stream, if there is only one.
     #[doc(hidden)]
     pub fn stream(&self) -> Option<usize> {
-        self.stream
+        if let [stream] = self.selected[..] { Some(stream) } else { None }
+    }
+
+    /// Whether the selection names this stream, or names none.
+    #[doc(hidden)]
+    pub fn has_selected(&self, key: &str) -> bool {
+        self.selected.is_empty() || self.selected.iter().any(|&stream| self.streams[stream].key == key)
+    }
+
+    /// The order of the runs whose keys `is_selected` accepts. The answer must have the default selection.
+    #[doc(hidden)]
+    pub fn numberings(&mut self, is_selected: impl Fn(&str) -> bool) -> Result<Numberings, StoreError> {
+        assert!(self.has_all, "the order needs each segment");
+        Numberings::find(&mut Part::readers(&mut self.parts), is_selected)
     }
 
     /// The capture times that the selection has for a stream. The range ends before it begins if the stream is not selected.
@@ -344,14 +374,12 @@ impl Answer {
     /// Also selects the record that has the bytes of the first selected message. Call it before the first step.
     #[doc(hidden)]
     pub fn select_whole_packets(&mut self) -> Result<(), StoreError> {
-        let sequences = self.selection.as_ref().and_then(|selection| selection.sequence);
-        let (Some(record), Some((first, last)), Some(stream)) = (self.record_before, sequences, self.stream) else {
-            return Ok(());
-        };
+        let Some((record, selection)) = self.record_before.zip(self.selection.clone()) else { return Ok(()) };
+        let Some((first, last)) = selection.sequence else { return Ok(()) };
 
         // A single segment or a pruned store can lack that record. The new selection then has the same warning.
         let sequence = Some((first.min(record), last));
-        self.select(&Selection { sequence, ..Selection::of_stream(&self.streams[stream].key) })
+        self.select(&Selection { sequence, ..selection })
     }
 
     /// Selects the unplaced packets together with the other records. Call it before the first step.
@@ -367,7 +395,8 @@ impl Answer {
         self.harmless.clear();
         for part in &mut self.parts {
             part.next = None;
-            part.search = part.search.take().map(|search| Search::new(&part.reader, search.select));
+            part.search = part.search.take().map(|search| search.again(&part.reader));
+            part.filled_until_ns = None;
         }
         if self.order.is_some() { self.order_by_numbers() } else { Ok(()) }
     }
@@ -388,7 +417,11 @@ impl Answer {
     #[doc(hidden)]
     pub fn missing(&self) -> Vec<&MissingSegments> {
         let searched = self.parts.iter().filter_map(|part| Some((&part.reader, part.search.as_ref()?)));
-        searched.flat_map(|(reader, search)| reader.missing_in(&search.select)).collect()
+        let mut missing = Vec::from_iter(
+            searched.flat_map(|(reader, search)| search.selects().flat_map(|select| reader.missing_in(select))),
+        );
+        missing.dedup_by(|a, b| std::ptr::eq(*a, *b));
+        missing
     }
 
     /// The work so far.

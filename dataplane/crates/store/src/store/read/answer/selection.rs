@@ -32,7 +32,7 @@ use crate::store::{Reader, Select, StoreError, StreamInfo, UNPLACED_PREFIX, Want
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
 pub struct Selection {
-    /// One stream: its key, or a part that only this key contains. A multicast group with its port selects all runs of its channel.
+    /// One stream: its key, or a part that only this key or the runs of one numbering contain. A multicast group with its port selects all runs of its channel.
     pub stream: Option<String>,
     /// Sequences. They need `stream`, unless the store has only one.
     pub sequence: Option<(u64, u64)>,

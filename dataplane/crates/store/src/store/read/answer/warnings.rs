@@ -24,6 +24,7 @@ impl Answer {
                  messages of that packet"
             )
         }));
+        lines.extend(self.other_run_warning());
         lines
     }
 
@@ -59,11 +60,11 @@ impl Answer {
 
     fn judge(&self) -> Option<Warnings> {
         let selection = self.selection.as_ref()?;
-        let stream = self.stream.map(|stream| &self.streams[stream]);
+        let stream = self.stream().map(|stream| &self.streams[stream]);
         let key = stream.map(|stream| stream.key.as_str());
         let has_messages = !selection.unplaced && !key.is_some_and(is_unplaced);
         if let Some(sequences) = selection.sequence {
-            return self.judge_sequences(stream.filter(|_| has_messages)?, sequences);
+            return has_messages.then(|| self.judge_sequences(sequences))?;
         }
         let times = match selection.arrival {
             Some((first, last)) => {
@@ -80,23 +81,31 @@ impl Answer {
             is_between_packets: selection.day.is_none(),
             ..Question::of_reader(times)
         };
-        let is_selected = |key: &str| self.stream_times.as_ref().is_none_or(|times| times.of(key) != NO_TIMES);
+        let is_selected = |key: &str| {
+            (stream.is_some() || self.has_selected(key))
+                && self.stream_times.as_ref().is_none_or(|times| times.of(key) != NO_TIMES)
+        };
         let concerns = |loss: &Span| has_messages && loss.stream.as_deref().is_none_or(is_selected);
         Some(coverage::warnings_of(&self.path, &self.notes, &question, key, concerns))
     }
 
-    fn judge_sequences(&self, stream: &StreamInfo, (first, last): (u64, u64)) -> Option<Warnings> {
-        let (lowest, highest) = stream.sequences.unwrap_or((u64::MAX, 0));
+    fn judge_sequences(&self, (first, last): (u64, u64)) -> Option<Warnings> {
+        let (stream, last_stream) = (&self.streams[*self.selected.first()?], &self.streams[*self.selected.last()?]);
+        let highest_of = |stream: &StreamInfo| stream.sequences.map_or(0, |(_, highest)| highest);
+        let (lowest, highest) = (stream.sequences.map_or(u64::MAX, |(lowest, _)| lowest), highest_of(last_stream));
+
         // The usual small query needs no coverage: the store has each asked number.
-        if lowest <= first && last <= highest && stream.data_records.checked_sub(1) == highest.checked_sub(lowest) {
+        let messages: u64 = self.selected.iter().map(|&run| self.streams[run].data_records).sum();
+        if lowest <= first && last <= highest && messages.checked_sub(1) == highest.checked_sub(lowest) {
             return None;
         }
-        let time = |sequence: u64| {
-            let sequence = Some((sequence.min(highest), u64::MAX));
+
+        let time = |stream: &StreamInfo, sequence: u64| {
+            let sequence = Some((sequence.min(highest_of(stream)), u64::MAX));
             self.first_time(&Selection { sequence, ..Selection::of_stream(&stream.key) })
         };
-        let from_ns = time(first).unwrap_or(i64::MIN);
-        let to_ns = time(last).unwrap_or(i64::MAX);
+        let from_ns = time(stream, first).unwrap_or(i64::MIN);
+        let to_ns = time(last_stream, last).unwrap_or(i64::MAX);
         let is_selected = |loss: &Span| {
             let key = loss.stream.as_deref().unwrap_or(&stream.key);
             match loss.first.zip(loss.last) {
@@ -104,9 +113,9 @@ impl Answer {
                     // Numbers between two runs have the key of the earlier one.
                     let is_before =
                         lost.1.checked_add(1) == Some(lowest) && without_run(key) == without_run(&stream.key);
-                    (key == stream.key || is_before) && meet(lost, (first, last))
+                    (self.has_selected(key) || is_before) && meet(lost, (first, last))
                 }
-                None if key != stream.key => false,
+                None if !self.has_selected(key) => false,
                 None if loss.from_ns >= to_ns => last > highest && loss.stream.is_some(),
                 None if loss.to_ns <= from_ns => first < lowest && loss.stream.is_some(),
                 None => true,

@@ -102,7 +102,9 @@ pub struct Query<'r> {
 
 /// The state of a query. It belongs to one reader, which is not refreshed meanwhile.
 pub(super) struct Search {
-    pub(crate) select: Select,
+    select: Select,
+    /// The same selection for the further runs of a numbering.
+    others: Vec<Select>,
     /// The segment that is being read, and the next one to look at.
     pub(crate) segment: usize,
     next_segment: usize,
@@ -132,6 +134,34 @@ impl Reader {
     /// Starts a query.
     pub fn query(&mut self, select: Select) -> Query<'_> {
         Query { search: Search::new(self, select), reader: self }
+    }
+
+    /// The first result of `take` for the selected records. It passes over damage, and ignores the times of an answer's day.
+    #[doc(hidden)]
+    pub fn find_record<T>(
+        &mut self,
+        select: Select,
+        mut take: impl FnMut(&FoundRecord<'_>) -> Option<T>,
+    ) -> Result<Option<T>, StoreError> {
+        self.at_all_times(|reader| {
+            let mut query = reader.query(select);
+            while let Some(result) = query.step()? {
+                if let QueryResult::Record(found) = result
+                    && let Some(taken) = take(&found)
+                {
+                    return Ok(Some(taken));
+                }
+            }
+            Ok(None)
+        })
+    }
+
+    /// Lets `read` see the records outside [`Reader::selected_times`] too.
+    pub(super) fn at_all_times<T>(&mut self, read: impl FnOnce(&mut Reader) -> T) -> T {
+        let selected_times = std::mem::take(&mut self.selected_times);
+        let result = read(self);
+        self.selected_times = selected_times;
+        result
     }
 
     /// Whether a hole may have selected records.
@@ -239,31 +269,68 @@ impl Query<'_> {
 
 impl Search {
     pub(crate) fn new(reader: &Reader, select: Select) -> Search {
-        let holes = reader.holes.iter().filter(|hole| reader.concerns(&hole.extent, &select));
-        let ahead = holes.flat_map(|hole| hole.damage.iter().map(|damage| (hole.at, damage.clone()))).collect();
-        Search::with_damage(select, ahead)
+        Search::of_any(reader, select, Vec::new())
     }
 
-    /// A search of one block. It returns only the damage that it meets there.
-    pub(super) fn in_block(reader: &Reader, select: Select, segment: usize, block: u32) -> Search {
+    /// A search for the records that any of the selections has.
+    pub(super) fn of_any(reader: &Reader, select: Select, others: Vec<Select>) -> Search {
+        let search = Search::without_damage(select, others);
+        let holes = reader.holes.iter().filter(|hole| search.concerns(reader, hole));
+        let ahead = holes.flat_map(|hole| hole.damage.iter().map(|damage| (hole.at, damage.clone()))).collect();
+        Search { ahead, ..search }
+    }
+
+    /// The same search from its beginning.
+    #[cfg(feature = "cli")]
+    pub(super) fn again(self, reader: &Reader) -> Search {
+        Search::of_any(reader, self.select, self.others)
+    }
+
+    /// A search for all records of one block. It returns only the damage that it meets there.
+    pub(super) fn of_block(reader: &Reader, segment: usize, block: u32) -> Search {
         let next_segment = reader.segments().len();
         Search {
             segment,
             next_segment,
             blocks: vec![block].into_iter(),
-            ..Search::with_damage(select, VecDeque::new())
+            ..Search::without_damage(Select::All, Vec::new())
         }
     }
 
-    fn with_damage(select: Select, ahead: VecDeque<(Position, Damage)>) -> Search {
+    /// As [`Search::of_block`], for the records that this search selects.
+    pub(super) fn in_block(&self, reader: &Reader, segment: usize, block: u32) -> Search {
+        Search { select: self.select, others: self.others.clone(), ..Search::of_block(reader, segment, block) }
+    }
+
+    pub(super) fn selects(&self) -> impl Iterator<Item = &Select> {
+        std::iter::once(&self.select).chain(&self.others)
+    }
+
+    fn concerns(&self, reader: &Reader, hole: &Hole) -> bool {
+        self.selects().any(|select| reader.concerns(&hole.extent, select))
+    }
+
+    /// The blocks or chunks that `narrow` finds for any of its selections, in order.
+    fn narrowed<T: Ord>(&self, narrow: impl Fn(&Select) -> Vec<T>) -> std::vec::IntoIter<T> {
+        let mut all = narrow(&self.select);
+        if !self.others.is_empty() {
+            all.extend(self.others.iter().flat_map(narrow));
+            all.sort_unstable();
+            all.dedup();
+        }
+        all.into_iter()
+    }
+
+    fn without_damage(select: Select, others: Vec<Select>) -> Search {
         Search {
             select,
+            others,
             segment: 0,
             next_segment: 0,
             blocks: Vec::new().into_iter(),
             block: None,
             chunk: OpenChunk::default(),
-            ahead,
+            ahead: VecDeque::new(),
             bytes: Vec::new(),
             stored: Vec::new(),
             cost: QueryCost::default(),
@@ -280,7 +347,7 @@ impl Search {
     pub(crate) fn next(&mut self, reader: &mut Reader) -> Result<Option<Next>, StoreError> {
         // The short path: nearly every record is in the chunk of the one before it.
         if let Some(block) = self.block.as_mut().filter(|block| block.at < block.end) {
-            match walk(block, &self.bytes, reader, &self.select) {
+            match walk(block, &self.bytes, reader, &self.select, &self.others) {
                 Advance::Found(record) => return Ok(Some(Next::Record(record))),
                 Advance::Damage(damage) => return Ok(Some(Next::Damage(damage))),
                 Advance::Nothing | Advance::End => {}
@@ -328,7 +395,7 @@ impl Search {
     fn advance(&mut self, reader: &mut Reader) -> Result<Advance, StoreError> {
         if let Some(block) = &mut self.block {
             if block.at < block.end {
-                return Ok(walk(block, &self.bytes, reader, &self.select));
+                return Ok(walk(block, &self.bytes, reader, &self.select, &self.others));
             }
             if let Some(&chunk) = block.chunks.as_slice().first() {
                 return self.read_chunk(reader, chunk);
@@ -339,7 +406,8 @@ impl Search {
             let position = (reader.segments()[self.segment].info.number, reader.entry(self.segment, block)?.offset);
             return self.damage_before(position).map_or_else(|| self.open_block(reader, block), Ok);
         }
-        let Some(place) = next_segment(reader, &self.select, self.next_segment) else {
+        let Some(place) = self.selects().filter_map(|select| next_segment(reader, select, self.next_segment)).min()
+        else {
             self.next_segment = reader.segments().len();
             return Ok(self.damage_before((u64::MAX, u64::MAX)).unwrap_or(Advance::End));
         };
@@ -359,10 +427,10 @@ impl Search {
         self.next_segment = self.segment + 1;
         let segment = &reader.segments()[self.segment];
         let index = segment.index.load()?;
-        self.blocks = candidates(segment, index, &self.select).into_iter();
+        self.blocks = self.narrowed(|select| candidates(segment, index, select));
         let behind_footer = |damage| Hole::behind_footer(segment.info.number, &segment.summary, &index.index, damage);
         let hole = index.damage.as_ref().map(behind_footer);
-        if let Some(Hole { at, damage, .. }) = hole.filter(|hole| reader.concerns(&hole.extent, &self.select)) {
+        if let Some(Hole { at, damage, .. }) = hole.filter(|hole| self.concerns(reader, hole)) {
             let place = self.ahead.partition_point(|(known, _)| *known <= at);
             damage.into_iter().for_each(|damage| self.ahead.insert(place, (at, damage)));
         }
@@ -384,7 +452,7 @@ impl Search {
         self.cost.blocks += 1;
         match read {
             Ok(index) => {
-                let chunks = chunks(&index, &reader.segments()[place], &self.select).into_iter();
+                let chunks = self.narrowed(|select| chunks(&index, &reader.segments()[place], select));
                 let offset = entry.offset;
                 self.block = Some(OpenBlock {
                     segment: place,
@@ -481,7 +549,7 @@ enum Advance {
 
 /// Finds the next selected record in the current chunk.
 #[inline(always)]
-fn walk(block: &mut OpenBlock, bytes: &[u8], reader: &Reader, select: &Select) -> Advance {
+fn walk(block: &mut OpenBlock, bytes: &[u8], reader: &Reader, select: &Select, others: &[Select]) -> Advance {
     let segment = &reader.segments()[block.segment];
     let (header, index) = &*block.index;
     let mut records = Records::from(&bytes[..block.end], block.at);
@@ -497,7 +565,9 @@ fn walk(block: &mut OpenBlock, bytes: &[u8], reader: &Reader, select: &Select) -
         block.at = records.position();
         let stream = index.streams.get(usize::from(record.local)).and_then(|(id, _)| segment.stream_of(*id));
         let Some(stream) = stream else { continue };
-        if is_wanted(reader, select, stream, arrival, &record, body) {
+        if is_wanted(reader, select, stream, arrival, &record, body)
+            || others.iter().any(|other| is_wanted(reader, other, stream, arrival, &record, body))
+        {
             return Advance::Found(Located { stream, arrival, header: record, body: block.at - body.len()..block.at });
         }
     }

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use super::runs::{Place, Run, Runs, Scope};
 use crate::store::read::answer::Part;
+use crate::store::read::query::Next;
 use crate::store::read::query::envelopes::Enveloped;
-use crate::store::read::query::{Next, Search};
 use crate::store::segments::scan::Damage;
 use crate::store::{FoundRecord, QueryResult, StoreError};
 use crate::wire::framing::envelope::Envelope;
@@ -159,8 +159,8 @@ impl Late {
 
     /// Puts the selected late messages of a block into the cache.
     fn read(&mut self, location: Location, block: u32, part: &mut Part, runs: &Runs) -> Result<(), StoreError> {
-        let select = part.search.as_ref().expect("the part has a selected stream").select;
-        let mut search = Search::in_block(&part.reader, select, location.segment, block);
+        let usual = part.search.as_ref().expect("the part has a selected stream");
+        let mut search = usual.in_block(&part.reader, location.segment, block);
         let mut messages = Vec::new();
         while let Some(next) = search.next(&mut part.reader)? {
             let record = match next {

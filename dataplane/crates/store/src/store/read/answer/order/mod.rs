@@ -1,6 +1,6 @@
 //! Gives the messages of an answer in the order of their numbers.
 //!
-//! A message is *late* if it is a late fill, or if it was stored after a later run of its session began.
+//! A message is *late* if it is a late fill, or if a repair has stored it behind later ones.
 //! The usual reading skips these messages. A second reading finds them by the indexes, and the two are merged.
 
 mod late;
@@ -21,14 +21,14 @@ use crate::store::read::query::Next;
 use crate::store::read::query::envelopes::Enveloped;
 use crate::store::segments::scan::Damage;
 use crate::store::{QueryResult, StoreError};
-use crate::wire::tri::{RecordHeader, RecordKind};
+use crate::wire::tri::{RecordHeader, RecordKind, StampSource};
 
 /// The state of the merge. An answer without late messages has none.
 pub(super) struct Order {
     runs: Runs,
     scope: Scope,
     late: Late,
-    /// With [`Scope::Runs`], for each part: the overtaken runs with the arrival index of their later run, highest first.
+    /// For each part: the overtaken runs with the arrival index of their later run, highest first.
     overtaken: Vec<Vec<(u64, Run)>>,
     /// The sessions that have late messages left.
     sessions_left: usize,
@@ -68,6 +68,8 @@ enum Choice {
     Usual(usize),
     /// The usual reading of this part is at a late message.
     Skip(usize),
+    /// The usual reading of this part is at a gap whose next fill has this time. Other parts can have earlier messages.
+    Wait(usize, i64),
     /// The late messages of this session.
     Late(usize),
     End,
@@ -92,12 +94,24 @@ impl Answer {
     }
 
     fn order_by(&mut self, scope: Scope) -> Result<(), StoreError> {
-        if self.selection.is_some() {
-            let is_selected = |stream| self.stream.is_none_or(|only| only == stream);
-            let runs = Runs::find(&mut self.parts, &self.streams, is_selected, scope)?;
-            self.order = (!runs.starts.is_empty()).then(|| Box::new(Order::new(&self.parts, runs, scope)));
-        }
+        let Some(selection) = &self.selection else { return Ok(()) };
+        let Answer { parts, streams, selected, stream_times, .. } = self;
+        let is_selected = |key: &str| selected.is_empty() || selected.iter().any(|&stream| streams[stream].key == key);
+        let from_ns = |stream: usize| {
+            let (from_ns, _) = selection.time?;
+            Some(stream_times.as_ref().map_or(from_ns, |times| times.of(&streams[stream].key).0.max(from_ns)))
+        };
+
+        let runs = Runs::find(parts, streams.len(), is_selected, from_ns, scope)?;
+        self.order = (!runs.starts.is_empty()).then(|| Box::new(Order::new(&self.parts, runs, scope)));
         Ok(())
+    }
+
+    /// Whether [`Answer::order_runs`] gives this late fill in its place, as a usual message.
+    #[doc(hidden)]
+    pub fn moves_fill(&self, stream: usize, sequence: u64) -> bool {
+        let prefix = self.order.as_ref().and_then(|order| order.runs.of_stream[stream]?.prefix);
+        prefix.is_some_and(|prefix| sequence < prefix.end)
     }
 
     /// The capture time that fits the place of the last message. `None` if each message has that time itself.
@@ -114,6 +128,7 @@ impl Answer {
             order.prepare(&mut self.parts)?;
             match earliest.map(|at| order.choose(at, &self.parts[at])).unwrap_or_else(|| order.choose_at_end()) {
                 Choice::Skip(part) => self.parts[part].next = None,
+                Choice::Wait(part, time_ns) => self.parts[part].filled_until_ns = Some(time_ns),
                 choice => break choice,
             }
         };
@@ -121,11 +136,12 @@ impl Answer {
         Ok(match choice {
             Choice::Usual(part) => {
                 let part = &mut self.parts[part];
+                part.filled_until_ns = None;
                 part.next.take().and_then(|next| part.enveloped(next, with_envelope))
             }
             Choice::Late(session) => Some(order.take(session).enveloped(with_envelope)),
             Choice::End => order.unreported().map(|damage| (QueryResult::Damage(Box::new(damage)), None)),
-            Choice::Skip(_) => unreachable!("the loop skips"),
+            Choice::Skip(_) | Choice::Wait(..) => unreachable!("the loop goes on after these"),
         })
     }
 }
@@ -133,7 +149,7 @@ impl Answer {
 impl Order {
     fn new(parts: &[Part], runs: Runs, scope: Scope) -> Order {
         let mut overtaken = vec![Vec::new(); parts.len()];
-        for run in runs.of_stream.iter().flatten().filter(|_| scope == Scope::Runs) {
+        for run in runs.of_stream.iter().flatten() {
             run.overtaken.into_iter().for_each(|later| overtaken[later.part].push((later.arrival, *run)));
         }
         overtaken.iter_mut().for_each(|runs| runs.sort_by_key(|(arrival, _)| std::cmp::Reverse(*arrival)));
@@ -189,11 +205,28 @@ impl Order {
 
         let last = header.sequence_last(part.search.as_ref().expect("the part has a result").body(record));
         self.reach_arrival(at, record.arrival);
-        if let Some(session) = self.due_before(run, header, last) {
+
+        // An import gives a gap the time of the last message before it. It then counts with the time of its next fill.
+        let capture_ns = part.filled_until_ns.unwrap_or(header.capture_ns);
+        if let Some(fill_ns) = self.next_fill_ns(run, header, last).filter(|fill_ns| *fill_ns > capture_ns) {
+            return Choice::Wait(at, fill_ns);
+        }
+
+        if let Some(session) = self.due_before(run, &RecordHeader { capture_ns, ..*header }, last) {
             return Choice::Late(session);
         }
         self.pass_usual(run, header, last);
         Choice::Usual(at)
+    }
+
+    /// If the record is a gap: the time of the next late message that comes before it.
+    fn next_fill_ns(&mut self, run: Option<Run>, header: &RecordHeader, last: u64) -> Option<i64> {
+        let run = run.filter(|_| matches!(header.kind, RecordKind::Gap | RecordKind::Lost))?;
+        let has_fill = self.reach(run.session, run.place(last));
+        let fill = &self.late.first(run.session).filter(|_| has_fill)?.record;
+
+        // A live capture's own fill has the time of its late arrival.
+        (fill.stamp_source == StampSource::File).then_some(fill.header.capture_ns)
     }
 
     /// From the beginning of a later run on, the usual reading has nothing more of an overtaken one.

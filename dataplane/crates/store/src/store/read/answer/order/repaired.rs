@@ -1,6 +1,6 @@
 //! The order of [`Answer::order_runs`] for a reader that follows the store by itself.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
 
 use super::Order;
@@ -66,7 +66,9 @@ impl RepairedRuns {
                 }
             }
         }
-        let mut runs = Runs::find(&mut answer.parts, &answer.streams, |stream| names[stream].is_some(), Scope::Runs)?;
+        let named = answer.streams.iter().zip(&names).filter(|(_, name)| name.is_some());
+        let keys: HashSet<&str> = named.map(|(info, _)| info.key.as_str()).collect();
+        let mut runs = Runs::find(&mut answer.parts, names.len(), |key| keys.contains(key), |_| None, Scope::Runs)?;
 
         // The caller has had the records that are stored before its place.
         let mut repaired = Vec::new();

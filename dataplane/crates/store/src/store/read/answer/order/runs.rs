@@ -1,21 +1,23 @@
-//! Finds the sessions that have late messages, and the order of their runs.
-//!
-//! The totals of the segments show late fills. Records are read only if two runs share a segment, or seem to be out of order.
+//! Finds the sessions that have late messages: those that are not stored in the order of [`Numberings`].
 
-mod other_sessions;
+mod overtakers;
 mod prefix;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 
+use self::overtakers::Overtakers;
 use self::prefix::Prefix;
+use crate::store::StoreError;
 use crate::store::read::answer::Part;
-use crate::store::{QueryResult, Select, StoreError, StreamInfo, split_run, without_run};
-use crate::wire::tri::{FLAG_LATE_FILL, RangeClass, RecordHeader, RecordKind, StampSource};
+use crate::store::read::numberings::edges::Stored;
+use crate::store::read::numberings::{Numberings, RunExtent};
+use crate::store::read::time_border::TimeBorder;
+use crate::wire::tri::{FLAG_LATE_FILL, RecordHeader, RecordKind};
 
 /// The records that count as late.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Scope {
-    /// Late fills, and the messages of a run that were stored after a later run of its session began.
+    /// Late fills, and the messages that a repair has stored behind later ones of any session.
     Messages,
     /// The messages and events of a run that were stored after a later run of any session began. Late fills stay where they are,
     /// except those of a [`Prefix`].
@@ -100,186 +102,111 @@ pub(super) struct Overtaken {
     pub later: Stored,
 }
 
-/// The lowest or the highest message of a stream, as the totals of a segment show it.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Edge {
-    sequence: u64,
-    part: usize,
-    segment: usize,
-    /// The stream's index in the part's reader.
-    stream: usize,
-}
-
-/// The record of an [`Edge`].
-#[derive(Clone, Copy)]
-pub(super) struct Stored {
-    pub part: usize,
-    pub arrival: u64,
-    pub capture_ns: i64,
-    /// A repair or an import has stored it.
-    is_imported: bool,
-}
-
-/// The messages of a stream: those without the flag of a late fill, if it has any.
-struct Extent {
+/// What is late of one run.
+struct Extent<'a> {
+    run: &'a RunExtent,
     /// Its index in the answer.
     stream: usize,
-    lowest: Edge,
-    highest: Edge,
-    has_fills: bool,
-    has_only_fills: bool,
-    /// `None` if they were not needed, or are damaged.
-    first: Option<Stored>,
-    last: Option<Stored>,
-    /// The first stored message of all runs that began after its end, if it is imported.
-    later_session: Option<Stored>,
+    /// Behind this record, its messages are stored after later ones of another session.
+    overtaken: Option<Stored>,
     prefix: Option<Prefix>,
 }
 
-impl Edge {
-    fn read(&self, parts: &mut [Part]) -> Result<Option<Stored>, StoreError> {
-        let Edge { sequence, part, stream, .. } = *self;
-        let mut query = parts[part].reader.query(Select::Sequence { stream, first: sequence, last: sequence });
-        while let Some(result) = query.step()? {
-            if let QueryResult::Record(found) = result
-                && found.header.kind.is_data()
-            {
-                let is_imported = found.stamp_source == StampSource::File;
-                return Ok(Some(Stored {
-                    part,
-                    arrival: found.arrival,
-                    capture_ns: found.header.capture_ns,
-                    is_imported,
-                }));
-            }
-        }
-        Ok(None)
-    }
-}
-
-impl Extent {
-    /// Whether it can belong before a run with a lower number. A live capture's times do not show it: its clock can be set back.
-    fn may_precede(&self, other: &Extent) -> bool {
-        self.has_only_fills || self.later_session.is_some() || self.highest.sequence < other.lowest.sequence
-    }
-
-    /// It compares the beginnings, because the two can come from hosts with different clocks.
-    fn precedes(&self, other: &Extent) -> bool {
-        let is_earlier = |(own, other): (Stored, Stored)| own.capture_ns < other.capture_ns;
-        self.may_precede(other) && self.first.zip(other.first).is_some_and(is_earlier)
-    }
-
-    fn may_overtake(&self, other: &Extent) -> bool {
-        self.lowest.part == other.highest.part && self.lowest.segment <= other.highest.segment
-    }
-}
-
 impl Runs {
-    /// Looks at the streams that `is_selected` accepts.
+    /// Looks at the streams whose keys `is_selected` accepts. The answer has so many `streams`.
+    /// `from_ns` gives the time at which the selection of a stream begins, if the usual reading does not show that.
     pub fn find(
         parts: &mut [Part],
-        streams: &[StreamInfo],
-        is_selected: impl Fn(usize) -> bool,
+        streams: usize,
+        is_selected: impl Fn(&str) -> bool,
+        from_ns: impl Fn(usize) -> Option<i64>,
         scope: Scope,
     ) -> Result<Runs, StoreError> {
-        let in_order = edges(parts, streams.len(), RangeClass::Data);
-        let fills = edges(parts, streams.len(), RangeClass::Late);
-        let mut sessions: BTreeMap<&str, Vec<Extent>> = BTreeMap::new();
-        for stream in (0..streams.len()).filter(|stream| is_selected(*stream)) {
-            let Some((lowest, highest)) = in_order[stream].or(fills[stream]) else { continue };
-            let prefix = match fills[stream] {
-                Some(fills) if scope == Scope::Runs => Prefix::find(fills, in_order[stream].and(Some(lowest)), parts)?,
-                _ => None,
-            };
-            sessions.entry(without_run(&streams[stream].key)).or_default().push(Extent {
-                stream,
-                lowest,
-                highest,
-                has_fills: fills[stream].is_some(),
-                has_only_fills: in_order[stream].is_none(),
-                first: None,
-                last: None,
-                later_session: None,
-                prefix,
-            });
-        }
-        if scope == Scope::Runs && streams.len() > 1 {
-            let of_feeds = sessions.values_mut().flatten().filter(|run| split_run(&streams[run.stream].key).is_some());
-            other_sessions::find_later(&mut Vec::from_iter(of_feeds.filter(|run| !run.has_only_fills)), parts)?;
-        }
+        let numberings = Numberings::find(&mut Part::readers(parts), is_selected)?;
+        let beginnings = Overtakers::beginnings(numberings.runs());
+        let added_ends = match scope {
+            Scope::Messages => overtakers::added_ends(&mut Part::readers(parts), numberings.runs())?,
+            Scope::Runs => HashMap::new(),
+        };
 
-        let mut runs = Runs { of_stream: vec![None; streams.len()], starts: Vec::new(), overtaken: Vec::new() };
-        for mut extents in sessions.into_values() {
-            extents.sort_by_key(|extent| split_run(&streams[extent.stream].key).map_or(0, |(_, run)| run));
-            rank(&mut extents, parts)?;
-            runs.add(&extents, scope);
+        let mut runs = Runs { of_stream: vec![None; streams], starts: Vec::new(), overtaken: Vec::new() };
+        for session in numberings.sessions() {
+            let mut extents = Vec::new();
+            for run in session {
+                let edge = run.edges().lowest;
+                let before_end = added_ends.get(&*run.key).map(|start| Stored { arrival: start.arrival - 1, ..*start });
+                extents.push(Extent {
+                    run,
+                    stream: parts[edge.part].places[edge.stream],
+                    overtaken: first_stored(beginnings.of_run(run), before_end),
+                    prefix: if scope == Scope::Runs { Prefix::find(run, parts)? } else { None },
+                });
+            }
+
+            if let Some(start) = runs.add(&extents, scope) {
+                runs.starts.push(start.max(runs.first_selected(&extents, parts, &from_ns)?));
+            }
         }
         Ok(runs)
     }
 
-    /// Adds a session if it has late messages. Its runs are in their order.
-    fn add(&mut self, extents: &[Extent], scope: Scope) {
+    /// Adds the runs of a session, which are in their order. If it has late messages, returns the first one that is not late.
+    fn add(&mut self, extents: &[Extent<'_>], scope: Scope) -> Option<Place> {
         let session = self.starts.len();
         let mut has_late = false;
         let mut next_start = Place::END;
         // For each part, the message of the later runs that was stored first.
         let mut later: HashMap<usize, Stored> = HashMap::new();
         for (rank, extent) in extents.iter().enumerate().rev() {
+            let RunExtent { first, last, in_order, fills, .. } = *extent.run;
             let overtaker = |last: Stored| later.get(&last.part).copied().filter(|later| later.arrival < last.arrival);
-            let in_session =
-                extent.last.and_then(overtaker).filter(|_| scope == Scope::Messages || !extent.has_only_fills);
-            let overtaken = in_session.into_iter().chain(extent.later_session).min_by_key(|later| later.arrival);
-            if let Some((last, later)) = extent.last.zip(overtaken) {
+            let in_session = last.and_then(overtaker).filter(|_| scope == Scope::Messages || in_order.is_some());
+            let overtaken = first_stored(in_session, extent.overtaken);
+            if let Some((last, later)) = last.zip(overtaken) {
                 self.overtaken.push(Overtaken { stream: extent.stream, last, later });
             }
+
             let mut run = Run { session, rank, scope, overtaken, prefix: extent.prefix, last_in_order: 0, next_start };
-            let is_overtaken = extent.first.is_some_and(|first| run.is_overtaken(first.part, first.arrival));
-            if !extent.has_only_fills && !is_overtaken {
-                run.last_in_order = extent.highest.sequence;
-                next_start = run.place(extent.lowest.sequence);
-                later.extend(extent.first.map(|first| (first.part, first)));
+            let is_overtaken = first.is_some_and(|first| run.is_overtaken(first.part, first.arrival));
+            if let Some(edges) = in_order.filter(|_| !is_overtaken) {
+                run.last_in_order = edges.highest.sequence;
+                next_start = run.place(edges.lowest.sequence);
+                later.extend(first.map(|first| (first.part, first)));
             }
-            has_late |= (scope == Scope::Messages && extent.has_fills) || overtaken.is_some() || run.prefix.is_some();
+
+            has_late |= (scope == Scope::Messages && fills.is_some()) || overtaken.is_some() || run.prefix.is_some();
             self.of_stream[extent.stream] = Some(run);
         }
-        match has_late {
-            true => self.starts.push(next_start),
-            false => extents.iter().for_each(|extent| self.of_stream[extent.stream] = None),
-        }
-    }
-}
 
-/// Takes the runs of a session by their numbers. Moves each one that was imported after its continuation before that.
-fn rank(extents: &mut [Extent], parts: &mut [Part]) -> Result<(), StoreError> {
-    let is_doubtful = |(at, run): (usize, &Extent)| {
-        extents[..at].iter().any(|before| run.may_precede(before) || run.may_overtake(before))
-    };
-    if !extents.iter().enumerate().any(is_doubtful) {
-        return Ok(());
-    }
-    for at in 0..extents.len() {
-        extents[at].first = extents[at].lowest.read(parts)?;
-        extents[at].last = extents[at].highest.read(parts)?;
-        if let Some(rank) = extents[..at].iter().position(|before| extents[at].precedes(before)) {
-            extents[rank..=at].rotate_right(1);
+        if !has_late {
+            extents.iter().for_each(|extent| self.of_stream[extent.stream] = None);
         }
+        has_late.then_some(next_start)
     }
-    Ok(())
-}
 
-/// For each stream of the answer, its lowest and its highest record of a class.
-fn edges(parts: &[Part], streams: usize, class: RangeClass) -> Vec<Option<(Edge, Edge)>> {
-    let mut edges = vec![None; streams];
-    for (part, Part { reader, places, .. }) in parts.iter().enumerate() {
-        for (segment, file) in reader.segments().iter().enumerate() {
-            for (id, totals) in (0..).zip(&file.summary.streams) {
-                let Some((stream, (min, max))) = file.stream_of(id).zip(totals.class(class).span()) else { continue };
-                let edge = |sequence| Edge { sequence, part, segment, stream };
-                let (lowest, highest) = edges[places[stream]].get_or_insert((edge(min), edge(max)));
-                *lowest = edge(min).min(*lowest);
-                *highest = edge(max).max(*highest);
+    /// The place at which a selection by time begins in a session. A late message there must not wait for the one before it.
+    fn first_selected(
+        &self,
+        extents: &[Extent<'_>],
+        parts: &mut [Part],
+        from_ns: impl Fn(usize) -> Option<i64>,
+    ) -> Result<Place, StoreError> {
+        let mut place = Place { rank: 0, sequence: 0 };
+        for extent in extents {
+            let Some((from_ns, run)) = from_ns(extent.stream).zip(self.of_stream[extent.stream]) else { break };
+            let is_before = |end: Option<Stored>| end.is_some_and(|end| end.capture_ns < from_ns);
+            if is_before(extent.run.first) && is_before(extent.run.last) {
+                place = run.place_after(u64::MAX);
+                continue;
             }
+
+            let border = TimeBorder::find(&mut Part::readers(parts), &extent.run.key, from_ns)?;
+            return Ok(border.map_or(place, |border| place.max(run.place(border.fills_end))));
         }
+        Ok(place)
     }
-    edges
+}
+
+fn first_stored(a: Option<Stored>, b: Option<Stored>) -> Option<Stored> {
+    a.into_iter().chain(b).min_by_key(|stored| stored.arrival)
 }

@@ -1,9 +1,10 @@
-//! Finds the beginning of a run, or a whole run, that a repair has added while the capture was running.
+//! Finds the beginning of a run, or a whole run, that a repair has added as late fills.
 //!
 //! The store then has a beginning, a gap and its late fills, all behind the capture's own messages.
 
-use super::{Edge, Stored};
 use crate::store::read::answer::Part;
+use crate::store::read::numberings::RunExtent;
+use crate::store::read::numberings::edges::{Edge, Edges, Stored};
 use crate::store::{QueryResult, Select, StoreError};
 use crate::wire::tri::{RecordHeader, RecordKind, StampSource};
 
@@ -19,17 +20,16 @@ pub(in super::super) struct Prefix {
 }
 
 impl Prefix {
-    /// Takes the lowest and the highest late fill of a run, and its lowest other message.
-    pub(super) fn find(
-        (fill, last_fill): (Edge, Edge),
-        in_order: Option<Edge>,
-        parts: &mut [Part],
-    ) -> Result<Option<Prefix>, StoreError> {
+    pub(super) fn find(run: &RunExtent, parts: &mut [Part]) -> Result<Option<Prefix>, StoreError> {
+        let Some(Edges { lowest: fill, highest: last_fill }) = run.fills else { return Ok(None) };
+        let in_order = run.in_order.map(|edges| edges.lowest);
         let end = in_order.map_or(last_fill.sequence.saturating_add(1), |edge| edge.sequence);
         if fill.sequence >= end {
             return Ok(None);
         }
-        let Some(limit) = in_order.unwrap_or(last_fill).read(parts)? else { return Ok(None) };
+
+        let limit = in_order.unwrap_or(last_fill);
+        let Some(limit) = limit.read(&mut parts[limit.part].reader)? else { return Ok(None) };
         let is_whole = in_order.is_none();
 
         // A gap that is stored before the first message has its place already.
