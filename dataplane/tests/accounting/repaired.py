@@ -87,6 +87,8 @@ def default_stories(protocols: Sequence[str]) -> list[Story]:
     if "moldudp64" in protocols:
         stories += Story(SAME_NAME, "day", "running", 3), Story("moldudp64", "morning", "imported", 1)
         stories.append(Story("moldudp64", "noon", "whole", 1))
+    if "cboe-pitch" in protocols:
+        stories += Story("cboe-pitch", "morning", "live", 1), Story("cboe-pitch", "crash", "live", 1)
     if "iex-tp" in protocols:
         stories += Story(TABLES, "morning", "stopped", 2), Story(TABLES, "day", "imported", 2)
     return stories
@@ -186,7 +188,7 @@ class Site:
         capture.stop()
         host.run("store", "restore", f"file://{host.folder / UPLOAD}", "--out", "disk/restored")
         restored = self._asker("disk/restored")
-        yield from ((f"restored: {name}", example) for name, example in restored.everything(WHOLE))
+        yield from ((f"restored: {name}", example) for name, example in restored.everything(STORE))
 
     def _read_ahead(self, cursor: str) -> list[int]:
         """Make the cursor of a reader that has got one more packet of each channel than the store. Give its labels."""
@@ -220,7 +222,9 @@ class Site:
 
     def _ask(self, store: str) -> Iterator[Breach]:
         asker, inside_ns = self._asker(store), self._inside_ns
-        yield from asker.everything(WHOLE)
+
+        # The moved clock is up to a second behind the whole store's, and a merge allows half of that at a run's start.
+        yield from asker.everything(store if self._story.way == "live" else WHOLE)
 
         yield from asker.by_time("inside the loss", range(inside_ns, inside_ns + HOUR))
         yield from asker.by_time("into the loss", range(inside_ns - 30 * HOUR, inside_ns))

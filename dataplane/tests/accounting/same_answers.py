@@ -51,10 +51,10 @@ class Asker:
         self._sent = sent
         self._packets = {label: packet for packet in sent for label in packet.labels}
 
-    def everything(self, whole: str) -> Iterator[Breach]:
-        """Read without a selection. `whole` is the other store of a merge."""
+    def everything(self, other: str) -> Iterator[Breach]:
+        """Read without a selection. `other` is the second store of a merge."""
         yield from self._check("export", self._export, self._sent, Order.BY_TIME)
-        yield from self._check("merge", partial(self._merge, whole), self._sent)
+        yield from self._check("merge", partial(self._merge, other), self._sent)
         yield from self._check("query", self._query, self._sent, Order.ANY)
         yield from self._check("ring play", self._play, self._sent)
         yield from self._check("history", partial(self._tail, "--from", "oldest"), self._sent)
@@ -137,7 +137,8 @@ class Asker:
         return _labels(self._host.run(*words, *flags).stdout.hex())
 
     def _merge(self, other: str) -> list[int]:
-        both = f"{self._store}-both"
+        # A new store reserves a large segment, which takes long on a disk in memory.
+        both = f"./{Path(self._store).name}-both"
         self._host.run("feed", "arbitrate", self._store, other, "--out", both)
         return self._export(store=both)
 

@@ -489,6 +489,13 @@ impl<H: Host> Reader<H> {
         self.find(&key, sequence, sequence)
     }
 
+    /// The first stored message or gap of the last returned stream that is unread.
+    fn find_the_next(&mut self) -> Result<Option<Found>, StoreError> {
+        let Some(key) = self.streams.anchor().map(|(key, ..)| key.to_owned()) else { return Ok(None) };
+        let (_, next) = self.streams.progress(&key);
+        next.map_or(Ok(None), |next| self.find(&key, next, u64::MAX))
+    }
+
     /// The arrival index at which to continue, if the last returned message was a late fill without a gap record.
     fn behind_the_last_fill(&mut self) -> Result<Option<u64>, StoreError> {
         let Some((key, sequence, capture_ns)) = self.streams.anchor() else { return Ok(None) };
@@ -542,6 +549,15 @@ impl<H: Host> Reader<H> {
             } else if !self.has_kept_the_last(arrival, read_to)? {
                 return self.go_to_the_loss(arrival);
             }
+
+            // The gap of a repaired morning is stored behind the messages that follow it.
+            if let Some((.., OWN, unread)) =
+                self.find_the_next()?.filter(|(.., unread)| index == OWN && *unread < arrival)
+            {
+                self.go_to(OWN, unread);
+                return Ok(unread);
+            }
+
             // A part of a gap can remain.
             self.go_to(index, arrival);
             return Ok(arrival.saturating_add(1));

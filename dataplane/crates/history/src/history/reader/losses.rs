@@ -130,9 +130,15 @@ impl<H: Host> Reader<H> {
         let key = self.streams.key(self.before_store?.0)?;
         let times = self.store.parts.iter_mut().filter_map(|part| {
             let records = part.records.as_mut()?;
-            let select = Select::Sequence { stream: records.stream(key)?.0, first: sequence, last: u64::MAX };
-            // The reader meets an error again when it reads.
-            records.find(select, |found| Some(found.header.capture_ns)).ok()?
+            let (stream, _) = records.stream(key)?;
+
+            // A repaired morning is stored behind later records. The reader meets an error again when it reads.
+            let times = [sequence, u64::MAX].map(|last| {
+                records
+                    .find(Select::Sequence { stream, first: sequence, last }, |found| Some(found.header.capture_ns))
+                    .ok()?
+            });
+            times.into_iter().flatten().min()
         });
         times.min()
     }
