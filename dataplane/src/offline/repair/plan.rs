@@ -13,6 +13,7 @@ use crate::store::repair::difference::runs::{
     CLOCKS_APART_NS, Numbers, Run, Runs, Times, common, hull, moved, times_of_marks,
 };
 use crate::store::repair::difference::window::{Overlap, Window, join_near, missing_in};
+use crate::store::repair::import::RunEnd;
 use crate::store::streams::number_set::NumberSet;
 use crate::store::{parse_key, some_keys};
 use crate::units::counted;
@@ -45,6 +46,8 @@ pub(super) struct Fetch<'a> {
     pub compared: Vec<(&'a Run, Numbers)>,
     /// It begins below a stored run that can continue it. The importer decides that.
     pub may_be_morning: bool,
+    /// Its last message, by the source's clock.
+    pub end: Option<RunEnd>,
 }
 
 impl<'a> Fetch<'a> {
@@ -326,6 +329,7 @@ impl<'a, 'b> ChannelPlan<'a, 'b> {
             whole: None,
             compared: Vec::new(),
             may_be_morning: false,
+            end: None,
         })
     }
 
@@ -386,10 +390,14 @@ impl<'a, 'b> ChannelPlan<'a, 'b> {
             return None;
         }
 
-        let following = || self.stored.within((times.1, i64::MAX)).find(|own| own.has_session_of(&runs[0]));
+        let ((first, last), (_, last_ns)) = (numbers, times);
+        let has_end_mark = marks.as_ref().is_some_and(|marks| marks.end.is_some());
+        let is_final =
+            has_end_mark || self.pair.offered.runs.base_after(&runs[0], last_ns).is_some_and(|base| base <= last);
+        let end = RunEnd { sequence: last, capture_ns: last_ns, is_final };
         let may_be_morning = match stored {
-            Some((lowest, _)) => numbers.0 < lowest,
-            None => following().is_some_and(|own| numbers.1 < own.numbers().0),
+            Some((lowest, _)) => first < lowest,
+            None => !is_final && self.stored.base_after(&runs[0], last_ns) > Some(last),
         };
 
         // The importer gives marks only to a run that it has recognised. So the last common messages come with them.
@@ -406,6 +414,7 @@ impl<'a, 'b> ChannelPlan<'a, 'b> {
             whole,
             compared,
             may_be_morning,
+            end: Some(end),
         };
         let has_overlap = fetch.windows.iter().any(|window| !window.overlaps.is_empty());
         if !has_overlap && (fetch.compared.is_empty() || !fetch.may_be_loop()) {

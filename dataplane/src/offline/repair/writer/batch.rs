@@ -14,8 +14,8 @@ use crate::offline::finding::Finding;
 use crate::offline::repair::edges::Checked;
 use crate::store::RecordMeta;
 use crate::store::coverage::Notes;
-use crate::store::repair::import::Counts;
 use crate::store::repair::import::target::Mornings;
+use crate::store::repair::import::{Counts, RunEnd};
 use crate::store::streams::groups::SideGroups;
 use crate::units::StreamId;
 use crate::wire::framing::envelope::Envelope;
@@ -105,7 +105,14 @@ impl Batch {
         self.output.set_time(capture_ns);
         self.output.set_groups(&SideGroups::parse(&checked.fetch.pair.groups).unwrap_or_default().0);
         self.output.stream_begin(stream, &session, run, base);
-        self.output.importer.iter_mut().for_each(|importer| importer.set_proved_runs(stream, &checked.proved_runs));
+
+        if let Some(importer) = &mut self.output.importer {
+            importer.set_proved_runs(stream, &checked.proved_runs);
+            if let Some(end) = checked.fetch.end {
+                let capture_ns = end.capture_ns.saturating_sub(checked.offset_ns(end.sequence));
+                importer.set_end(stream, RunEnd { capture_ns, ..end });
+            }
+        }
         stream
     }
 

@@ -196,4 +196,11 @@ impl Runs {
         let later = &self.runs[self.ends_ns.partition_point(|&end_ns| end_ns < from_ns)..];
         later.iter().take_while(move |run| run.times.0 <= to_ns).filter(move |run| run.times.1 >= from_ns)
     }
+
+    /// The first number of the next run with messages after a time, if it has the session of `run`.
+    pub fn base_after(&self, run: &Run, time_ns: i64) -> Option<u64> {
+        let next = self.within((time_ns.saturating_add(1), i64::MAX)).next()?;
+        let (base, _) = next.numbers();
+        next.has_session_of(run).then_some(base)
+    }
 }

@@ -1,9 +1,9 @@
 //! Proves that a record of an import is new or a copy, and gives it its place: nowhere, in a gap, at the end of a stored run, or in a new run.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use super::{Held, Step, Summary};
+use super::{Held, RunEnd, Step, Summary};
 use crate::store::read::snapshot::blocks::{is_far, since};
 use crate::store::read::snapshot::{Extent, Page, Snapshot};
 use crate::store::{FLAG_LATE_FILL, RecordKind, RecordMeta, StoreError, stream_key};
@@ -22,6 +22,8 @@ pub(super) struct Session {
     /// Stored runs that are pieces of a run of the import.
     pub matched: BTreeSet<u32>,
     pub created: BTreeSet<u32>,
+    /// Those of the matched runs that no common message has proved, each with the first number that it got.
+    pub assumed: BTreeMap<u32, u64>,
     /// The arbiter has used a number for a run that the store has under another one.
     pub is_renumbered: bool,
 }
@@ -64,6 +66,8 @@ pub(super) struct SourceRun {
     pub pieces: Vec<Piece>,
     /// The stored runs that are known to be pieces, even before a common message has come.
     pub proved: Vec<u32>,
+    /// Its end in the source, once that is known.
+    pub known_end: Option<RunEnd>,
     /// A stored run that seems to be its later part.
     pub above: Option<u32>,
     /// The piece for messages that differ from the stored ones, and whether the last stored message did.
@@ -123,6 +127,7 @@ impl SourceRun {
             groups,
             pieces,
             proved: Vec::new(),
+            known_end: None,
             above,
             apart,
             differs,

@@ -38,6 +38,15 @@ pub enum Step<'a> {
     Known(StreamId),
 }
 
+/// The last message that a source has of a run.
+#[derive(Clone, Copy)]
+pub struct RunEnd {
+    pub sequence: u64,
+    pub capture_ns: i64,
+    /// An end mark or a restart follows it.
+    pub is_final: bool,
+}
+
 /// A waiting record.
 struct Held {
     meta: RecordMeta,
@@ -84,6 +93,7 @@ struct Summary {
     below: Warnings,
     mixed: Warnings,
     differing: Warnings,
+    misplaced: Warnings,
 }
 
 /// The comparison of one import with its store.
@@ -169,6 +179,11 @@ impl Importer {
     /// Names stored runs that are pieces of the run which has just begun. The caller has compared their common messages.
     pub fn set_proved_runs(&mut self, stream: StreamId, runs: &[u32]) {
         self.runs[self.streams[stream.0 as usize]].0.proved = runs.into();
+    }
+
+    /// Tells where the run which has just begun will end. The importer itself looks only some messages ahead.
+    pub fn set_end(&mut self, stream: StreamId, end: RunEnd) {
+        self.runs[self.streams[stream.0 as usize]].0.known_end = Some(end);
     }
 
     /// Exchanges its counts with the caller's. A repair uses an importer for each batch, and reports the sums once.
@@ -311,10 +326,21 @@ impl Importer {
             }
             at += records.len();
         }
+
+        // For each run, the first number of its session's next one.
+        let mut next_bases = HashMap::new();
+        let mut bases = HashMap::new();
+        let oldest = of_runs.keys().next().copied().unwrap_or(self.runs.len());
+        for (at, (run, session)) in self.runs.iter().enumerate().skip(oldest).rev() {
+            next_bases.extend(bases.insert(*session, run.begin.sequence).map(|base| (at, base)));
+        }
+
         for (run, records) in of_runs {
+            let next_base = next_bases.get(&run).copied();
             let (run, session) = &mut self.runs[run];
             if self.sessions[*session].newest.is_some() {
-                run.find_pieces(&records, &mut self.sessions[*session], &mut self.snapshot)?;
+                run.note_end(&records, next_base);
+                run.find_pieces(&records, &mut self.sessions[*session], &mut self.snapshot, &mut self.summary)?;
             }
         }
         self.due = due;
@@ -341,7 +367,8 @@ impl Importer {
 
     /// Lines for the user, and whether each points to a fault.
     pub fn lines(&self) -> Vec<(String, bool)> {
-        let Summary { counts: Counts { known, filled, frames_known, pruned }, below, mixed, differing } = &self.summary;
+        let Summary { counts: Counts { known, filled, frames_known, pruned }, below, mixed, differing, misplaced } =
+            &self.summary;
         let count = |what: &str, count: u64, unit| (count > 0).then(|| format!("{what} {}", counted(count, unit)));
         let lines = [
             count("the store already had", *known, "message"),
@@ -353,7 +380,11 @@ impl Importer {
             below.line("\"sluice feed arbitrate STORE FILE --out NEW\" makes one run of both"),
             mixed.line("import all parts into a new store to get the runs of the sender"),
         ];
-        let fault = differing.line("check that the store and the input are of the same feed");
-        lines.into_iter().flatten().map(|line| (line, false)).chain(fault.map(|line| (line, true))).collect()
+        let faults = [
+            differing.line("check that the store and the input are of the same feed"),
+            misplaced.line("import the input into a new store, and use \"sluice store repair\" for such losses"),
+        ];
+        let faults = faults.into_iter().flatten().map(|line| (line, true));
+        lines.into_iter().flatten().map(|line| (line, false)).chain(faults).collect()
     }
 }

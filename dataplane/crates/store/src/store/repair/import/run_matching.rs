@@ -3,10 +3,10 @@
 //! Equal messages alone are no proof, because the loops of a snapshot channel can all be equal.
 
 use super::deduplication::{Piece, Session, SourceRun};
-use super::{Held, RecordKind, RecordMeta, StoreError};
-use crate::store::NO_TIME;
+use super::{Held, RecordKind, RecordMeta, RunEnd, StoreError, Summary};
 use crate::store::read::snapshot::blocks::{is_far, since};
 use crate::store::read::snapshot::{Extent, NEAR_NS, Page, Snapshot};
+use crate::store::{NO_TIME, stream_key};
 
 /// The comparison with a run of another time ends when so many more messages differ than are equal.
 const DIFFERENCES_MAX: u64 = 64;
@@ -31,12 +31,30 @@ impl Compared {
 }
 
 impl SourceRun {
+    /// Notes its end, if the waiting records reach an end mark, or a restart at the number `next_base`.
+    pub(super) fn note_end(&mut self, records: &[&Held], next_base: Option<u64>) {
+        let Some(last) = records.iter().rfind(|held| held.meta.kind == RecordKind::Message) else { return };
+        let RecordMeta { sequence, capture_ns, .. } = last.meta;
+
+        if self.marks.end.is_some_and(|end| end.next > sequence) || next_base.is_some_and(|base| base <= sequence) {
+            self.known_end.get_or_insert(RunEnd { sequence, capture_ns, is_final: true });
+        }
+    }
+
+    /// Whether it was over, or had passed that number, before a stored run's first message. It is then an earlier run.
+    pub(super) fn precedes(&self, Extent { first, .. }: &Extent) -> bool {
+        let is_earlier =
+            |end: RunEnd| end.capture_ns < first.capture_ns && (end.is_final || end.sequence >= first.sequence);
+        first.kind == RecordKind::Message && self.known_end.is_some_and(is_earlier)
+    }
+
     /// Adds the pieces that its waiting records prove.
     pub(super) fn find_pieces(
         &mut self,
         records: &[&Held],
         session: &mut Session,
         snapshot: &mut Snapshot,
+        summary: &mut Summary,
     ) -> Result<(), StoreError> {
         let of_kind = |kind| records.iter().copied().filter(move |held| held.meta.kind == kind);
         let messages: Vec<&Held> = of_kind(RecordKind::Message).collect();
@@ -58,6 +76,10 @@ impl SourceRun {
         all.sort_by_key(|found| (found.shift_ns, session.matched.contains(&found.run)));
         for found in &all {
             if self.proved.contains(&found.run) || found.is_mixed() || self.is_copy(found, (&first, &last), session) {
+                if session.assumed.get(&found.run).is_some_and(|&number| self.begin.sequence <= number) {
+                    let key = stream_key(&self.session, found.run);
+                    summary.misplaced.add(|| format!("the first gap of {key} has also got messages of an earlier run"));
+                }
                 self.add_piece(found, session);
             }
         }
@@ -153,7 +175,7 @@ impl SourceRun {
             let (Compared { run, extent, .. }, pause_ns) = (found, since(&found.extent.last, first));
             let follows = current == Some(*run) && self.is_first && is_near(pause_ns);
             let fits = match number {
-                _ if number < extent.base => false,
+                _ if number < extent.base || (number < extent.first.sequence && self.precedes(extent)) => false,
                 _ if *run == self.run || since(&extent.first, first) == 0 => true,
                 // The arbiter has decided about the end of the last run.
                 _ if number >= extent.next => follows && self.is_joined() && Some(*run) != last_sent,
@@ -166,7 +188,12 @@ impl SourceRun {
         let free =
             all.iter().filter(|found| found.equal + found.different == 0 && !session.matched.contains(&found.run));
         match free.filter_map(|found| Some((distance(found)?, found))).min_by_key(|(distance, _)| *distance) {
-            Some((_, found)) => self.add_piece(found, session),
+            Some((_, found)) => {
+                if first.kind == RecordKind::Message && number < found.extent.first.sequence {
+                    session.assumed.insert(found.run, number);
+                }
+                self.add_piece(found, session);
+            }
             None => {
                 let above = all.iter().find(|found| following == Some(found.run) && number < found.extent.base);
                 self.above = above.filter(|found| found.different == 0).map(|found| found.run);

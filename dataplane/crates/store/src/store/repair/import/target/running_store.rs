@@ -315,7 +315,7 @@ fn run_above(
         let above = matched.filter(|own| own.stored.start >= piece.next && !own.is_mixed);
         return Ok(above.map(|own| RunAbove { run: own.run, base: own.stored.start }).min_by_key(|above| above.base));
     }
-    if is_followed || run.has_end_mark() {
+    if is_followed || run.has_end_mark() || run.known_end.is_some_and(|end| end.is_final) {
         return Ok(None);
     }
     // The source ends before the store begins. As after a restart, only the next run in time can continue it.
