@@ -229,7 +229,8 @@ class Site:
         yield from asker.by_time("inside the loss", range(inside_ns, inside_ns + HOUR))
         yield from asker.by_time("into the loss", range(inside_ns - 30 * HOUR, inside_ns))
         yield from asker.by_time("out of the loss", range(inside_ns, inside_ns + 30 * HOUR))
-        yield from asker.from_time(inside_ns, dt.datetime.fromtimestamp(inside_ns // SECOND, dt.UTC).isoformat())
+        for ns in inside_ns, self._feed.at(self._days[-1], "14:00"):
+            yield from asker.from_time(ns, dt.datetime.fromtimestamp(ns // SECOND, dt.UTC).isoformat())
 
         (self._host.folder / "hours.toml").write_text(section("[feed.hours]", **self._feed.hours()._asdict()))
         yield from asker.by_day(TUESDAY, "--day", str(self._feed.date(TUESDAY)), "--hours", "hours.toml")

@@ -17,6 +17,7 @@ mod later_repairs;
 mod live;
 mod losses;
 mod order;
+mod outages;
 mod part;
 mod past;
 mod repaired;
@@ -123,8 +124,7 @@ pub struct Reader<H: Host> {
     repaired: Option<Box<RepairedRuns>>,
     /// The filled gaps inside which the reader begins. They come before the records of the store.
     first_gaps: VecDeque<Head>,
-    /// The warnings at the reader's opening cover the store up to this capture time.
-    judged_until_ns: Option<i64>,
+    outages: outages::Outages,
     later_repairs: LaterRepairs,
     has_warned_of_order: bool,
     /// It has reached the newest record of the ring since it was in the store.

@@ -19,6 +19,8 @@ struct Stream {
     next: Option<u64>,
     /// The first returned sequence.
     first: Option<u64>,
+    /// The capture time of the last returned message or gap.
+    last_ns: Option<i64>,
     /// The next sequence when the reader last searched its place in the store.
     floor: u64,
     begun: bool,
@@ -61,6 +63,14 @@ impl Extent {
     pub fn has_sequence(&self) -> bool {
         matches!(self.kind, FeedRecord::Message | FeedRecord::Gap)
     }
+}
+
+/// How far a reader has come in a run.
+pub(super) struct EarlierRun<'a> {
+    pub key: &'a str,
+    pub next: u64,
+    /// `None` if only a position has named it.
+    pub last_ns: Option<i64>,
 }
 
 /// The decision about a record.
@@ -123,6 +133,7 @@ impl Streams {
             key: key.clone(),
             next: None,
             first: None,
+            last_ns: None,
             floor: 0,
             begun: false,
             continued_ns: None,
@@ -175,12 +186,12 @@ impl Streams {
         stream.map_or((None, None), |stream| (stream.first, stream.next))
     }
 
-    /// For a stream that has just begun for the first time: the run that its channel had last, and that run's next sequence.
-    pub fn run_before(&self, index: usize) -> Option<(&str, u64)> {
+    /// For a stream that has just begun for the first time: the run that its channel had last.
+    pub fn run_before(&self, index: usize) -> Option<EarlierRun<'_>> {
         let own = self.all.get(&index).filter(|own| own.first.is_none() && own.continued_ns.is_none())?;
         let others = self.all.range(..index).rev().map(|(_, other)| other);
         let mut of_channel = others.filter(|other| shares_channel(&own.key, &other.key));
-        of_channel.find_map(|other| Some((&*other.key, other.next?)))
+        of_channel.find_map(|other| Some(EarlierRun { key: &other.key, next: other.next?, last_ns: other.last_ns }))
     }
 
     /// The selected streams that have not ended, with their next sequences.
@@ -351,6 +362,7 @@ impl Streams {
                 }
                 (stream.next, stream.ended) = (Some(record.last.saturating_add(1)), false);
                 stream.first.get_or_insert(record.first);
+                stream.last_ns = Some(record.capture_ns);
                 if !self.keeps_anchor {
                     (self.anchor, self.digests.0) = (Some(*record), None);
                 }

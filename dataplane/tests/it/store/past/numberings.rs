@@ -128,3 +128,76 @@ fn an_open_reader_warns_if_the_feed_returns_in_a_new_run_without_its_beginning()
         assert_eq!(warnings.contains(&format!("r1 begins with message {first}")), warns, "{warnings}");
     }
 }
+
+#[test]
+fn a_short_morning_from_a_fast_clock_comes_first() {
+    let fast = Stream { start_ns: START_NS + 5_000_000, ..SECOND_RUN };
+    let site = repaired(&[(FIRST_DAY, 4..=60)], &[(fast, 1..=3)], false, "");
+
+    assert_eq!(exported(&site, &Selection::default()).0, "1..60");
+    site.expect(NO_RING, &["--from", "2"], 0, "2..60");
+}
+
+#[test]
+fn a_cursor_behind_a_repaired_morning_and_evening_gets_no_gap_between_them() {
+    let tuesday = Stream { key: SECOND_RUN.key, ..SECOND_DAY };
+    let site = repaired(&[(FIRST_DAY, 4..=6), (tuesday, 1..=5)], &[], true, "");
+    site.expect(NO_RING, &["--from", "oldest", "--cursor", &site.cursor, "--count", "8"], 0, "4..6 1..2");
+
+    site.repair("", &[(FIRST_DAY, 1..=3), (FIRST_DAY, 7..=9)]);
+    let errors = site.expect(NO_RING, &["--cursor", &site.cursor], 3, "7..9 3..5");
+    assert!(errors.contains("has missed") && errors.contains("1 to 3"), "{errors}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn an_open_reader_warns_of_a_lost_evening_when_the_next_day_begins() {
+    let (site, ring) = (Site::new(), Shm::new("past-lost-evening"));
+    let day = |stream: Stream| {
+        let mut segment = site.segment(stream);
+        segment.store.notes().mark(stream.key, Default::default());
+        segment.record(RecordKind::StreamBegin, 0, (1, 1), b"A=239.1.1.1:30001").messages(1..=9).close();
+    };
+    day(FIRST_DAY);
+    let mut publisher = FIRST_DAY.publish(&ring, 1..=9);
+    let mut reader = site.open(ring.path(), Begin::Oldest, Save::OnRequest).expect("opens");
+    assert_eq!(Ranges::read(&mut reader, 9), "1..9");
+    assert_eq!(reader.reader().store_warnings(), [""; 0]);
+
+    day(SECOND_DAY);
+    let (session, run) = parse_key(TUESDAY).expect("a key");
+    publisher.stream_end(StreamId(0), FIRST_DAY.time(9));
+    publisher.stream_begin(StreamId(0), &session, run, 1, SECOND_DAY.time(1));
+    SECOND_DAY.publish_more(&mut publisher, 1..=9);
+
+    crate::support::wait::wait("the warning comes", || {
+        reader.recv(Wait::default(), Duration::from_millis(20)).expect("readable");
+        reader.reader().store_warnings().concat().contains(MONDAY)
+    });
+}
+
+/// The capture has lost a whole run of the session, and the beginning of the next one. The first fits into the second's gap.
+#[test]
+#[ignore = "slow"]
+fn a_lost_run_of_iex_is_not_stored_in_the_first_gap_of_the_next_one() {
+    let Some(data) = crate::support::data() else { return };
+    let whole = data.join("iex/DEEP10.first-7884.pcap.gz");
+    let mut bytes = Vec::new();
+    std::io::copy(&mut flate2::read::GzDecoder::new(std::fs::File::open(&whole).expect("there")), &mut bytes)
+        .expect("read");
+    let skip = |at: usize, _| at + 16 + u32::from_le_bytes(bytes[at + 8..at + 12].try_into().expect("4")) as usize;
+    bytes.drain((0..5_244).fold(24, skip)..(0..6_500).fold(24, skip));
+
+    let whole = whole.to_str().expect("text");
+    let [expected, by_repair, by_import] = [(); 3].map(|()| Site::new());
+    let lossy = format!("{}/lossy.pcap", expected.folder.path().display());
+    std::fs::write(&lossy, bytes).expect("written");
+    for (site, file) in [(&expected, whole), (&by_repair, &lossy), (&by_import, &lossy), (&by_import, whole)] {
+        assert!(sluice(&["feed", "arbitrate", file, "--out", site.path()]).status.success());
+    }
+    assert!(sluice(&["store", "repair", by_repair.path(), whole]).status.success());
+
+    let [expected, by_repair, by_import] =
+        [expected, by_repair, by_import].map(|site| exported(&site, &Selection::default()).0);
+    assert!(by_repair == expected && by_import == expected, "{expected}: {by_repair:.200}; {by_import:.200}");
+}

@@ -142,7 +142,7 @@ impl<H: Host> Reader<H> {
             surveyor: Surveyor::default(),
             repaired: None,
             first_gaps: VecDeque::new(),
-            judged_until_ns: None,
+            outages: Default::default(),
             later_repairs: LaterRepairs::default(),
             has_warned_of_order: false,
             has_caught_up: false,
@@ -372,11 +372,14 @@ impl<H: Host> Reader<H> {
 
         // A repair can have stored this run behind the later ones, or the earlier ones behind this one.
         for key in &runs[own + 1..] {
-            if let Some((.., part, arrival)) = self.find(key, 0, u64::MAX)?
-                && arrival < self.store.parts[part].offset()
-            {
+            let Some((first, _, part, arrival)) = self.find(key, 0, u64::MAX)? else { continue };
+            if arrival < self.store.parts[part].offset() {
                 self.go_to(part, arrival);
             }
+
+            // It comes whole, although another clock can have stamped it.
+            let lowest = self.store.sequences(key).map_or(first, |(lowest, _)| lowest.min(first));
+            self.streams.continue_repaired(key, Some(lowest), false);
         }
         for key in &runs[..own] {
             let next = self.store.sequences(key).map(|(_, highest)| highest + 1);

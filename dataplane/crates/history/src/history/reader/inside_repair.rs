@@ -12,9 +12,13 @@ use crate::wire::feed_record::FeedMeta;
 use crate::wire::tri::RangeClass;
 
 impl<H: Host> Reader<H> {
-    /// Finds these streams, and returns whether there is one.
-    pub(super) fn begin_inside_repairs(&mut self, from_ns: i64) -> Result<bool, StoreError> {
-        let keys = self.store.keys().filter(|key| self.is_ours(key) && self.is_stored_ahead(key));
+    /// Finds these streams, and returns whether there is one. `is_by_number`: streams that have their sequence already keep it.
+    pub(super) fn begin_inside_repairs(&mut self, from_ns: i64, is_by_number: bool) -> Result<bool, StoreError> {
+        let keys = self
+            .store
+            .keys()
+            .filter(|key| !is_by_number || self.streams.progress(key).1.is_none())
+            .filter(|key| self.is_ours(key) && self.is_stored_ahead(key));
         let mut count = 0;
         for key in std::collections::BTreeSet::from_iter(keys.map(String::from)) {
             let next = match self.filled_border(&key, from_ns)? {
@@ -57,7 +61,7 @@ impl<H: Host> Reader<H> {
         self.first_gaps.push_back(gap);
     }
 
-    /// Whether a repair has continued the stream behind the reader's place, with a message before `from_ns`.
+    /// Whether a repair has begun the stream again behind the reader's place, with a message before `from_ns`.
     fn has_earlier_ahead(&mut self, key: &str, from_ns: i64) -> Result<bool, StoreError> {
         for records in self.store.parts.iter_mut().filter_map(|part| part.records.as_mut()) {
             let (Some((stream, info)), place) = (records.stream(key), records.next_arrival()) else { continue };
@@ -65,8 +69,10 @@ impl<H: Host> Reader<H> {
             let mixed = summaries.filter(|summary| summary.arrivals.1 >= place && summary.time_span.0 < from_ns);
             let own = mixed.flat_map(|summary| &summary.streams).filter(|totals| *totals.key == info.key);
             let begun = own.filter(|totals| totals.class(RangeClass::Mark).records > 0);
+            let spans =
+                begun.flat_map(|totals| [RangeClass::Data, RangeClass::Late].map(|class| totals.class(class).span()));
 
-            for (first, _) in Vec::from_iter(begun.filter_map(|totals| totals.class(RangeClass::Data).span())) {
+            for (first, _) in Vec::from_iter(spans.flatten()) {
                 let earlier = records.find(Select::Sequence { stream, first, last: first }, |found| {
                     let is_imported =
                         found.header.kind == RecordKind::Message && found.stamp_source == StampSource::File;

@@ -89,6 +89,11 @@ impl LaterRepairs {
         position
     }
 
+    /// Whether the reader has asked for the messages of this capture time.
+    pub fn is_asked(&self, capture_ns: i64) -> bool {
+        capture_ns >= self.from_ns
+    }
+
     /// Takes over how far the reader of a position has come.
     pub fn resume(&mut self, position: &Position) {
         self.settled.clone_from(&position.searched);

@@ -10,9 +10,6 @@ use crate::store::scan::{Damage, LostSequences};
 use crate::store::{RecordKind, Select};
 use crate::wire::feed_record::{FeedMeta, FeedRecord};
 
-/// A reader keeps its warnings. This is enough for a daily outage of 96 channels in a whole year.
-const WARNINGS_MAX: usize = 1 << 16;
-
 /// The part of a gap that begins at `first`: the late `fill`, or the messages before it. The body of a fill goes into `body`.
 ///
 /// Also returns the number of its messages that count as not held. Those of the stream in `before_store` below its sequence do not.
@@ -99,7 +96,7 @@ impl<H: Host> Reader<H> {
         let times = (from_ns, i64::MAX);
         let warnings =
             coverage::warnings(&self.store.path, &FileNotes::default(), times, only, |loss| !comes_as_gap(loss));
-        self.judged_until_ns = self.stored_times().map(|(_, latest)| latest);
+        self.outages.judged_until_ns = self.stored_times().map(|(_, latest)| latest);
         self.store_warnings = warnings.lines(&coverage::verdict_command(&self.store.path));
 
         if let Some(order) = &mut self.order {
@@ -108,21 +105,6 @@ impl<H: Host> Reader<H> {
             let lap = warnings.losses.iter().find(|loss| loss.is_lap());
             order.lap = lap.map(|lap| format!("records are missing: {}: {}", lap.cause.text(), lap.detail));
         }
-    }
-
-    /// Warns if a channel returns in a new run, and without that run's first messages. No gap record shows such an outage.
-    #[cold]
-    pub(super) fn check_beginning(&mut self, begin: &FeedMeta) {
-        let (stream, first) = (begin.stream_index as usize, begin.sequence);
-        if first <= 1 || Some(begin.capture_ns) <= self.judged_until_ns || self.store_warnings.len() >= WARNINGS_MAX {
-            return;
-        }
-        let Some((earlier, next)) = self.streams.run_before(stream).filter(|(_, next)| *next != first) else { return };
-
-        let (key, command) = (self.key(stream), coverage::verdict_command(&self.store.path));
-        self.store_warnings.push(format!(
-            "messages can be missing: {key} begins with message {first}, and {earlier} has stopped before message {next}; next: {command}"
-        ));
     }
 
     /// The capture time at which a reader begins with this sequence, if the store has it.

@@ -157,7 +157,11 @@ impl<H: Host> Reader<H> {
         part.doubt_ns.take_if(|doubt_ns| header.capture_ns > *doubt_ns);
         let is_ours = self.is_ours(&key);
         let Some(mut head) = head.filter(|_| is_ours) else {
-            if is_ours && fills::is_late(&header) && self.wants_all_fills {
+            if is_ours
+                && fills::is_late(&header)
+                && self.wants_all_fills
+                && self.later_repairs.is_asked(header.capture_ns)
+            {
                 let stream = self.streams.index_of(&key);
                 self.fills_left_out += u64::from(self.streams.is_before_first(stream, header.sequence));
             }
@@ -298,6 +302,7 @@ impl<H: Host> Reader<H> {
     pub(super) fn check_part(&mut self, now_ns: i64) -> Result<Step, HistoryError> {
         self.close_files();
         self.check_repairs(now_ns);
+        self.check_outages(now_ns);
         if !self.has_parts() {
             self.store.check_ns = now_ns + if self.in_store { PARTS_EVERY_NS } else { CHECK_EVERY_NS };
             if self.in_store {

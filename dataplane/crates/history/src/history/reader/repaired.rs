@@ -27,23 +27,22 @@ impl<H: Host> Reader<H> {
             self.streams.continue_repaired(key, Some(*next), self.is_stored_ahead(key));
         }
 
-        self.open_repaired_runs(begin)?;
-        let is_inside_repair = match *begin {
-            Begin::Time(from_ns) => self.begin_inside_repairs(from_ns)?,
-            _ => false,
+        let from_ns = match *begin {
+            Begin::Time(time) => Some(time),
+            Begin::Sequence(sequence) => Some(self.time_of(sequence).unwrap_or(i64::MAX)),
+            Begin::Oldest | Begin::Ring(_) | Begin::After(_) => None,
         };
+        self.open_repaired_runs(begin, from_ns)?;
+
+        let is_by_number = matches!(begin, Begin::Sequence(_));
+        let is_inside_repair = from_ns.map_or(Ok(false), |from_ns| self.begin_inside_repairs(from_ns, is_by_number))?;
         if is_inside_repair || self.repaired.is_some() {
             self.streams.set_beginning(first_position);
         }
         Ok(())
     }
 
-    fn open_repaired_runs(&mut self, begin: &Begin) -> Result<(), HistoryError> {
-        let from_ns = match *begin {
-            Begin::Time(time) => Some(time),
-            Begin::Sequence(sequence) => Some(self.time_of(sequence).unwrap_or(i64::MAX)),
-            Begin::Oldest | Begin::Ring(_) | Begin::After(_) => None,
-        };
+    fn open_repaired_runs(&mut self, begin: &Begin, from_ns: Option<i64>) -> Result<(), HistoryError> {
         let resumed_at = self.order.as_ref().and_then(|order| order.resumed_at);
         let places = self.store.parts.iter().map(|part| (part.path.clone(), resumed_at.unwrap_or(part.offset())));
         let name_of = |key: &str| ring_key(key).filter(|key| self.is_ours(key));
@@ -128,7 +127,10 @@ impl<H: Host> Reader<H> {
             self.body.extend_from_slice(found.body);
             self.streams.keeps_anchor = true;
             let head = Head { ring_sequence: 0, meta, record: Some(record), gap_last };
-            offer = self.offer(&head)?;
+            let mark = head.extent().filter(|_| matches!(record, FeedRecord::StreamBegin | FeedRecord::Gap));
+            if !mark.map_or(Ok(false), |mark| self.is_before_position(&mark))? {
+                offer = self.offer(&head)?;
+            }
             if matches!(offer, Offer::Given) {
                 self.check_order(&head, self.streams.message_ns());
             }

@@ -150,12 +150,26 @@ fn order_session(runs: &mut [RunExtent]) {
     // A run that stays gets the latest beginning so far, so the stable sort keeps its place.
     let mut latest = Beginning { capture_ns: i64::MIN, sequence: 0 };
     let mut places_ns = BTreeMap::new();
+    // By their lowest number and their last time, the beginning and the place of the runs so far.
+    let mut earlier: BTreeMap<(u64, i64), (i64, i64)> = BTreeMap::new();
     for run in runs.iter() {
-        if let Some(first) = run.first.filter(|first| first.capture_ns >= latest.capture_ns) {
-            latest = Beginning { capture_ns: first.capture_ns, sequence: run.lowest };
+        let mut place_ns = latest.capture_ns;
+        if let Some((first, last)) = run.first.zip(run.last) {
+            // By another host's clock, a short morning can begin inside the run that continues it exactly.
+            let next = run.highest.saturating_add(1);
+            let afternoon = earlier.range((next, first.capture_ns)..=(next, i64::MAX)).next().map(|(_, own)| *own);
+            place_ns = match afternoon.filter(|(begin_ns, _)| first.is_imported && *begin_ns <= first.capture_ns) {
+                Some((_, afternoon_ns)) => afternoon_ns.saturating_sub(1),
+                None if run.precedes(latest) => first.capture_ns,
+                None => first.capture_ns.max(latest.capture_ns),
+            };
+
+            if place_ns > latest.capture_ns {
+                latest = Beginning { capture_ns: place_ns, sequence: run.lowest };
+            }
+            earlier.insert((run.lowest, last.capture_ns.saturating_sub(1)), (first.capture_ns, place_ns));
         }
-        let moved = run.first.filter(|_| run.precedes(latest));
-        places_ns.insert(run.edges().lowest, moved.map_or(latest.capture_ns, |first| first.capture_ns));
+        places_ns.insert(run.edges().lowest, place_ns);
     }
 
     assert_eq!(places_ns.len(), runs.len(), "each run has one place");

@@ -1,0 +1,92 @@
+//! Warns an open reader of an outage after which a channel returns in a new run. No gap record shows such a loss.
+//!
+//! A run without its first messages shows it at once. Whether the run before has lost its end, only the store's verdict knows.
+
+use std::path::Path;
+
+use super::{Host, Reader};
+use crate::history::DISORDER_NS;
+use crate::history::disk_thread::DiskThread;
+use crate::history::streams::EarlierRun;
+use crate::store::coverage::{self, Cause, FileNotes, Span};
+use crate::units::NANOS_PER_SECOND;
+use crate::wire::feed_record::FeedMeta;
+
+/// A reader keeps its warnings. This is enough for a daily outage of 96 channels in a whole year.
+const WARNINGS_MAX: usize = 1 << 16;
+/// With the default `flush`, the store has the new run after this time.
+const WRITTEN_AFTER_NS: i64 = 3 * NANOS_PER_SECOND;
+
+#[derive(Default)]
+pub(super) struct Outages {
+    /// The warnings at the reader's opening cover the store up to this capture time.
+    pub judged_until_ns: Option<i64>,
+    /// The capture times of the pauses that wait for a verdict, and when it is due.
+    pause: Option<(i64, i64)>,
+    due_ns: Option<i64>,
+    /// A reader of the ring must not wait for the disk.
+    thread: Option<DiskThread<Vec<String>>>,
+}
+
+/// The lines for the losses in a pause that have no sequence numbers. The others come as gaps.
+fn judge(store: &Path, pause: (i64, i64)) -> Vec<String> {
+    let is_outage =
+        |loss: &Span| matches!(loss.cause, Cause::NotRunning | Cause::EndMissing) && loss.messages.is_none();
+    coverage::warnings(store, &FileNotes::default(), pause, None, is_outage).lines(&coverage::verdict_command(store))
+}
+
+impl<H: Host> Reader<H> {
+    /// The reader returns the beginning of a stream.
+    #[cold]
+    pub(super) fn check_beginning(&mut self, begin: &FeedMeta) {
+        let (stream, first) = (begin.stream_index as usize, begin.sequence);
+        if Some(begin.capture_ns) <= self.outages.judged_until_ns || self.store_warnings.len() >= WARNINGS_MAX {
+            return;
+        }
+        let Some(EarlierRun { key: earlier, next, last_ns }) = self.streams.run_before(stream) else { return };
+
+        if first > 1 && first != next {
+            let (key, command) = (self.key(stream), coverage::verdict_command(&self.store.path));
+            self.store_warnings.push(format!(
+                "messages can be missing: {key} begins with message {first}, and {earlier} has stopped before message {next}; \
+                 next: {command}"
+            ));
+            return;
+        }
+
+        // The loops of a snapshot channel follow each other closely, and must not cost a verdict each.
+        let Some(from_ns) = last_ns.or(self.outages.judged_until_ns) else { return };
+        if begin.capture_ns.saturating_sub(from_ns) > DISORDER_NS {
+            let (earliest_ns, latest_ns) = self.outages.pause.unwrap_or((i64::MAX, i64::MIN));
+            self.outages.pause = Some((earliest_ns.min(from_ns + 1), latest_ns.max(begin.capture_ns)));
+        }
+    }
+
+    /// The periodic check.
+    pub(super) fn check_outages(&mut self, now_ns: i64) {
+        for line in self.outages.verdict(&self.store.path, !H::IS_REAL, now_ns).unwrap_or_default() {
+            if !self.store_warnings.contains(&line) {
+                self.store_warnings.push(line);
+            }
+        }
+    }
+}
+
+impl Outages {
+    /// Asks for the verdict when it is due, and returns its lines when they are there.
+    fn verdict(&mut self, store: &Path, may_wait: bool, now_ns: i64) -> Option<Vec<String>> {
+        self.thread.take_if(|thread| !thread.is_alive() || !thread.is_busy());
+        if let Some(thread) = &mut self.thread {
+            return thread.result(false);
+        }
+
+        let pause = self.pause.take_if(|_| now_ns >= *self.due_ns.get_or_insert(now_ns + WRITTEN_AFTER_NS))?;
+        self.due_ns = None;
+        self.thread = if may_wait { None } else { DiskThread::spawn("sluice-outages").ok() };
+        let Some(thread) = &mut self.thread else { return Some(judge(store, pause)) };
+
+        let store = store.to_owned();
+        thread.start(move || judge(&store, pause));
+        None
+    }
+}
