@@ -134,6 +134,11 @@ class Site:
         if self._story.way == "running":
             MovedClock(self._host, self._night_ns)
             Capture(self._host, self._settings)
+
+            # Without an end mark, only the trading hours show that an evening is over.
+            manifest = self._host.folder / STORE / "segments.manifest"
+            wait("the hours are stored", lambda: self._feed.zone.encode() in manifest.read_bytes())
+
         if self._story.way == "imported":
             self._import(STORE, self._sent)
         else:
