@@ -46,6 +46,7 @@ class Settings:
     retain_seconds: int = RETAIN_SECONDS
     nap: str = "5ms"
     zstd: int = 0
+    copy_frames: int = 64
 
     def toml(self) -> str:
         """Write the configuration. Its memory is small, and its time limits suit a busy host."""
@@ -80,7 +81,7 @@ class Settings:
             window=1024,
             link=1024,
             fingerprints=65536,
-            copy_frames=64,
+            copy_frames=self.copy_frames,
             streams_max=max(16, 4 * len(self.channels)),
             side_timeout="10s",
             **({"group_timeout": self.group_timeout} if self.group_timeout else {}),

@@ -74,7 +74,10 @@ def _import(host: Host, venue: Venue, store: str, *lines: Sequence[Datagram]) ->
 def _capture(host: Host, venue: Venue, store: str, *lines: Sequence[Datagram]) -> None:
     assert all(len(line) < RING_FRAMES for line in lines)
     arrivals = _arrivals(lines)
-    capture = Capture(host, Settings(venue.name, cores=1, rotates=False, uploads=False, channels=(0,), store=store))
+
+    # Each packet inside a datagram can need a frame of its own.
+    settings = Settings(venue.name, cores=1, rotates=False, uploads=False, channels=(0,), store=store, copy_frames=1024)
+    capture = Capture(host, settings)
     for _, side, data in arrivals:
         capture.send(side, data)
 

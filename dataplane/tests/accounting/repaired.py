@@ -132,12 +132,13 @@ class Site:
 
         self._import_kept()
         if self._story.way == "running":
-            MovedClock(self._host, self._night_ns)
+            clock = MovedClock(self._host, self._night_ns)
             Capture(self._host, self._settings)
 
             # Without an end mark, only the trading hours show that an evening is over.
-            manifest = self._host.folder / STORE / "segments.manifest"
-            wait("the hours are stored", lambda: self._feed.zone.encode() in manifest.read_bytes())
+            now_ns = clock.now_ns()
+            question = STORE, "--time", f"{now_ns}..{now_ns}"
+            wait("the store knows its hours", lambda: b"Closed" in self._host.run(*question, codes=(0, 1, 3)).stdout)
 
         if self._story.way == "imported":
             self._import(STORE, self._sent)
