@@ -4,10 +4,10 @@
 //! number again: in the gap of the next start, or from a repair. Both are stored behind records that the reader has not seen.
 
 use super::part::OWN;
+use super::repaired::NOTED_STREAMS_MAX;
 use super::{Host, Reader};
 use crate::history::DISORDER_NS;
 use crate::history::fills::is_late;
-use crate::history::position::STREAMS_MAX;
 use crate::store::{FoundRecord, RecordKind, Segment, Select, StampSource, StoreError};
 
 fn is_in_order(found: &FoundRecord<'_>) -> bool {
@@ -112,7 +112,7 @@ impl<H: Host> Reader<H> {
                 let is_repaired = found.header.kind == RecordKind::Message && found.stamp_source == StampSource::File;
                 (is_repaired && found.arrival >= place).then_some(found.header.capture_ns)
             })?;
-            if end.is_some_and(|end_ns| (kept_ns..last_ns).contains(&end_ns)) && count < STREAMS_MAX / 2 {
+            if end.is_some_and(|end_ns| (kept_ns..last_ns).contains(&end_ns)) && count < NOTED_STREAMS_MAX {
                 self.streams.continue_repaired(&key, Some(highest.saturating_add(1)), true);
                 count += 1;
             }

@@ -4,9 +4,9 @@
 //! earlier messages can be stored behind it. So each such stream gets the sequence at which it begins.
 
 use super::head::Head;
+use super::repaired::NOTED_STREAMS_MAX;
 use super::{Host, Offer, Reader, Step};
 use crate::history::HistoryError;
-use crate::history::position::STREAMS_MAX;
 use crate::store::{RecordKind, Select, StampSource, StoreError, TimeBorder};
 use crate::wire::feed_record::FeedMeta;
 use crate::wire::tri::RangeClass;
@@ -31,7 +31,7 @@ impl<H: Host> Reader<H> {
             };
             if next.is_some() {
                 count += 1;
-                self.streams.continue_repaired(&key, next, count <= STREAMS_MAX / 2);
+                self.streams.continue_repaired(&key, next, count <= NOTED_STREAMS_MAX);
             }
         }
         Ok(count > 0)

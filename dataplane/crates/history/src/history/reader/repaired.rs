@@ -11,6 +11,9 @@ use crate::history::{DISORDER_NS, HistoryError, StreamPosition, fills, published
 use crate::store::{RecordKind, RepairedRuns, Select, StampSource, StoreError, UsualRecord};
 use crate::wire::feed_record::{FeedMeta, FeedRecord, StampOrigin};
 
+/// The most streams that a reader adds to a position's repaired ones when it begins. The other half is for the runs that it moves.
+pub(super) const NOTED_STREAMS_MAX: usize = STREAMS_MAX / 2;
+
 fn usual<'a>(part: usize, stored: &'a Stored, body: &[u8]) -> UsualRecord<'a> {
     let Stored { header, arrival, .. } = *stored;
     UsualRecord { part, arrival, name: &stored.key, header, last: header.sequence_last(body) }

@@ -64,7 +64,7 @@ impl Numberings {
     }
 
     /// Opens a store, and orders the runs of one session.
-    pub fn of_session(store: &Path, session: &str) -> Result<Numberings, StoreError> {
+    pub(crate) fn of_session(store: &Path, session: &str) -> Result<Numberings, StoreError> {
         let wanted = Wanted { stream: Some(session.into()), ..Wanted::default() };
         let mut readers = Vec::new();
         for path in parts::list(store)?.0 {
@@ -77,12 +77,12 @@ impl Numberings {
     }
 
     /// All runs. Those of a session stand together, the oldest first.
-    pub fn runs(&self) -> &[RunExtent] {
+    pub(crate) fn runs(&self) -> &[RunExtent] {
         &self.runs
     }
 
     /// The runs of each session.
-    pub fn sessions(&self) -> impl Iterator<Item = &[RunExtent]> {
+    pub(crate) fn sessions(&self) -> impl Iterator<Item = &[RunExtent]> {
         self.runs.chunk_by(RunExtent::shares_session)
     }
 
@@ -110,8 +110,8 @@ impl Numberings {
 }
 
 impl RunExtent {
-    /// Whether the session's next run goes on with the same numbering.
-    pub fn is_continued_by(&self, next: &RunExtent) -> bool {
+    /// Whether the session's next run has only higher sequence numbers than this one.
+    fn is_continued_by(&self, next: &RunExtent) -> bool {
         self.highest < next.lowest
     }
 

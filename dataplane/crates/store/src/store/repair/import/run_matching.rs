@@ -42,7 +42,7 @@ impl SourceRun {
     }
 
     /// Whether it was over, or had passed that number, before a stored run's first message. It is then an earlier run.
-    pub(super) fn precedes(&self, Extent { first, .. }: &Extent) -> bool {
+    fn precedes(&self, Extent { first, .. }: &Extent) -> bool {
         let is_earlier =
             |end: RunEnd| end.capture_ns < first.capture_ns && (end.is_final || end.sequence >= first.sequence);
         first.kind == RecordKind::Message && self.known_end.is_some_and(is_earlier)

@@ -141,7 +141,7 @@ impl Answer {
             }
             Choice::Late(session) => Some(order.take(session).enveloped(with_envelope)),
             Choice::End => order.unreported().map(|damage| (QueryResult::Damage(Box::new(damage)), None)),
-            Choice::Skip(_) | Choice::Wait(..) => unreachable!("the loop goes on after these"),
+            Choice::Skip(_) | Choice::Wait(..) => unreachable!("the loop above handles Skip and Wait"),
         })
     }
 }
