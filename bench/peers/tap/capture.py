@@ -2,6 +2,7 @@
 
 import contextlib
 import ctypes
+import functools
 import json
 import os
 import shutil
@@ -49,6 +50,8 @@ class Case:
     ports: Ports = TWO_PORTS
     publishes: bool = False
     zstd: int = 0
+    # Without this, the store has the format of `default_format`.
+    store_format: int | None = None
     record: str = "merged"
     segment_mib: int = 64
     # More lines for these tables of the configuration.
@@ -71,8 +74,17 @@ CASES = {
 }
 
 
-def configuration(case: Case) -> str:
-    """Return a configuration that 4b3a5073 accepts too."""
+@functools.cache
+def default_format(program: Path) -> int:
+    """Return the newest store format of a program, unless SLUICE_BENCH_FORMAT names an older one."""
+    asked = os.environ.get("SLUICE_BENCH_FORMAT", "2")
+    if asked not in ("1", "2"):
+        raise SystemExit(f'SLUICE_BENCH_FORMAT is "{asked}": set it to 1 or 2')
+    return int(asked) if "--store-format" in run(program, "feed", "arbitrate", "--help") else 1
+
+
+def configuration(case: Case, store_format: int) -> str:
+    """Return a configuration. With format 1, 4b3a5073 accepts it too."""
     core = {worker: "other" if worker in case.apart else "main" for worker in WORKERS}
     lines = []
     for name, cpu in CPU_OF_CORE.items():
@@ -82,6 +94,7 @@ def configuration(case: Case) -> str:
         lines += ["[[interface]]", f'name = "{INTERFACES[port]}"', f'cores = ["{core[QUEUES[port]]}"]', case.interface]
     lines += ["[[store]]", 'name = "main"', f'path = "{STORE}"', f'core = "{core["store"]}"']
     lines += [f'segment = "{case.segment_mib}MiB"', f"zstd = {case.zstd}", case.store_keys]
+    lines += [f"format = {store_format}"] if store_format > 1 else []
     lines += ["[[feed]]", 'name = "bench"', f'protocol = "{case.feed.protocol}"', f'core = "{core["arbiter"]}"']
     lines += ['store = "main"', f'record = "{case.record}"']
     lines += [f'publish = "{RING}"' if case.publishes else "", case.feed_keys]
@@ -107,7 +120,7 @@ def segment_mib(wire: Wire) -> int:
 def sluice_command(program: Path, case: Case) -> list[str | Path]:
     """Write the configuration, and return the command that runs it."""
     path = MEMORY / "run.toml"
-    path.write_text(configuration(case))
+    path.write_text(configuration(case, case.store_format or default_format(program)))
     return [program, "run", path, "--report", REPORT]
 
 
