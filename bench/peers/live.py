@@ -39,6 +39,8 @@ KEYS = (200_000, 460_000)
 COMPILERS = (400_000, 920_000)
 # The search for the highest rate ends when a rate without loss is so near to one with loss.
 SEARCH_NEAR, SEARCH_STEPS_MAX = 0.9, 5
+# The end of a tool's name, if it is measured in the older store format beside the newer one.
+FORMAT_1 = ", format 1"
 
 
 def say(kind: str, value: Trial) -> None:
@@ -114,13 +116,27 @@ def add_costs(trials: dict[str, Trial]) -> None:
                 trial[ratio] = trial[figure] / tcpdump[figure]
 
 
-def add_ratios_to_clean(trials: dict[str, Trial]) -> None:
-    """Compare the sustained trials of one round with that of sluice and clean lines."""
+def dpdk_beside(tool: str) -> str:
+    """Return the name that DPDK's trial has if it gets the same frames as this tool."""
+    return tool.removesuffix(FORMAT_1).removesuffix(" again").replace("sluice", "DPDK")
+
+
+def shuffled(tools: list[str], table: str) -> list[str]:
+    """Return the order of a round. Trials with a ratio to DPDK stay beside it, because the host's speed drifts."""
+    groups: dict[str, list[str]] = {}
+    for tool in random.sample(tools, len(tools)):
+        groups.setdefault(dpdk_beside(tool) if table == "sustained" else tool, []).append(tool)
+    return [tool for group in groups.values() for tool in group]
+
+
+def add_sustained_ratios(trials: dict[str, Trial]) -> None:
+    """Compare the trials of one round: each core with that of clean lines, and each whole sluice with DPDK."""
     valid = {name: trial for name, trial in trials.items() if trial["valid"]}
-    if clean := valid.get("sluice"):
-        for trial in valid.values():
-            trial["rate_ratio"] = clean["frames_per_second"] / trial["frames_per_second"]
+    for name, trial in valid.items():
+        if clean := valid.get("sluice"):
             trial["cost_ratio"] = trial["core_ns"] / clean["core_ns"]
+        if name.startswith("sluice") and (dpdk := valid.get(dpdk_beside(name))):
+            trial["dpdk_ratio"] = dpdk["process_ns"] / trial["process_ns"]
 
 
 @contextlib.contextmanager
@@ -168,8 +184,8 @@ class Session:
     def _rounds(self, table: str, rate: int | None, trials: dict[str, Callable[[], Trial]]) -> None:
         names = [name for name in trials if not self.args.tools or name in self.args.tools]
         for number in range(self.args.rounds):
-            found = {name: trials[name]() for name in random.sample(names, len(names))}
-            (add_ratios_to_clean if table == "sustained" else add_costs)(found)
+            found = {name: trials[name]() for name in shuffled(names, table)}
+            (add_sustained_ratios if table == "sustained" else add_costs)(found)
             for name, trial in found.items():
                 labels = {"table": table, "case": self.args.case, "rate": rate, "round": number, "tool": name}
                 say("trial", labels | trial)
@@ -179,11 +195,15 @@ class Session:
         return trial | {"command": " & ".join(" ".join(map(str, words)) for words in tool.commands())}
 
     def sustained(self) -> None:
-        """Measure the highest rate behind the stand-in card. A rate counts only if each message was stored."""
+        """Measure CPU times behind the stand-in card. A trial counts only if each message was stored."""
         rig = sustained.Sustained(self.wire, self.args.packets)
         loads = {f"sluice, {name}": load for name, load in sustained.LOADS.items()}
         loads |= dict.fromkeys(("sluice", "sluice again"), loads.pop("sluice, clean"))
         loads["sluice, zstd"] = sustained.Load(Case(zstd=1))
+        if capture.default_format(self.args.sluice) > 1:
+            for name in ("sluice", *(f"sluice, {feed}" for feed in sustained.BUSY_FEEDS)):
+                loads[name + FORMAT_1] = sustained.Load(replace(loads[name].case, store_format=1))
+
         measures: dict[str, Callable[[], dict[str, float]]] = {"floor": rig.floor}
         measures |= {name: functools.partial(rig.sluice, self.args.sluice, load) for name, load in loads.items()}
         if version := sustained.dpdk_version():

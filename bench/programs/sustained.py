@@ -21,7 +21,7 @@ def report(case: str, found: Figures) -> None:
     if case in HALF_RATE_LOADS:
         figures.append(rate)
     elif not found["lost_messages"]:
-        figures += [rate, ("core", "ns", found["core_ns"])]
+        figures += [rate, ("core", "ns", found["core_ns"]), ("process", "ns", found["process_ns"])]
         if LOADS[case].case.feed.fill:
             figures.append(("messages", "million/s", found["messages_per_second"] / 1e6))
     for name, unit, value in figures:

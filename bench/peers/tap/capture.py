@@ -181,6 +181,10 @@ class Process:
         """Return its file `status` in /proc."""
         return Path(f"/proc/{self.child.pid}/status").read_text()
 
+    def core_thread(self) -> int:
+        """Return the thread ID of the main core of sluice."""
+        return int(dict(self.threads("stat"))["sluice-main"].split()[0])
+
     def core_ns(self, core: str = "main") -> int:
         """Return the CPU time of a core of sluice. Other threads write its files.
 

@@ -29,8 +29,10 @@ enum {
     CLAIM_AHEAD = 8,
     // A paced card that lost its CPU makes up for at most this time. More would be a burst that nobody asked for.
     LATE_NS_MAX = 1000000,
-    // A full ring of 32,768 frames lasts for more than 2 ms. So the program never runs dry while the card sleeps.
-    SLEEP_US = 250,
+    // Every program gets backlogs of this size, which the smallest ring holds. A core needs at least 4 ms for one.
+    BACKLOG_FRAMES = 32768,
+    // The card sees the end of a backlog about this late. It must not spin, because sluice writes its files on this CPU.
+    SLEEP_US = 100,
     // Descriptors are given out from 0, and a capture opens only some dozens before its sockets.
     SOCKETS_MAX = 1024,
 };
@@ -38,16 +40,20 @@ enum {
 // `Request` of card.py.
 struct request {
     uint64_t offset, end;
-    // Frames a second. A frame without a free buffer is dropped. With 0, the card waits for that buffer.
+    // Frames a second. A frame without a free buffer is dropped. With 0, the card delivers backlogs, and drops nothing.
     uint64_t rate;
     // A side with any other number than that of a port is silent.
     uint64_t port_of_side[2];
     uint64_t writes_metadata, cpu;
+    // The ID of the thread that reads the rings.
+    uint64_t core_thread;
 };
 
 // `Reply` of card.py.
 struct reply {
     uint64_t delivered, dropped, elapsed_ns, cpu_ns;
+    // The CPU time of `core_thread` while a backlog waited for it.
+    uint64_t backlog_ns;
 };
 
 // `Metadata` of bpf/common: the XDP program of sluice writes it before each frame.
@@ -188,24 +194,54 @@ static bool receive_burst(struct request *request, struct reply *reply) {
     return true;
 }
 
+static void await_empty_rings(void) {
+    while (exchange() > 0) usleep(SLEEP_US);
+}
+
+static void deliver_paced(struct request *request, struct reply *reply) {
+    uint64_t due_ns = clock_ns(CLOCK_MONOTONIC);
+    while (request->offset < request->end) {
+        exchange();
+        uint64_t now_ns = spin_until(due_ns);
+        if (due_ns < now_ns - LATE_NS_MAX) due_ns = now_ns - LATE_NS_MAX;
+        due_ns += BURST_MAX * 1000000000ull / request->rate;
+        receive_burst(request, reply);
+    }
+    await_empty_rings();
+}
+
+// The C library gives this clock only for a pthread_t (make_thread_cpuclock in Linux, include/linux/posix-timers.h).
+static clockid_t cpu_clock_of(uint64_t thread) {
+    enum { SCHEDULER_TIME = 2, PER_THREAD = 4, FLAG_BITS = 3 };
+    return (clockid_t)(~thread << FLAG_BITS | PER_THREAD | SCHEDULER_TIME);
+}
+
+// Card and core take turns, so the card's own speed changes neither the core's batches nor its counted time.
+static void deliver_backlogs(struct request *request, struct reply *reply) {
+    clockid_t core_clock = cpu_clock_of(request->core_thread);
+    while (request->offset < request->end) {
+        exchange();
+        uint64_t goal = reply->delivered + BACKLOG_FRAMES;
+        while (request->offset < request->end && reply->delivered < goal) {
+            if (!receive_burst(request, reply)) break;
+        }
+
+        // The program sees none of these frames before the next exchange.
+        uint64_t before_ns = clock_ns(core_clock);
+        await_empty_rings();
+        reply->backlog_ns += clock_ns(core_clock) - before_ns;
+    }
+}
+
 static struct reply run(struct request request) {
     struct reply reply = {0};
     uint64_t began_ns = clock_ns(CLOCK_MONOTONIC);
     uint64_t cpu_before_ns = clock_ns(CLOCK_THREAD_CPUTIME_ID);
-    uint64_t due_ns = began_ns;
-    while (request.offset < request.end) {
-        exchange();
-        if (request.rate) {
-            uint64_t now_ns = spin_until(due_ns);
-            if (due_ns < now_ns - LATE_NS_MAX) due_ns = now_ns - LATE_NS_MAX;
-            due_ns += BURST_MAX * 1000000000ull / request.rate;
-        }
-        if (!receive_burst(&request, &reply)) {
-            exchange();
-            usleep(SLEEP_US);
-        }
+    if (request.rate) {
+        deliver_paced(&request, &reply);
+    } else {
+        deliver_backlogs(&request, &reply);
     }
-    while (exchange() > 0) usleep(SLEEP_US);
     reply.elapsed_ns = clock_ns(CLOCK_MONOTONIC) - began_ns;
     reply.cpu_ns = clock_ns(CLOCK_THREAD_CPUTIME_ID) - cpu_before_ns;
     return reply;

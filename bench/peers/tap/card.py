@@ -29,13 +29,13 @@ def words(*names: str) -> tuple[tuple[str, type[ctypes.c_uint64]], ...]:
 class Request(ctypes.Structure):
     """`struct request` of card.c."""
 
-    _fields_ = words("offset", "end", "rate", "port_of_a", "port_of_b", "writes_metadata", "cpu")
+    _fields_ = words("offset", "end", "rate", "port_of_a", "port_of_b", "writes_metadata", "cpu", "core_thread")
 
 
 class Reply(ctypes.Structure):
     """`struct reply` of card.c."""
 
-    _fields_ = words("delivered", "dropped", "elapsed_ns", "cpu_ns")
+    _fields_ = words("delivered", "dropped", "elapsed_ns", "cpu_ns", "backlog_ns")
 
 
 class Digest(ctypes.Structure):
@@ -92,19 +92,20 @@ class Card:
         self.control = control
         self.frames = frames
         self.is_sluice = is_sluice
+        self.core_thread = process.core_thread() if is_sluice else process.child.pid
 
     def receive(self, laps: range, ports: Ports, rate: float) -> Reply:
-        """Give these laps to the program, `rate` frames in a second or as fast as it takes them."""
+        """Give these laps to the program, `rate` frames in a second or in backlogs."""
         span = (lap * self.frames.lap_bytes for lap in (laps.start, laps.stop))
         try:
-            self.control.send(Request(*span, round(rate), *ports, self.is_sluice, SENDER_CPU))
+            self.control.send(Request(*span, round(rate), *ports, self.is_sluice, SENDER_CPU, self.core_thread))
             return Reply.from_buffer_copy(self.control.recv(ctypes.sizeof(Reply)))
         except (OSError, ValueError) as error:
             raise self.process.failure("has ended, or takes no frames") from error
 
 
 @contextlib.contextmanager
-def started(command: Sequence[str | Path], frames: Frames, is_sluice: bool, on_both_cpus: bool) -> Iterator[Card]:
+def started(command: Sequence[str | Path], frames: Frames, is_sluice: bool) -> Iterator[Card]:
     """Start a program with a card."""
     # Without the flag for this CPU, the compiler would claim a line only for reading.
     library = build("card", "-shared", "-fPIC", "-pthread", "-march=native")
@@ -114,7 +115,7 @@ def started(command: Sequence[str | Path], frames: Frames, is_sluice: bool, on_b
         listener.bind(str(CONTROL))
         listener.listen()
         listener.setblocking(False)
-        with capture.started(command, ready, on_both_cpus, variables) as process:
+        with capture.started(command, ready, on_both_cpus=is_sluice, variables=variables) as process:
             try:
                 control, _ = listener.accept()
             except BlockingIOError as error:

@@ -134,7 +134,7 @@ class Trials:
         with self._running(replace(case, interface=f"ring = {BURST_RING}"), 1 + BURSTS) as process:
             frames = self.wire.lap.frames
             capture.send_full_rings(self.wire, process, frames - self.wire.sent)
-            thread = Path(f"/proc/{process.child.pid}/task", dict(process.threads("stat"))["sluice-main"].split()[0])
+            thread = Path(f"/proc/{process.child.pid}/task/{process.core_thread()}")
             for _ in range(BURSTS):
                 with process.paused():
                     self.wire.send(frames)

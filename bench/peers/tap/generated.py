@@ -74,7 +74,7 @@ class Market(NamedTuple):
     """The messages of a busy feed. All types are equally frequent."""
 
     types: tuple[MessageType, ...]
-    # Packets of one side in a lap. The laps of a trial then take 190 to 280 MB.
+    # Packets of one side in a lap. The laps of a trial then take 95 to 140 MB.
     lap_packets: int
     # Returns the numbers that rise from lap to lap, for a channel with so many messages in a lap.
     fields: Callable[[int], list[Field]]
@@ -138,6 +138,16 @@ def borders(messages: int, fill: int, random: Random) -> Iterator[slice]:
         start = stop
 
 
+def with_faults(datagrams: list[Datagram], feed: Feed) -> list[Datagram]:
+    """Return the datagrams in the order of the wire, after the losses of side A and the delay of side B."""
+    side_a, side_b = (sorted(datagram for datagram in datagrams if datagram.side == side) for side in SIDES)
+    if feed.lacks_one_of:
+        del side_a[feed.lacks_one_of // 2 :: feed.lacks_one_of]
+
+    lag_ns = feed.lag * LAP_NS / len(side_b)
+    return sorted(side_a + [datagram._replace(arrival_ns=datagram.arrival_ns + lag_ns) for datagram in side_b])
+
+
 def busy_lap(feed: Feed) -> Lap:
     """Return a lap in which each message belongs to a random channel, and either side's datagram can be first."""
     market = MARKETS[feed.protocol]
@@ -160,7 +170,7 @@ def busy_lap(feed: Feed) -> Lap:
                 fields = Fields(DATA, 1 + group, SESSION, 1 + span.start, texts, began_ns + sent_ns, 0)
                 payload = VENUES[feed.protocol].payload(fields)
                 datagrams.append(Datagram(sent_ns + random.random(), side, group, payload))
-    datagrams.sort()
+    datagrams = with_faults(datagrams, feed)
 
     content = Packets(
         payloads=[datagram.payload for datagram in datagrams if datagram.side == 0],

@@ -1,4 +1,4 @@
-"""Trials that keep a core busy for millions of frames, behind the stand-in card: of sluice, DPDK and the floor."""
+"""Trials that keep a core busy with backlogs of frames, behind the stand-in card: of sluice, DPDK and the floor."""
 
 import functools
 import mmap
@@ -8,13 +8,16 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from . import capture, card, generated, tools, traffic
-from .capture import Case
+from .capture import RING_FRAMES, Case
 from .card import Card, Digest, Frames
 from .traffic import Feed
 from .wire import INTERFACES, ONE_PORT, PROGRAM_CPU, TWO_PORTS, Ports, Wire, build, run
 
-# 2.8 million frames of TOPS: 21 times what the rings of sluice hold, and 10 times what its blocks hold.
-LAPS = 24
+# 1.4 million frames of TOPS. Two starts of a program differ more than two laps, so many short trials are best.
+LAPS = 12
+# sluice allocates the pages of two segments before a trial, and then those of one for each full segment.
+# With small segments it pays during the trial for nearly all pages that it writes, like the other programs.
+SEGMENT_MIB = 8
 # One more lap comes first, and does not count. It is slow, because a new stream holds its messages for 20 ms.
 FIRST_LAP = range(1)
 FIRST_LAP_RATE = 500_000
@@ -25,7 +28,7 @@ DOWN_SECONDS = 3.5
 # The exit code of sluice here: it has received frames that its XDP program never counted.
 UNBALANCED = 5
 # More than the files of any trial.
-WARM_BYTES = 600 << 20
+WARM_BYTES = 350 << 20
 SIDE_A = 0
 SIDE_B = 1
 # Later versions have changed the arguments of the pcapng library.
@@ -44,8 +47,6 @@ class Load:
     case: Case = field(default_factory=Case)
     # Side B ends after the first lap. Side A then sends alone for so many seconds, before the trial begins.
     silent_seconds: float | None = None
-    # Without this, the threads that write the files share the core's CPU.
-    on_both_cpus: bool = True
 
 
 LATE = Feed(lag=2000, lacks_one_of=1000)
@@ -54,13 +55,16 @@ BUSY_FEEDS = {
     "opra": Feed("opra", groups=6, fill=7),
     "cboe": Feed("cboe-pitch", groups=8, fill=8, has_own_borders=True),
     "miax": Feed("miax-mach", groups=8, fill=3),
+    "opra_small": Feed("opra", groups=6, fill=2, packets_max=28_000),
+    "opra_late": replace(LATE, protocol="opra", groups=6, fill=7),
 }
 # These feeds fill the default blocks in about 15 ms, and the card can keep the writing thread off its CPU for longer.
 BUSY_STORE = "blocks_in_flight = 256"
-# The card waits for free buffers, so these run at the highest rate.
+# The late copy of a lost packet can be in the next backlog. The card's pause before it must not end the wait.
+LATE_HOLD_MS = 200
+# These get their frames in backlogs.
 LOADS = {
     "clean": Load(),
-    "one_cpu": Load(on_both_cpus=False),
     "late": Load(Case(LATE)),
     "lossy": Load(Case(Feed(lag=200, lacks_one_of=50))),
     "channels": Load(Case(replace(LATE, groups=48))),
@@ -107,7 +111,7 @@ class Sustained:
         @functools.cache
         def frames_of(feed: Feed) -> Frames:
             lap_of = generated.busy_lap if feed.fill else traffic.lap_of
-            return Frames(wire, lap_of(replace(feed, packets_max=packets)), self.laps.stop)
+            return Frames(wire, lap_of(replace(feed, packets_max=packets or feed.packets_max)), self.laps.stop)
 
         self.frames_of = frames_of
 
@@ -116,24 +120,28 @@ class Sustained:
         # A virtual machine returns free pages to its host. Writing a file to such pages would stall like a slow disk.
         mmap.mmap(-1, WARM_BYTES, mmap.MAP_SHARED | mmap.MAP_POPULATE).close()
         process = own.process
-        core_before_ns = process.core_ns()
-        process_before_ns = process.cpu_ns()
+        before_ns = process.cpu_ns()
         reply = own.receive(laps, ports, rate)
-        process_ns = process.cpu_ns() - process_before_ns - reply.cpu_ns
-        core_ns = process.core_ns() - core_before_ns if own.is_sluice else process_ns
+        if own.is_sluice:
+            # Other threads still write files when the rings are empty.
+            process.settle()
+            process_ns = process.cpu_ns() - before_ns - reply.cpu_ns
+        else:
+            # One thread receives and writes. Between two backlogs it only polls, which must not count as work.
+            process_ns = reply.backlog_ns
         if (code := process.stop()) != (UNBALANCED if own.is_sluice else 0):
             raise process.failure(f"ended with exit code {code}")
+
         frames = reply.delivered + reply.dropped
-        program_cpu_ns = core_ns if len(process.cpus) > 1 else process_ns
+        if rate:
+            return {"frames_per_second": 1e9 * frames / reply.elapsed_ns}
         return {
-            "frames_per_second": 1e9 * frames / reply.elapsed_ns,
+            "frames_per_second": 1e9 * frames / reply.backlog_ns,
             # Each message counts once, although both sides carry it.
-            "messages_per_second": 1e9 * len(laps) * own.frames.lap_messages / reply.elapsed_ns,
+            "messages_per_second": 1e9 * len(laps) * own.frames.lap_messages / reply.backlog_ns,
             "frame_bytes": own.frames.frame_bytes,
-            "core_ns": core_ns / frames,
+            "core_ns": reply.backlog_ns / frames,
             "process_ns": process_ns / frames,
-            "program_cpu_percent": 100 * program_cpu_ns / reply.elapsed_ns,
-            "card_cpu_percent": 100 * (reply.cpu_ns + process_ns - program_cpu_ns) / reply.elapsed_ns,
         }
 
     def sluice(self, program: Path, load: Load, rate: float = 0) -> Figures:
@@ -142,9 +150,17 @@ class Sustained:
         has_both_sides = load.silent_seconds is None
         ports = TWO_PORTS if has_both_sides else (0, card.SILENT)
         laps = self.laps
-        with card.started(capture.sluice_command(program, load.case), frames, True, load.on_both_cpus) as own:
+
+        case = load.case
+        if not rate:
+            # The card cannot wake a core that parks. The rings have the size of DPDK's.
+            case = replace(case, core='idle = "nap"', interface=f"ring = {RING_FRAMES}", segment_mib=SEGMENT_MIB)
+            if case.feed.lag and has_both_sides:
+                case = replace(case, feed_keys=f'hold = "{LATE_HOLD_MS}ms"')
+
+        with card.started(capture.sluice_command(program, case), frames, is_sluice=True) as own:
             own.receive(FIRST_LAP, TWO_PORTS, BUSY_FIRST_LAP_RATE if load.case.feed.fill else FIRST_LAP_RATE)
-            time.sleep(capture.START_SECONDS)
+            time.sleep(LATE_HOLD_MS / 1000 if case.feed.lag else capture.START_SECONDS)
             if load.silent_seconds:
                 own.receive(laps[:1], ports, frames.lap_packets / load.silent_seconds)
                 laps = laps[1:]
@@ -154,11 +170,12 @@ class Sustained:
         frames.add_to(sent, self.laps, SIDE_B if has_both_sides else SIDE_A)
         export = capture.FOLDER / "export.pcap"
         run(program, "store", "export", capture.STORE, "--partial", "--out", export)
-        return found | {"lost_messages": lost_messages(sent, export)}
+        store_format = case.store_format or capture.default_format(program)
+        return found | {"lost_messages": lost_messages(sent, export), "store_format": store_format}
 
     def _peer(self, command: list[str | Path], file: Path, ports: Ports, feed: Feed) -> Figures:
         frames = self.frames_of(feed)
-        with card.started(command, frames, is_sluice=False, on_both_cpus=False) as own:
+        with card.started(command, frames, is_sluice=False) as own:
             own.receive(FIRST_LAP, ports, 0)
             found = self._measure(own, self.laps, ports, 0)
         sent = Digest(frames.protocol)

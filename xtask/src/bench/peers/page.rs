@@ -122,19 +122,18 @@ const COST: (&str, &str) = ("receive cost, ns", "receive_ns");
 const COST_RATIO: (&str, &str) = ("cost ÷ tcpdump's", "cost_ratio");
 
 fn sustained(cells: &[&Cell], controls: &[&Control]) -> String {
-    let text = "## Capture at a sustained rate\n\nA stand-in card gives each program frames as fast as it takes them: \
+    let text = "## Capture at a sustained rate\n\nA stand-in card gives each program backlogs of frames: \
         those of IEX TOPS, unless the row names another feed. \
         [Benchmarks](../docs/benchmarks.md#the-sustained-rate-of-a-core) has the method, and [the list of cases](README.md#the-stand-in-card) \
-        explains their names. Times are for one frame. Ratios are those within a round. A trial that has lost a message is not valid.";
+        explains their names. Times are for one frame, and rates for a second of the core's time. \
+        Ratios are those within a round. A trial that has lost a message is not valid.";
     let columns = [
         SENT,
         ("million messages/s", "messages_per_second"),
-        ("rate of \"sluice\" ÷ this", "rate_ratio"),
         PROCESS,
         CORE,
         ("core ÷ that of \"sluice\"", "cost_ratio"),
-        ("core's CPU, % busy", "program_cpu_percent"),
-        ("card's CPU, % busy", "card_cpu_percent"),
+        ("DPDK's process ÷ this", "dpdk_ratio"),
     ];
     by_tool(text, cells, &columns) + &control_lines(controls, |_| "rate".into())
 }

@@ -32,7 +32,8 @@ impl<'a> Table<'a> {
         page::newest(records, name).map(|record| Table { record, cells: record.table(name) })
     }
 
-    fn values(&self, tool: &str, figure: &str) -> Option<[f64; 3]> {
+    /// The median, the lowest and the highest value.
+    pub fn values(&self, tool: &str, figure: &str) -> Option<[f64; 3]> {
         self.cells.iter().find(|cell| cell.tool == tool)?.figures.get(figure).copied()
     }
 

@@ -1,96 +1,108 @@
 //! The figures from behind the stand-in card: the README's table, the cases of docs/benchmarks.md, and a constant of `--explain`.
 
-use super::feeds::{FEEDS, Feed, TABLE};
-use super::page::{Record, rows, wrapped};
+use super::feeds::{FEEDS, FORMAT_1, MESSAGE_RATE, TABLE};
+use super::page::{Record, grouped, rows, wrapped};
 use super::summary::{RATE, Table};
 
 const LATE: &str = "sluice, late";
+const DPDK_HEAD: &str = "DPDK's pcapng capture";
 
 /// The tool of a cell, and its words in a table.
 type Row = (&'static str, &'static str);
 
+/// These are compared with DPDK too, but the costs of `--explain` are not fitted to them.
+const MORE_FEEDS: &[Row] = &[("sluice, opra_small", "OPRA, small packets"), ("sluice, opra_late", "OPRA, late line")];
+
 const CASES: &[Row] = &[
     ("sluice", "clean lines"),
-    ("sluice, one_cpu", "clean lines, and the core's CPU also writes the files"),
-    ("sluice, zstd", "clean lines, with `zstd = 1` on the card's CPU"),
-    (LATE, "*late line:* A lacks one packet in 1,000, and B is 2,000 packets late"),
-    ("sluice, lossy", "A lacks 2 %, and B is 200 packets late"),
-    ("sluice, channels", "late line, 48 channels"),
+    ("sluice, zstd", "clean lines, with `zstd = 1`"),
     ("sluice, publish", "clean lines, with `publish`"),
-    ("sluice, late_publish", "late line, with `publish`"),
+    (LATE, "late line"),
+    ("sluice, channels", "late line, 48 channels"),
+    ("sluice, lossy", "A lacks 2 %, and B is 200 packets late"),
     ("sluice, dead", "B is down, and A lacks one packet in 1,000"),
-    ("sluice, dying", "B is silent but does not count as down yet, and A lacks one packet in 1,000"),
-    ("floor", "the floor, clean lines"),
-    ("DPDK", "DPDK, clean lines"),
+    ("sluice, dying", "the same, in the 3 s until B counts as down"),
 ];
 
-fn millions(table: &Table<'_>, tool: &str) -> Option<String> {
-    Some(format!("{:.1} million", table.median(tool, RATE)? / 1e6))
+/// The tool and the name of each feed that DPDK gets too.
+fn compared() -> impl Iterator<Item = (String, &'static str)> {
+    let more = MORE_FEEDS.iter().map(|&(tool, name)| (tool.to_string(), name));
+    FEEDS.into_iter().map(|feed| (feed.tool("sluice"), feed.name)).chain(more)
 }
 
-/// The frames and the messages a second, and the ratio to DPDK with the same feed.
-fn rates(table: &Table<'_>, feed: &Feed, tool: &str) -> Option<Vec<String>> {
-    let rate = table.median(tool, RATE)?;
-    let messages = format!("{:.1} million", feed.message_rate(table, tool)? / 1e6);
-    let ratio = table.median(&feed.tool("DPDK"), RATE).map_or("–".into(), |dpdk| format!("{:.1} ×", rate / dpdk));
-    Some(vec![millions(table, tool)?, messages, ratio])
+fn millions(table: &Table<'_>, tool: &str, figure: &str) -> String {
+    table.median(tool, figure).map_or("–".into(), |rate| format!("{:.1} million", rate / 1e6))
+}
+
+fn time(table: &Table<'_>, tool: &str, figure: &str) -> String {
+    table.median(tool, figure).map_or("–".into(), |ns| format!("{} ns", grouped(ns.round() as u64)))
+}
+
+fn dpdk_time(table: &Table<'_>, tool: &str) -> String {
+    time(table, &tool.replace("sluice", "DPDK"), "process_ns")
+}
+
+/// The CPU time of DPDK's capture ÷ that of sluice, with the range of the rounds.
+fn dpdk_ratio(table: &Table<'_>, tool: &str) -> String {
+    let Some([median, lowest, highest]) = table.values(tool, "dpdk_ratio") else { return "–".into() };
+    format!("{median:.1} ({lowest:.1} to {highest:.1})")
+}
+
+fn store_format(table: &Table<'_>) -> f64 {
+    table.median("sluice", "store_format").unwrap_or(1.0)
 }
 
 pub fn readme(records: &[Record]) -> String {
     let Some(table) = Table::newest(records, TABLE) else { return String::new() };
-    let line = |feed: &Feed| Some([vec![feed.name.into()], rates(&table, feed, &feed.tool("sluice"))?].concat());
-    let heads = ["one core, without loss", "frames a second, lines A + B", "merged messages a second", "÷ DPDK"];
+    let heads = ["feed", "merged messages a second on one core", "sluice", DPDK_HEAD, "DPDK ÷ sluice (range)"];
+    let lines = compared().map(|(tool, name)| {
+        vec![
+            name.to_string(),
+            millions(&table, &tool, MESSAGE_RATE),
+            time(&table, &tool, "process_ns"),
+            dpdk_time(&table, &tool),
+            dpdk_ratio(&table, &tool),
+        ]
+    });
 
     let cpu = table.record.word("cpu").split(',').next().unwrap_or_default();
     let method = format!(
-        "In a virtual machine ({cpu}), a second CPU stands in for the card and its driver, and writes sluice's files to \
-        memory, while DPDK's capture writes both lines on its own CPU."
+        "The times are each whole program's CPU time for a frame, including its writes to files in memory. sluice merges \
+        lines A and B into store format {}, while DPDK's capture writes both unchecked. The rate counts only the core's \
+        time in a burst. In this virtual machine ({cpu}), a thread stands in for the card and its driver.",
+        store_format(&table)
     );
-    format!("\n{}{}\n\n", rows(&heads, FEEDS.iter().filter_map(line)), wrapped(&method))
+    format!("\n{}{}\n\n", rows(&heads, lines), wrapped(&method))
 }
 
-/// Each feed with sluice, with `publish` and with DPDK, for docs/benchmarks.md.
+/// Each feed in both store formats and with DPDK, for docs/benchmarks.md.
 pub fn feeds(records: &[Record]) -> String {
     let Some(table) = Table::newest(records, TABLE) else { return String::new() };
-    let line = |feed: &Feed, tool: &str, program: &str| {
-        let time = |figure| Some(format!("{:.0} ns", table.median(tool, figure)?));
-        let [busier, _] = loads(&table, tool)?;
-        let costs = vec![time("core_ns")?, time("process_ns")?, format!("{}: {:.0} %", busier.cpu, busier.percent)];
-        Some([vec![feed.name.into(), program.into()], rates(&table, feed, tool)?, costs].concat())
-    };
-
-    let mut lines = Vec::new();
-    for feed in &FEEDS {
-        lines.extend(line(feed, &feed.tool("sluice"), "sluice"));
-        lines.extend(line(feed, &feed.publishing_tool(), "sluice with `publish`"));
-        lines.extend(line(feed, &feed.tool("DPDK"), "DPDK"));
-    }
-
-    let heads = [
-        "feed",
-        "program",
-        "frames a second",
-        "messages a second",
-        "÷ DPDK",
-        "the core's time for a frame",
-        "with writing the files",
-        "the busier CPU",
-    ];
-    format!("\n{}{}\n\n", rows(&heads, lines.into_iter()), table.origin())
+    let sluice = format!("sluice, format {}", store_format(&table));
+    let heads =
+        ["feed", "sluice's core", sluice.as_str(), DPDK_HEAD, "DPDK ÷ sluice (range)", "the same with format 1"];
+    let lines = compared().map(|(tool, name)| {
+        vec![
+            name.to_string(),
+            time(&table, &tool, "core_ns"),
+            time(&table, &tool, "process_ns"),
+            dpdk_time(&table, &tool),
+            dpdk_ratio(&table, &tool),
+            dpdk_ratio(&table, &format!("{tool}{FORMAT_1}")),
+        ]
+    });
+    format!("\n{}{}\n\n", rows(&heads, lines), table.origin())
 }
 
 /// The cases of IEX TOPS, for docs/benchmarks.md.
 pub fn cases(records: &[Record]) -> String {
     let Some(table) = Table::newest(records, TABLE) else { return String::new() };
     let line = |&(tool, words): &Row| {
-        let median = |figure| table.median(tool, figure);
-        let time = format!("{:.0} ns ({:.2} ×)", median("core_ns")?, median("cost_ratio")?);
-        let [busier, other] = loads(&table, tool)?;
-        let limit = format!("{}: {:.0} % busy, {} {:.0} %", busier.cpu, busier.percent, other.cpu, other.percent);
-        Some(vec![words.into(), millions(&table, tool)?, time, limit])
+        let core = format!("{} ({:.2} ×)", time(&table, tool, "core_ns"), table.median(tool, "cost_ratio")?);
+        Some(vec![words.to_string(), millions(&table, tool, RATE), core])
     };
-    let heads = ["case", "frames a second", "the core's time for a frame", "the CPU that was the limit"];
-    format!("\n{}{}\n\n", rows(&heads, CASES.iter().filter_map(line)), table.origin())
+    let heads = ["case", "frames a second", "the core's time for a frame"];
+    format!("\n{}", rows(&heads, CASES.iter().filter_map(line)))
 }
 
 /// The end of the file with the costs of `--explain`.
@@ -103,18 +115,6 @@ pub fn constant(records: &[Record]) -> Result<String, String> {
     ))
 }
 
-struct Load {
-    cpu: &'static str,
-    percent: f64,
-}
-
-/// The loads of both CPUs. The busier one comes first, because it limits the rate.
-fn loads(table: &Table<'_>, tool: &str) -> Option<[Load; 2]> {
-    let core = Load { cpu: "the core's", percent: table.median(tool, "program_cpu_percent")? };
-    let card = Load { cpu: "the card's", percent: table.median(tool, "card_cpu_percent")? };
-    Some(if core.percent >= card.percent { [core, card] } else { [card, core] })
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -122,29 +122,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rate_has_its_ratio_to_dpdk_and_the_cpu_that_limits_it() {
-        let cell = |tool: &str, rate: f64, card_percent: f64| {
-            let figures = json!({RATE: ([rate; 3]), "core_ns": ([100; 3]), "process_ns": ([140; 3]), "cost_ratio": ([1; 3]),
-                                 "program_cpu_percent": ([90; 3]), "card_cpu_percent": ([card_percent; 3])});
+    fn a_feed_has_the_times_of_both_whole_programs_and_the_range_of_their_ratio() {
+        let cell = |tool: &str, process_ns: f64, ratio: [f64; 3]| {
+            let figures = json!({RATE: ([1e7; 3]), MESSAGE_RATE: ([9e6; 3]), "core_ns": ([100; 3]), "cost_ratio": ([1; 3]),
+                                 "process_ns": ([process_ns; 3]), "dpdk_ratio": ratio, "store_format": ([2; 3])});
             json!({"table": TABLE, "case": "tops", "tool": tool, "command": "", "trials": 1, "valid": 1, "figures": figures})
         };
         let cells = [
-            cell("sluice", 7e6, 99.0),
-            cell("DPDK", 2e6, 20.0),
-            cell("sluice, opra", 2e6, 50.0),
-            cell("DPDK, opra", 1e6, 20.0),
+            cell("sluice", 140.0, [1.0; 3]),
+            cell("sluice, opra_late", 600.0, [2.0, 1.5, 2.4]),
+            cell("sluice, opra_late, format 1", 1_500.0, [0.8, 0.7, 1.1]),
+            cell("DPDK, opra_late", 1_200.0, [1.0; 3]),
         ];
         let facts = json!({"cells": cells, "controls": []});
         let records = [Record::of(facts, "a.json".into()).expect("a record")];
         let text = readme(&records) + &feeds(&records) + &cases(&records);
         for part in [
-            "| IEX TOPS | 7.0 million | 6.1 million | 3.5 × |\n| OPRA | 2.0 million | 7.0 million | 2.0 × |\n\n",
-            "| OPRA | sluice | 2.0 million | 7.0 million | 2.0 × | 100 ns | 140 ns | the core's: 90 % |",
-            "| clean lines | 7.0 million | 100 ns (1.00 ×) | the card's: 99 % busy, the core's 90 % |",
-            "| 2.0 million | 100 ns (1.00 ×) | the core's: 90 % busy, the card's 20 % |",
+            "| sluice, format 2 | DPDK's pcapng capture |",
+            "| OPRA, late line | 9.0 million | 600 ns | 1,200 ns | 2.0 (1.5 to 2.4) |",
+            "| OPRA, late line | 100 ns | 600 ns | 1,200 ns | 2.0 (1.5 to 2.4) | 0.8 (0.7 to 1.1) |",
+            "| MIAX | – | – | – | – |",
+            "| clean lines | 10.0 million | 100 ns (1.00 ×) |",
         ] {
             assert!(text.contains(part), "{part:?} is not in {text}");
         }
-        assert!(!text.contains("the floor"), "{text}");
+        assert!(!text.contains("48 channels"), "{text}");
     }
 }
