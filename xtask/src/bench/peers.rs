@@ -339,7 +339,7 @@ fn rendered() -> Result<Vec<(&'static str, String)>, String> {
     let comparisons = records(costs::RECORD_MARK, costs::Record::of)?;
     let costs = costs::Costs::newest(&comparisons)?;
     let constants = costs.constants() + &sustained::constant(&peers)?;
-    let mut files = vec![("bench/peers.md", page::page(&peers)), (costs::CONSTANTS, constants)];
+    let mut files = vec![(costs::CONSTANTS, constants)];
     files.push((feeds::CONSTANTS, feeds::constants(&peers)?));
     files.extend(summary::chart(&peers).map(|chart| (summary::CHART, chart)));
     let pages = [
@@ -348,7 +348,7 @@ fn rendered() -> Result<Vec<(&'static str, String)>, String> {
             "docs/benchmarks.md",
             vec![sustained::feeds(&peers), sustained::cases(&peers), summary::costs(&peers), summary::delays(&peers)],
         ),
-        ("bench/figures.md", vec![costs.page()]),
+        ("bench/peers.md", vec![format!("\n{}\n", page::page(&peers)), costs.page()]),
     ];
     for (name, parts) in pages {
         let text = summary::inserted(&shell::read(&shell::root().join(name))?, &parts);

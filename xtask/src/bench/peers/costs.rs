@@ -1,4 +1,4 @@
-//! The costs of one sluice: tables for bench/figures.md, and the constants of `--explain`.
+//! The costs of one sluice: tables for bench/peers.md, and the constants of `--explain`.
 //!
 //! They come from the side NEW of `bench ab`. All figures of a table are from one record, so they can be compared.
 

@@ -9,14 +9,13 @@ use crate::shell;
 pub const FOLDER: &str = "usr/share/doc/sluice";
 
 /// Files outside of docs/ that documents link to.
-const PAGES: [&str; 12] = [
+const PAGES: [&str; 11] = [
     "README.md",
     "CHANGELOG.md",
     "deploy/README.md",
     "deploy/Containerfile",
     "deploy/kubernetes/ledger-relay.yaml",
     "bench/README.md",
-    "bench/figures.md",
     "bench/ledger-two-hosts.md",
     "bench/peers.md",
     "bench/nic/README.md",
