@@ -2,7 +2,7 @@
 
     python3 bench/programs/book.py PROGRAM DAYFILE [--runs N]
 
-`itch2parquet` must be in the PATH: `pip install itch-book`. Both programs write Parquet, and must write as many rows.
+`itch2parquet` must be in the PATH: `pip install 'itch-book[cli]'`. Both programs write Parquet, and must write as many rows.
 """
 
 import argparse
