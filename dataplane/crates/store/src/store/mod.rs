@@ -93,7 +93,6 @@ pub use segments::scan;
 pub use segments::segment::{LazyIndex, LoadedIndex, Segment};
 pub use segments::summary::{ClassTotals, SegmentSummary, StreamTotals};
 use streams::keys::RAW_PREFIX;
-#[cfg(any(feature = "capture", feature = "ring"))]
 #[doc(hidden)]
 pub use streams::keys::RING_PREFIX;
 #[doc(hidden)]

@@ -110,7 +110,6 @@ pub fn is_unplaced(key: &str) -> bool {
 }
 
 /// The prefix of the keys of records of a ring that is not of a feed. Their kind is [`Raw`](crate::store::RecordKind::Raw).
-#[cfg(any(feature = "capture", feature = "ring"))]
 pub const RING_PREFIX: &str = "ring/";
 
 /// The key of a side's raw frames: `raw/FEED/A`.
