@@ -151,7 +151,7 @@ fn add_missing(args: &Args, source: &str, question: &Question) -> Outcome {
     // A wrong store or question must fail before the source is read.
     coverage::answer(&args.path, question).map_err(failure)?;
     if Kind::of(Path::new(source)) == Some(Kind::DayFile) {
-        return import_day(Path::new(source), &args.path, 0, false);
+        return import_day(Path::new(source), &args.path, 0, None, false);
     }
 
     let mut stored = 0;

@@ -23,6 +23,7 @@ use crate::units::{CaptureClock, Side, StreamId};
 use crate::wire::framing::envelope::Envelope;
 use crate::wire::framing::marks::Marks;
 use crate::wire::framing::segment::{Segment, SessionKey};
+use crate::wire::tri::Format;
 use crate::wire::tri::fill::loan::Loan;
 
 /// Smallest segment of a stored result.
@@ -95,6 +96,7 @@ impl LastPacket {
 pub fn open_output(
     path: Option<&Path>,
     zstd: i32,
+    format: Option<Format>,
     input_bytes: Option<u64>,
     mornings: Mornings,
 ) -> Result<Output, StoreError> {
@@ -108,7 +110,7 @@ pub fn open_output(
     if let Some(bytes) = input_bytes {
         settings.segment_bytes = settings.segment_bytes.min(bytes.saturating_mul(4).max(SEGMENT_BYTES_MIN));
     }
-    let opened = path.map(|path| Target::open_for(path, settings, mornings)).transpose()?;
+    let opened = path.map(|path| Target::open_for(path, settings, format, mornings)).transpose()?;
     let parts = |Opened { target, writer, stored_runs, importer }| (Some(target), Some(writer), stored_runs, importer);
     let (target, store, stored_runs, importer) = opened.map(parts).unwrap_or_default();
     Ok(Output {

@@ -12,6 +12,7 @@ use crate::ledger::plan::{POOL_BYTES, POOL_READY_BYTES};
 #[cfg(feature = "appliance")]
 use crate::ledger::rpc_connections_bytes;
 use crate::ring::feed::publish_worker::LinkSize;
+use crate::store::Packer;
 use crate::sys::xdp::frame::FrameToken;
 
 /// A record of a published feed: its descriptor, its metadata, its sequence word (docs/formats/ring.md).
@@ -91,6 +92,9 @@ pub fn memory(config: &Config, links: &Links) -> Vec<Memory> {
         row(name.clone(), "copies for the compressor", compressor::copies_bytes(config, store), Kind::Reserved);
         let context = compressor::context_bytes(store.zstd, store.block.0);
         row(name.clone(), "zstd context", context, Kind::AtMost);
+        if let buffers @ 1.. = Packer::buffers(store.segment_format()) * compressor::threads_max(config, store) as u64 {
+            row(name.clone(), "columns for the compressor", store.block.0.saturating_mul(buffers), Kind::AtMost);
+        }
         if let further @ 1.. = compressor::threads_max(config, store) as u64 - 1 {
             row(
                 name,

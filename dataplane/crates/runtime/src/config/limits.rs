@@ -198,6 +198,7 @@ pub const LIMITS: &[Limit] = &[
     count("store", "blocks_in_flight", 4, 4_096, ""),
     at_least("store", "flush", NS, ""),
     at_least("store", "fsync_interval", NS, ""),
+    count("store", "format", 1, 2, ""),
     // Above 19 a level of zstd takes hundreds of MiB.
     count("store", "zstd", 0, 19, ""),
     rule("store", "retain", "0B, or at least two segments"),

@@ -61,6 +61,8 @@ pub use old_paths::*;
 pub use parts::has_parts;
 #[doc(hidden)]
 pub use parts::list as parts_of;
+#[doc(hidden)]
+pub use parts::newest_format;
 #[doc(inline)]
 pub use read::answer::{Answer, Selection};
 #[doc(hidden)]
@@ -86,6 +88,8 @@ pub use read::verify::{Verified, verify, verify_while};
 #[cfg(all(feature = "capture", feature = "ring"))]
 #[doc(hidden)]
 pub use read::whole_store::WholeStore;
+#[doc(hidden)]
+pub use segments::codec::Packer;
 pub use segments::copies::SegmentCopy;
 pub use segments::known_runs::{KnownRuns, known_runs};
 pub use segments::missing::MissingSegments;

@@ -23,6 +23,7 @@ use crate::offline::protocol::{self, Transport};
 use crate::offline::{arbitrate, day_file};
 use crate::units::counted;
 use crate::values;
+use crate::wire::tri::Format;
 
 /// The most fingerprints, as in a configuration: 2.3 GB.
 const FINGERPRINTS_MAX: i64 = 1 << 28;
@@ -59,6 +60,11 @@ pub struct Args {
     /// Compress the store with this zstd level, 1 to 19; 0: no compression.
     #[arg(long, value_name = "LEVEL", default_value_t = 0, requires = "out", value_parser = clap::value_parser!(i32).range(0..=19))]
     pub(crate) zstd: i32,
+    /// The format of the new segments: 1 or 2. Format 2 is smaller, but releases before 0.7.0 cannot read it.
+    ///
+    /// Without this flag, a store keeps the format of its newest segment, and a new one gets 1. A running capture writes its own `format`.
+    #[arg(long, value_name = "FORMAT", requires = "out", value_parser = store_format)]
+    pub(crate) store_format: Option<Format>,
     /// Most messages between the next message and the last one that waits for it. It must cover the delay between the sides.
     #[arg(long, default_value_t = WINDOW_MESSAGES_DEFAULT,
           value_parser = clap::value_parser!(u32).range(1..=i64::from(WINDOW_MESSAGES_MAX)))]
@@ -96,6 +102,10 @@ pub struct Args {
     pub(crate) named: NamedGroups,
 }
 
+fn store_format(text: &str) -> Result<Format, &'static str> {
+    text.parse().ok().and_then(Format::from_version).ok_or("the formats are 1 and 2")
+}
+
 impl Args {
     /// The paths of each side. Side B has none if A has both sides.
     fn paths(&self) -> [Vec<String>; 2] {
@@ -122,6 +132,7 @@ impl Args {
             named: self.named.checked()?,
             out: self.out.clone(),
             zstd: self.zstd,
+            format: self.store_format,
             takes_one_side: false,
             keeps_gap_times: self.csv,
             keeps_whole_streams: self.json,
@@ -139,7 +150,7 @@ pub fn run(args: Args) -> Outcome {
     let out = args.out.as_deref();
     out.iter().try_for_each(|out| arbitrate::check_target(out, "--out"))?;
     if let Some((file, out)) = args.day_file().zip(out) {
-        return import_day(&file, out, args.zstd, args.json);
+        return import_day(&file, out, args.zstd, args.store_format, args.json);
     }
 
     let settings = args.settings()?;
@@ -170,8 +181,8 @@ pub fn run(args: Args) -> Outcome {
 }
 
 /// `sluice feed arbitrate DAYFILE --out STORE`.
-pub(crate) fn import_day(path: &Path, out: &Path, zstd: i32, json: bool) -> Outcome {
-    let day_file::Stored { read, appended, exit } = day_file::store(path, out, zstd)?;
+pub(crate) fn import_day(path: &Path, out: &Path, zstd: i32, format: Option<Format>, json: bool) -> Outcome {
+    let day_file::Stored { read, appended, exit } = day_file::store(path, out, zstd, format)?;
     if read > appended {
         eprintln!("sluice: the store already had {}", counted(read - appended, "message"));
     }

@@ -46,7 +46,7 @@ impl Batch {
         mornings: Mornings,
         counts: &mut Counts,
     ) -> Result<Batch, MergeError> {
-        let mut output = open_output(Some(store), 0, Some(planned_bytes), mornings).map_err(MergeError::Store)?;
+        let mut output = open_output(Some(store), 0, None, Some(planned_bytes), mornings).map_err(MergeError::Store)?;
         output.importer.iter_mut().for_each(|importer| importer.swap_counts(counts));
         let free_streams = (0..STREAMS_MAX_FILES as u32).rev().map(StreamId).collect();
         Ok(Batch {

@@ -55,7 +55,7 @@ fn recovery_deletes_only_files_without_records() {
         bytes
     };
     // A flipped bit in the segment header; a header of a later version; a header that never reached the disk.
-    let changes: [Change<'_>; 3] = [&|bytes| bytes[70] ^= 1, &|bytes| bytes[24] = 2, &|bytes| bytes[..4096].fill(0)];
+    let changes: [Change<'_>; 3] = [&|bytes| bytes[70] ^= 1, &|bytes| bytes[24] = 3, &|bytes| bytes[..4096].fill(0)];
     for (place, change) in changes.iter().enumerate() {
         let bytes = write(*change);
         let error = recover(&path).expect_err("it cannot be read");
@@ -65,7 +65,7 @@ fn recovery_deletes_only_files_without_records() {
     // A later version is not judged by what follows it.
     fs::write(&path, {
         let mut bytes = whole[..4096].to_vec();
-        bytes[24] = 2;
+        bytes[24] = 3;
         bytes
     })
     .unwrap();

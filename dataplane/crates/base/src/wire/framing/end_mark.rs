@@ -63,9 +63,7 @@ impl Segment<'_> {
         // The bytes before the type are the message's length.
         match self.session.protocol {
             Protocol::IexTp => self.block.last_chunk::<12>().is_some_and(|last| last.starts_with(b"\x0a\0SC")),
-            Protocol::MoldUdp64 => {
-                self.block.last_chunk::<14>().is_some_and(|last| last[13] == b'C' && last.starts_with(b"\0\x0cS"))
-            }
+            Protocol::MoldUdp64 => may_end_mold_session(self.block),
             Protocol::Described(plan) => {
                 plan.get().end_message.as_ref().is_some_and(|end| end.is_last_of(self.block, self.count))
             }
@@ -79,4 +77,10 @@ impl Segment<'_> {
         matches!(self.session.protocol, Protocol::Described(_))
             || self.messages().last().is_some_and(|message| self.session.is_end_event(message))
     }
+}
+
+/// As [`Segment::may_have_end_message`], for the messages of a MoldUDP64 packet.
+#[inline(always)]
+pub(super) fn may_end_mold_session(block: &[u8]) -> bool {
+    block.last_chunk::<14>().is_some_and(|last| last[13] == b'C' && last.starts_with(b"\0\x0cS"))
 }

@@ -8,8 +8,8 @@ use super::index::RangeEntry;
 use super::index::{BlockIndex, encode_stream, stream_entry};
 use super::record::RangeClass;
 use super::{
-    BLOCK_BYTES_MAX, BLOCK_STREAMS_MAX, BlockError, BlockHeader, BlockKind, CHUNK_BYTES, Codec, Get, HEADER_BYTES, Put,
-    SECTOR_BYTES, STREAM_ENTRY_BYTES, StampSource, VERSION, pad,
+    BLOCK_BYTES_MAX, BLOCK_STREAMS_MAX, BlockError, BlockHeader, BlockKind, CHUNK_BYTES, Codec, Format, Get,
+    HEADER_BYTES, Put, SECTOR_BYTES, STREAM_ENTRY_BYTES, StampSource, pad,
 };
 
 /// First bytes of the trailer of a sealed segment.
@@ -39,6 +39,12 @@ pub struct SegmentInfo {
 impl SegmentInfo {
     /// The segment's first [`SECTOR_BYTES`] bytes.
     pub fn encode(&self) -> [u8; SECTOR_BYTES] {
+        self.encode_as(Format::V1)
+    }
+
+    /// As [`SegmentInfo::encode`], for a segment of any format.
+    #[doc(hidden)]
+    pub fn encode_as(&self, format: Format) -> [u8; SECTOR_BYTES] {
         let mut out = [0; SECTOR_BYTES];
         let mut put = Put { bytes: &mut out[HEADER_BYTES..HEADER_BYTES + SEGMENT_BODY_BYTES], at: 0 };
         put.u64(self.created_ns as u64);
@@ -48,7 +54,7 @@ impl SegmentInfo {
         put.bytes(&version[..version.len().min(32)]);
         let mut header = plain_header(BlockKind::Segment, self.uuid, self.number, 0, SEGMENT_BODY_BYTES as u32);
         header.stamp_source = self.stamp_source;
-        header.seal(&mut out);
+        header.seal_as(format, &mut out);
         out
     }
 
@@ -259,6 +265,12 @@ impl SegmentIndex {
 
     /// The footer: a block to be written at byte `offset`, padded, with the trailer as its last bytes.
     pub fn encode_footer(&self, info: &SegmentInfo, offset: u64) -> Vec<u8> {
+        self.encode_footer_as(Format::V1, info, offset)
+    }
+
+    /// As [`SegmentIndex::encode_footer`], for a segment of any format.
+    #[doc(hidden)]
+    pub fn encode_footer_as(&self, format: Format, info: &SegmentInfo, offset: u64) -> Vec<u8> {
         let keys: usize = self.streams.iter().map(|key| STREAM_ENTRY_BYTES + key.len()).sum();
         let body =
             FOOTER_HEAD_BYTES + self.blocks.len() * BLOCK_ENTRY_BYTES + self.ranges.len() * SEGMENT_RANGE_BYTES + keys;
@@ -289,10 +301,10 @@ impl SegmentIndex {
             put.at += encode_stream(id as u32, key, &mut put.bytes[put.at..]);
         }
         assert!(put.at == body, "the footer's parts fill it");
-        header.seal(&mut out);
+        header.seal_as(format, &mut out);
         let at = out.len() - TRAILER_BYTES;
         Trailer { uuid: info.uuid, footer_offset: offset, footer_bytes: (HEADER_BYTES + body) as u32 }
-            .encode(&mut out[at..]);
+            .encode_as(format, &mut out[at..]);
         out
     }
 
@@ -403,12 +415,16 @@ pub struct Trailer {
 impl Trailer {
     /// Writes the trailer's [`TRAILER_BYTES`].
     pub fn encode(&self, out: &mut [u8]) {
+        self.encode_as(Format::V1, out);
+    }
+
+    fn encode_as(&self, format: Format, out: &mut [u8]) {
         let mut put = Put { bytes: out, at: 0 };
         put.bytes(&TRAILER_MAGIC);
         put.bytes(&self.uuid);
         put.u64(self.footer_offset);
         put.u32(self.footer_bytes);
-        put.u32(VERSION.into());
+        put.u32(format.version().into());
         put.bytes(&[0; 16]);
         let sum = xxh3_64(&put.bytes[..put.at]);
         put.u64(sum);

@@ -6,6 +6,8 @@ use super::{AssumedPacket, Costs, MeasuredFeed};
 
 pub(super) const CPU: &str = "Intel(R) Xeon(R) Processor @ 2.00GHz, family 6 model 85";
 pub(super) const CAPTURE: Costs = Costs { packet_ns: 39.8, message_ns: 0.0, byte_ns: 1.32, pieces_ns: 493.3 };
+#[rustfmt::skip]
+pub(super) const CAPTURE_FORMAT_1: Costs = Costs { packet_ns: 39.8, message_ns: 0.0, byte_ns: 1.32, pieces_ns: 493.3 };
 pub(super) const PUBLISH: Costs = Costs { packet_ns: 0.0, message_ns: 7.6, byte_ns: 0.38, pieces_ns: 0.0 };
 
 #[rustfmt::skip]

@@ -3,10 +3,13 @@
 //!
 //! Never does: refer to another chunk. So no deleted segment, lost block or narrow query can make a header wrong.
 
+mod header_record;
 pub(super) mod read;
 #[cfg(feature = "capture")]
 pub(super) mod rebuilt;
 
+use crate::wire::framing::envelope::range_in;
+use crate::wire::tri::Records;
 use crate::wire::tri::headers::KEY;
 
 /// Whether a key names header records. Readers hide these streams.
@@ -20,10 +23,14 @@ pub fn is_header(key: &str) -> bool {
 #[doc(hidden)]
 pub fn count_envelopes(chunk: &[u8]) -> usize {
     let keys = [KEY, "moldudp64/A/r0", "iex-tp/0x8004/1/0x43810000/r0", "eobi/r0"].map(|key| (0, key.to_owned()));
-    let mut envelopes = read::ChunkEnvelopes::new(chunk, &keys);
-    let has_envelope = |record: &usize| {
-        envelopes.seek(*record, &keys);
-        envelopes.envelope().is_some()
-    };
-    (0..crate::wire::tri::Records::new(chunk).count()).filter(has_envelope).count()
+    let mut envelopes = read::ChunkEnvelopes::default();
+    let mut records = Records::new(chunk);
+
+    let mut count = 0;
+    while let (record_at, Some(Ok((header, body)))) = (records.bookmark().record_at, records.next()) {
+        let place = read::BodyPlace { record_at, body: range_in(chunk, body) };
+        envelopes.seek(chunk, &place, &keys);
+        count += usize::from(envelopes.envelope(chunk, &place, header.sequence).is_some());
+    }
+    count
 }

@@ -15,7 +15,8 @@ use crate::store::segments::missing::MissingSegments;
 use crate::store::segments::scan::{Damage, ScanMode, scan, unpack};
 use crate::sys::file::read_at;
 use crate::wire::tri::{
-    BlockEntry, BlockError, BlockHeader, BlockIndex, HEADER_BYTES, RangeClass, RangeEntry, Records, SegmentIndex,
+    BlockEntry, BlockError, BlockHeader, BlockIndex, HEADER_BYTES, IndexedRecord, RangeClass, RangeEntry, SegmentIndex,
+    for_each_indexed,
 };
 
 /// The result of a verification.
@@ -214,24 +215,24 @@ fn records_agree(block: &[u8]) -> Result<(u64, u64), BlockError> {
     for (number, chunk) in index.chunks.iter().enumerate() {
         let from = ranges.len();
         let mut chunk_times = (i64::MAX, i64::MIN);
-        for record in Records::new(&records[index.chunk_span(&header, number)]) {
-            let (record, body) = record?;
+        for_each_indexed(&records[index.chunk_span(&header, number)], |indexed| {
+            let IndexedRecord { header: record, sequence_last: max, count } = indexed;
             let class = RangeClass::of(record.kind, record.flags);
-            let (min, max) = (record.sequence, record.sequence_last(body));
-            data += u64::from(record.kind.is_data());
+            let min = record.sequence;
+            data += if record.kind.is_data() { u64::from(count) } else { 0 };
             let has_header_key = || index.streams.get(usize::from(record.local)).is_some_and(|(_, key)| is_header(key));
             headers += u64::from(record.kind == RecordKind::Raw && has_header_key());
             chunk_times = (chunk_times.0.min(record.capture_ns), chunk_times.1.max(record.capture_ns));
             match ranges[from..].iter_mut().find(|range| range.local == record.local && range.class == class) {
                 Some(range) => {
-                    range.count += 1;
+                    range.count += count;
                     (range.min, range.max) = (range.min.min(min), range.max.max(max));
                 }
                 None => {
-                    ranges.push(RangeEntry { local: record.local, chunk: number as u16, class, count: 1, min, max });
+                    ranges.push(RangeEntry { local: record.local, chunk: number as u16, class, count, min, max });
                 }
             }
-        }
+        })?;
         if chunk_times != (chunk.time_min, chunk.time_max) {
             return Err(BlockError::Index("a chunk's times differ from its records"));
         }

@@ -3,6 +3,7 @@
 //! Begin with `file_list`, which names the files, and [`scan`], which reads the structure of one. A writer ends a segment with `seal`,
 //! or with `recover` after a crash.
 
+pub(crate) mod codec;
 #[doc(hidden)]
 pub mod copies;
 #[doc(hidden)]

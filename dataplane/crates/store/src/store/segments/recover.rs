@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use crate::store::StoreError;
 use crate::store::segments::file_list::{EMPTY_SUFFIX, SegmentFile};
-use crate::store::segments::scan::{Damage, ScanMode, read_footer, read_info, scan};
+use crate::store::segments::scan::{Damage, ScanMode, read_footer, read_info, read_info_and_format, scan};
 use crate::store::segments::seal::seal;
 use crate::sys::file;
 use crate::wire::tri::{BlockError, MAGIC, SECTOR_BYTES, pad};
@@ -44,7 +44,8 @@ pub fn recover(path: &Path) -> Result<(PathBuf, u64, Vec<Damage>), StoreError> {
     let torn = scanned.damage.iter().map(|damage| damage.offset + damage.bytes).max().unwrap_or(0);
     // The footer must not overwrite a damaged block: a user may still want its bytes.
     let end = scanned.end.max(pad(torn as usize) as u64);
-    let footer = scanned.index.encode_footer(&scanned.info, end);
+    let (_, format) = read_info_and_format(&file, path)?;
+    let footer = scanned.index.encode_footer_as(format, &scanned.info, end);
     seal(&file, path, &sealed, &footer, end)?;
     Ok((sealed, scanned.index.records(), scanned.damage))
 }

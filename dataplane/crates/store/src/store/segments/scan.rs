@@ -14,8 +14,8 @@ use crate::store::segments::written::{end_of_data, is_written_to_end, is_zero};
 use crate::sys::file::{next_data, read_at, read_soon, set_read_ahead};
 use crate::units::counted;
 use crate::wire::tri::{
-    BLOCK_BYTES_MAX, BlockEntry, BlockError, BlockHeader, BlockIndex, BlockKind, Codec, HEADER_BYTES, MAGIC,
-    RangeClass, Records, SECTOR_BYTES, SegmentIndex, SegmentInfo, TRAILER_BYTES, Trailer,
+    BLOCK_BYTES_MAX, BlockEntry, BlockError, BlockHeader, BlockIndex, BlockKind, Codec, Format, HEADER_BYTES, MAGIC,
+    RangeClass, SECTOR_BYTES, SegmentIndex, SegmentInfo, TRAILER_BYTES, Trailer, for_each_indexed,
 };
 
 /// Bytes that are read at once to find the next block.
@@ -107,9 +107,14 @@ pub struct Scan {
 
 /// Reads the segment header.
 pub fn read_info(file: &File, path: &Path) -> Result<SegmentInfo, StoreError> {
+    Ok(read_info_and_format(file, path)?.0)
+}
+
+pub(crate) fn read_info_and_format(file: &File, path: &Path) -> Result<(SegmentInfo, Format), StoreError> {
     let mut sector = [0; SECTOR_BYTES];
     let have = read_at(file, &mut sector, 0).map_err(|source| StoreError::io("read", path, source))?;
-    SegmentInfo::parse(&sector[..have]).map_err(|source| StoreError::format(path, 0, source))
+    let damaged = |source| StoreError::format(path, 0, source);
+    Ok((SegmentInfo::parse(&sector[..have]).map_err(damaged)?, Format::of_block(&sector).map_err(damaged)?))
 }
 
 /// Reads the footer of a sealed segment; `Ok(None)` when there is none.
@@ -521,15 +526,11 @@ pub fn unpack(header: &BlockHeader, stored: &[u8], out: &mut Vec<u8>) -> Result<
     if stored.len() != header.records_bytes as usize {
         return Err(BlockError::Short { need: header.records_bytes.into(), have: stored.len() as u64 });
     }
-    out.clear();
     match header.codec {
-        Codec::None => out.extend_from_slice(stored),
+        Codec::None => stored.clone_into(out),
         Codec::Zstd => {
             out.resize(header.records_raw_bytes as usize, 0);
-            match zstd::bulk::decompress_to_buffer(stored, &mut out[..]) {
-                Ok(bytes) if bytes == out.len() => {}
-                _ => return Err(BlockError::Codec),
-            }
+            super::codec::unpack(stored, out)?;
         }
     }
     Ok(())
@@ -549,14 +550,12 @@ pub fn check_records(header: &BlockHeader, index: &BlockIndex, stored: &[u8]) ->
         let span = index.chunk_span(header, number);
         index.check_chunk(number, &records[span.clone()])?;
         let mut count = 0;
-        for record in Records::new(&records[span.clone()]) {
-            let (record, _) = record?;
-            if usize::from(record.local) >= index.streams.len() {
-                return Err(BlockError::Record(span.start as u32));
-            }
-            count += 1;
-        }
-        if count != index.chunks[number].records {
+        let mut streams = 0;
+        for_each_indexed(&records[span.clone()], |record| {
+            count += record.count;
+            streams = streams.max(usize::from(record.header.local) + 1);
+        })?;
+        if count != index.chunks[number].records || streams > index.streams.len() {
             return Err(BlockError::Record(span.start as u32));
         }
     }

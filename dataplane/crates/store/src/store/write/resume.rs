@@ -14,7 +14,7 @@ use crate::store::read::snapshot::{RUNS_APART, Snapshot, imported, in_order};
 use crate::store::segments::known_runs::KnownFiles;
 use crate::store::{FLAG_LATE_FILL, FoundRecord, QueryResult, Reader, RecordKind, SegmentSummary, Select, parse_key};
 use crate::wire::framing::segment::SessionKey;
-use crate::wire::tri::RangeClass;
+use crate::wire::tri::{RECORD_HEADER_BYTES, RangeClass};
 
 /// Messages at the end of a run whose fingerprints are read. After a restart, a side can be late by so many.
 const TAIL_MESSAGES: u64 = 1024;
@@ -149,7 +149,9 @@ impl StoreEnd {
             if self.bytes == 0 {
                 break;
             }
-            self.bytes = self.bytes.saturating_sub(block.records_raw_bytes.into());
+            // A message of a datagram record takes as long as one with a header of its own.
+            let header_bytes = u64::from(block.record_count) * RECORD_HEADER_BYTES as u64;
+            self.bytes = self.bytes.saturating_sub(header_bytes.max(block.records_raw_bytes.into()));
             first = Some(block.arrival_first);
         }
         if let Some(first) = first {

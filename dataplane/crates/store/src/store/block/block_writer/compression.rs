@@ -2,13 +2,8 @@
 
 use super::StoreWriter;
 use super::settings::BlockBuffer;
+use crate::store::segments::codec::Packer;
 use crate::wire::tri::{Codec, HEADER_BYTES};
-
-/// Compresses records to the beginning of `out`, and returns their new length. `None` if that is not shorter.
-pub(in crate::store) fn pack(records: &[u8], level: i32, out: &mut Vec<u8>) -> Option<usize> {
-    out.resize(records.len(), 0);
-    zstd::bulk::compress_to_buffer(records, &mut out[..], level).ok().filter(|bytes| *bytes < records.len())
-}
 
 impl<B: BlockBuffer> StoreWriter<B> {
     /// Compresses the oldest sealed block that waits for it (zstd only). Returns false if there was none. The caller chooses the time,
@@ -17,11 +12,21 @@ impl<B: BlockBuffer> StoreWriter<B> {
         if !self.wants_compress() {
             return false;
         }
+
         let mut out = std::mem::take(&mut self.scratch);
-        let bytes = self.unpacked().next().and_then(|records| pack(records, self.settings.zstd_level, &mut out));
-        self.set_packed(bytes.map(|bytes| &out[..bytes]), now);
+        let mut packer = self.packer.take().or_else(|| self.new_packer().ok().map(Box::new));
+        let is_packed =
+            packer.as_mut().zip(self.unpacked().next()).is_some_and(|(packer, records)| packer.pack(records, &mut out));
+        self.set_packed(is_packed.then_some(&out), now);
+
+        self.packer = packer;
         self.scratch = out;
         true
+    }
+
+    /// A packer for its level and its format.
+    pub(in crate::store) fn new_packer(&self) -> std::io::Result<Packer> {
+        Packer::new(self.settings.zstd_level, self.format)
     }
 
     /// Whether a sealed block waits for [`StoreWriter::compress_step`].

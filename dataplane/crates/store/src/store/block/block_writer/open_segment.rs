@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use super::settings::{SegmentGrant, SyncPolicy, WriterSettings};
-use crate::wire::tri::{BLOCK_STREAMS_MAX, SegmentIndex, SegmentInfo, SegmentRange};
+use crate::wire::tri::{BLOCK_STREAMS_MAX, Format, SegmentIndex, SegmentInfo, SegmentRange};
 
 /// Most blocks that a new segment's index reserves memory for: 1 GiB of 256 KiB blocks; about 1 MB of entries.
 const INDEX_BLOCKS_RESERVED_MAX: u64 = 4096;
@@ -68,9 +68,9 @@ impl OpenSegment {
     }
 
     /// The footer, without the blocks whose write failed.
-    pub fn footer(&mut self) -> Vec<u8> {
+    pub fn footer(&mut self, format: Format) -> Vec<u8> {
         self.drop_failed_blocks();
-        self.index.encode_footer(&self.info, self.next_offset)
+        self.index.encode_footer_as(format, &self.info, self.next_offset)
     }
 
     fn drop_failed_blocks(&mut self) {

@@ -2,7 +2,7 @@
 
 use super::{Next, Query, QueryResult, Search};
 use crate::store::StoreError;
-use crate::store::headers::read::ChunkEnvelopes;
+use crate::store::headers::read::{BodyPlace, ChunkEnvelopes};
 use crate::wire::framing::envelope::Envelope;
 
 /// A result, and the envelope if it is a message that has one.
@@ -11,9 +11,8 @@ pub type Enveloped<'a> = (QueryResult<'a>, Option<Envelope<'a>>);
 /// The chunk that a search is in.
 #[derive(Default)]
 pub(super) struct OpenChunk {
-    /// Its first byte in the memory of the search, and its first arrival index.
+    /// Its first byte in the memory of the search.
     pub begin: usize,
-    pub arrival: u64,
     /// They are read when a caller first asks for one.
     pub envelopes: Option<ChunkEnvelopes>,
 }
@@ -25,10 +24,15 @@ impl Search {
         let (true, Next::Record(record), Some(block)) = (is_wanted, &next, &self.block) else {
             return (self.result(next), None);
         };
-        let (OpenChunk { begin, arrival, envelopes }, keys) = (&mut self.chunk, &block.index.1.streams);
-        let envelopes = envelopes.get_or_insert_with(|| ChunkEnvelopes::new(&self.bytes[*begin..block.end], keys));
-        envelopes.seek((record.arrival - *arrival) as usize, keys);
-        (self.result(next), self.chunk.envelopes.as_ref().and_then(ChunkEnvelopes::envelope))
+        let begin = self.chunk.begin;
+        let chunk = &self.bytes[begin..block.end];
+        let place =
+            BodyPlace { record_at: record.record_at - begin, body: record.body.start - begin..record.body.end - begin };
+        let sequence = record.header.sequence;
+
+        self.chunk.envelopes.get_or_insert_default().seek(chunk, &place, &block.index.1.streams);
+        let envelope = self.chunk.envelopes.as_ref().and_then(|envelopes| envelopes.envelope(chunk, &place, sequence));
+        (self.result(next), envelope)
     }
 }
 

@@ -172,7 +172,7 @@ fn append_alone(part: &Path, file_bytes: u64) -> Result<(), StoreError> {
     let _owner = act_as_writer_of(part);
     let mut settings = SyncSettings { uring: false, ..SyncSettings::default() };
     settings.segment_bytes = file_bytes.saturating_mul(2).clamp(SEGMENT_BYTES_MIN, settings.segment_bytes);
-    let mut store = SyncStore::create(part, settings)?;
+    let mut store = SyncStore::create_as(part, settings, parts::newest_format(part))?;
     let mut inbox = Inbox::of(&mut store, 0)?.expect("a part is a directory");
     let path = part.join(NAME);
     while path.symlink_metadata().is_ok() && inbox.is_open() {

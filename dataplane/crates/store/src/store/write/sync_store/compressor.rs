@@ -3,7 +3,7 @@
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 use crate::store::StoreWriter;
-use crate::store::block::block_writer::compression::pack;
+use crate::store::segments::codec::Packer;
 use crate::sys::file::AlignedBuffer;
 use crate::sys::process::signal;
 
@@ -14,8 +14,8 @@ const JOBS_MAX: usize = 4;
 struct Job {
     records: Vec<u8>,
     packed: Vec<u8>,
-    /// The result of [`pack`].
-    bytes: Option<usize>,
+    /// The result of [`Packer::pack`].
+    is_packed: bool,
 }
 
 /// The thread ends soon after this is dropped.
@@ -27,12 +27,12 @@ pub(super) struct Compressor {
 
 impl Compressor {
     /// `None` if the host refuses a thread.
-    pub fn start(level: i32) -> Option<Compressor> {
+    pub fn start(mut packer: Packer) -> Option<Compressor> {
         let (jobs, given) = channel::<Job>();
         let (finished, done) = channel();
         let work = move || {
             for mut job in given {
-                job.bytes = pack(&job.records, level, &mut job.packed);
+                job.is_packed = packer.pack(&job.records, &mut job.packed);
                 if finished.send(job).is_err() {
                     return;
                 }
@@ -66,7 +66,7 @@ impl Compressor {
 
     fn finish(&mut self, job: Job, writer: &mut StoreWriter<AlignedBuffer>, now: i64) {
         assert_eq!(writer.unpacked().next().map(<[u8]>::len), Some(job.records.len()), "blocks return in their order");
-        writer.set_packed(job.bytes.map(|bytes| &job.packed[..bytes]), now);
+        writer.set_packed(job.is_packed.then_some(&job.packed), now);
         self.free.push(job);
     }
 }

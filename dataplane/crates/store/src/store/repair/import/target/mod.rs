@@ -26,6 +26,7 @@ use crate::store::segments::scan::ScanMode;
 use crate::store::write::resume;
 use crate::store::{Reader, SegmentSummary, StoreError, SyncPolicy, SyncSettings, SyncStore, parts};
 use crate::sys::{clock, file, modes};
+use crate::wire::tri::Format;
 
 /// The directory of the temporary file, inside the store. The next repair deletes what a kill has left.
 const FOLDER_NAME: &str = ".sluice.missing";
@@ -61,6 +62,7 @@ pub struct Target {
 struct Waiting {
     store: PathBuf,
     settings: SyncSettings,
+    format: Format,
     routes: Routes,
     /// The time before its segments were read.
     opened_ns: i64,
@@ -99,18 +101,25 @@ pub fn store_around(path: &Path) -> Option<PathBuf> {
 
 impl Target {
     pub fn open(path: &Path, settings: SyncSettings) -> Result<Opened, StoreError> {
-        Target::open_for(path, settings, Mornings::OwnRun)
+        Target::open_for(path, settings, None, Mornings::OwnRun)
     }
 
-    pub fn open_for(path: &Path, settings: SyncSettings, mornings: Mornings) -> Result<Opened, StoreError> {
+    /// Without `format`, new segments get that of the newest one. A running store always writes its own.
+    pub fn open_for(
+        path: &Path,
+        settings: SyncSettings,
+        format: Option<Format>,
+        mornings: Mornings,
+    ) -> Result<Opened, StoreError> {
         let repair = path.is_dir().then(|| Repair::begin(path)).transpose()?;
         let _ = fs::remove_dir_all(path.join(FOLDER_NAME));
+        let format = format.unwrap_or_else(|| parts::newest_format(path));
         let is_running = repair.as_ref().is_some_and(|repair| !repair.served().is_empty());
         let mut opened = match repair {
             Some(repair) if is_running || parts::has_parts(path) || mornings == Mornings::Fills => {
-                Target::open_waiting(path, settings, repair, mornings)?
+                Target::open_waiting(path, settings, format, repair, mornings)?
             }
-            repair => Target::open_directly(path, settings, repair)?,
+            repair => Target::open_directly(path, settings, format, repair)?,
         };
         // Retention in a store of files goes by the order of the imports, so it says nothing about a time.
         if let Some(importer) = opened.importer.as_mut().filter(|own| is_running || own.snapshot.has_live_segment()) {
@@ -119,11 +128,16 @@ impl Target {
         Ok(opened)
     }
 
-    fn open_directly(store: &Path, settings: SyncSettings, repair: Option<Repair>) -> Result<Opened, StoreError> {
+    fn open_directly(
+        store: &Path,
+        settings: SyncSettings,
+        format: Format,
+        repair: Option<Repair>,
+    ) -> Result<Opened, StoreError> {
         let _owner = act_as_writer_of(store);
         let stored_runs = StoredRuns::default();
         let mut snapshot = Snapshot::default();
-        let writer = SyncStore::create_after(store, settings, |files| {
+        let writer = SyncStore::create_after(store, settings, format, |files| {
             stored_runs.get_or_init(|| resume::read(store, files, true));
             snapshot.add(store, files);
         })?;
@@ -133,6 +147,7 @@ impl Target {
     fn open_waiting(
         store: &Path,
         settings: SyncSettings,
+        format: Format,
         repair: Repair,
         mornings: Mornings,
     ) -> Result<Opened, StoreError> {
@@ -156,7 +171,7 @@ impl Target {
             };
             routes.add(part, files, is_writable);
         }
-        let waiting = Waiting { store: store.into(), settings, routes, opened_ns, lock, mornings };
+        let waiting = Waiting { store: store.into(), settings, format, routes, opened_ns, lock, mornings };
         let folder = store.join(FOLDER_NAME);
         modes::create_new_folder(&folder).map_err(|source| StoreError::io("create", &folder, source))?;
         let temporary = SyncSettings { sync: SyncPolicy::Never, ..settings };

@@ -194,7 +194,7 @@ impl<'a> Transfer<'a> {
                 }
                 let _owner = act_as_writer_of(path);
                 let settings = SyncSettings { blocks_in_flight: BLOCKS, ..self.target.settings };
-                free.insert(Writer::Own(Box::new(SyncStore::create(path, settings)?)))
+                free.insert(Writer::Own(Box::new(SyncStore::create_as(path, settings, self.target.format)?)))
             }
         })
     }

@@ -54,8 +54,9 @@ fn start_thread(workers: &mut [StoreWorker], cpus: Vec<usize>) -> Result<(), Sto
     let first = &workers[0];
     let settings = first.writer.settings();
     let cores = workers.iter().map(|worker| worker.parts.doorbell.clone());
-    let links = thread::start(settings.zstd_level, settings.block_bytes, cpus, cores)
-        .map_err(|source| StoreError::io("start the compressor for", &first.parts.settings.path, source))?;
+    let refused = |source| StoreError::io("start the compressor for", &first.parts.settings.path, source);
+    let packer = first.writer.new_packer().map_err(refused)?;
+    let links = thread::start(packer, settings.block_bytes, cpus, cores).map_err(refused)?;
 
     for (worker, link) in workers.iter_mut().zip(links) {
         let is_live = worker.parts.stamp_source != StampSource::File;

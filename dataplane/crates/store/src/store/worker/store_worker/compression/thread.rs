@@ -7,9 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use zstd::bulk::Compressor;
-
 use crate::runtime::link::{Doorbell, LinkReceiver, LinkSender, link};
+use crate::store::segments::codec::Packer;
 use crate::sys::process::{cpu, privilege, signal};
 
 /// How often an idle thread checks whether its store has ended. Nothing joins it, because one block can take seconds.
@@ -18,7 +17,7 @@ const SLEEP_MAX: Duration = Duration::from_secs(1);
 /// A copy of a block's records. Each part has one job, which moves between its core and the thread.
 struct Job {
     records: Vec<u8>,
-    /// Whether `records` is now a zstd frame. Records that do not shrink stay as they are.
+    /// Whether `records` is now compressed. Records that do not shrink stay as they are.
     is_compressed: bool,
 }
 
@@ -43,13 +42,13 @@ struct Part {
 struct Thread {
     parts: Vec<Part>,
     doorbell: Arc<Doorbell>,
-    context: Compressor<'static>,
+    packer: Packer,
     scratch: Vec<u8>,
 }
 
 /// Starts the thread on `cpus`, and returns a link for the doorbell of each core.
 pub(super) fn start(
-    level: i32,
+    packer: Packer,
     block_bytes: usize,
     cpus: Vec<usize>,
     cores: impl Iterator<Item = Arc<Doorbell>>,
@@ -66,7 +65,7 @@ pub(super) fn start(
         (own, Part { jobs, results, is_wanted, core })
     };
     let (links, parts) = cores.map(connect).unzip();
-    let thread = Thread { parts, doorbell, context: Compressor::new(level)?, scratch: buffer() };
+    let thread = Thread { parts, doorbell, packer, scratch: buffer() };
     let (report, started) = crossbeam_channel::bounded(1);
     // After an error the caller drops the links, and that ends the thread.
     let main = move || {
@@ -128,9 +127,7 @@ impl Thread {
         let part = &mut self.parts[part];
         let Some(mut job) = part.jobs.pop() else { return };
         if part.is_wanted.load(Ordering::Relaxed) {
-            self.scratch.clear();
-            let bytes = self.context.compress_to_buffer(&job.records, &mut self.scratch);
-            job.is_compressed = bytes.is_ok_and(|bytes| bytes < job.records.len());
+            job.is_compressed = self.packer.pack(&job.records, &mut self.scratch);
         }
         if job.is_compressed {
             std::mem::swap(&mut job.records, &mut self.scratch);
