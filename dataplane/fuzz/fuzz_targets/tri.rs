@@ -1,12 +1,14 @@
 //! `.tri` segments: blocks of any bytes under right checksums (a fuzzer finds no 128-bit hash), read by the scan, by
-//! recovery's rules, as a footer, as a trailer, as records.
+//! recovery's rules, as a footer, as a trailer, as records, and as columns.
 #![no_main]
 
 use std::fs::{self, File};
 
 use libfuzzer_sys::fuzz_target;
-use sluice::store::scan::{ScanMode, check_records, read_footer, scan};
-use sluice::wire::tri::{BlockHeader, BlockIndex, CHUNK_ENTRY_BYTES, HEADER_BYTES, MAGIC, Records, SECTOR_BYTES, SegmentIndex, SegmentInfo, StampSource, Trailer, VERSION, chunk_checksum, pad};
+use sluice::store::scan::{ScanMode, check_records, read_footer, scan, unpack};
+use sluice::store::Packer;
+use sluice::wire::tri::columns::{self, Columns};
+use sluice::wire::tri::{BlockHeader, BlockIndex, CHUNK_ENTRY_BYTES, HEADER_BYTES, MAGIC, Records, SECTOR_BYTES, SegmentIndex, SegmentInfo, StampSource, Trailer, Codec, Format, chunk_checksum, for_each_indexed, pad};
 
 const INFO: SegmentInfo =
     SegmentInfo { uuid: [7; 16], number: 1, created_ns: 0, block_bytes: 8192, stamp_source: StampSource::File };
@@ -16,7 +18,8 @@ fn forge(input: &[u8]) -> Vec<u8> {
     let mut block = input.to_vec();
     block.resize(pad(block.len().max(HEADER_BYTES)), 0);
     block[..8].copy_from_slice(&MAGIC);
-    block[24..26].copy_from_slice(&VERSION.to_le_bytes());
+    let format = if block[24] % 2 == 1 { Format::V1 } else { Format::V2 };
+    block[24..26].copy_from_slice(&format.version().to_le_bytes());
     block[48..64].copy_from_slice(&INFO.uuid);
     let Ok(header) = BlockHeader::parse(&block) else { return block };
     if header.block_bytes() > block.len() {
@@ -32,14 +35,75 @@ fn forge(input: &[u8]) -> Vec<u8> {
             chunk.encode(&mut block[index_at + number * CHUNK_ENTRY_BYTES..]);
         }
     }
-    header.seal(&mut block[..header.block_bytes()]);
+    header.seal_as(format, &mut block[..header.block_bytes()]);
     block
+}
+
+/// A walk that continues at any position gives the same record.
+fn walk(input: &[u8]) {
+    let mut records = Records::new(input);
+    assert!(records.count() <= input.len());
+
+    let mut count = 0;
+    let counted = for_each_indexed(input, |record| count += record.count).map(|()| count);
+    assert_eq!(counted, Records::new(input).try_fold(0, |count, record| record.map(|_| count + 1)));
+
+    for _ in 0..64 {
+        let position = records.position();
+        let record = records.next();
+        assert_eq!(Records::from(input, position).next(), record);
+        assert!(record.is_none() || records.position() > position);
+    }
+}
+
+/// The valid records at the start come back unchanged. They are repeated, so that their tables get columns.
+fn pack_and_unpack(input: &[u8]) {
+    let mut walk = Records::new(input);
+    let mut valid = 0;
+    while let Some(Ok(_)) = walk.next() {
+        valid = walk.bookmark().record_at;
+    }
+    let records = input[..valid].repeat(if valid < 256 { 33 } else { 1 });
+
+    for records in [input, &records] {
+        if let Some(mut sections) = Columns::default().arrange(records).map(|sections| sections.map(<[u8]>::to_vec)) {
+            let mut restored = vec![0; records.len()];
+            columns::restore(sections.each_mut().map(Vec::as_mut_slice), &mut restored).expect("its own sections");
+            assert_eq!(restored, records);
+        }
+    }
+
+    let mut stored = Vec::new();
+    if valid > 0 && Packer::new(1, Format::V2).expect("a context").pack(&records, &mut stored) {
+        assert_eq!(unpacked(&stored, records.len()), Some(records));
+    }
+}
+
+fn unpacked(stored: &[u8], raw_bytes: usize) -> Option<Vec<u8>> {
+    let any = BlockHeader::parse(&INFO.encode()).expect("a header");
+    let header = BlockHeader { codec: Codec::Zstd, records_bytes: stored.len() as u32, records_raw_bytes: raw_bytes as u32, ..any };
+    let mut records = Vec::new();
+    unpack(&header, stored, &mut records).ok().map(|()| records)
+}
+
+/// Any bytes as sections, and as stored columns. The first bytes give the lengths.
+fn restore(input: &[u8]) -> Option<()> {
+    let (&[heads, times, lengths, low, high], rest) = input.split_first_chunk()?;
+    let raw_bytes = usize::from(u16::from_le_bytes([low, high]));
+    unpacked(&[b"COLS", rest].concat(), raw_bytes);
+
+    let mut bytes = rest.to_vec();
+    let mut tables = &mut bytes[..];
+    let mut take = |bytes: u8| tables.split_off_mut(..usize::from(bytes));
+    columns::restore([take(heads)?, take(times)?, take(lengths)?, tables], &mut vec![0; raw_bytes])
 }
 
 fuzz_target!(|input: &[u8]| {
     let _ = SegmentInfo::parse(input);
     let _ = Trailer::parse(input);
-    assert!(Records::new(input).count() <= input.len() / 32 + 1);
+    walk(input);
+    pack_and_unpack(input);
+    restore(input);
     sluice::store::count_envelopes(input);
     let block = forge(input);
     let _ = SegmentIndex::parse_footer(&block);

@@ -11,8 +11,9 @@ import signal
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
-from itertools import product
+from itertools import cycle, product
 from pathlib import Path
+from random import Random
 from typing import NamedTuple
 
 import same_tables
@@ -114,7 +115,10 @@ class Site:
         self._feed = feed = FEEDS["moldudp64" if story.protocol == SAME_NAME else story.protocol]
         self._days = (MONDAY, TUESDAY, WEDNESDAY) if story.days == 3 else (TUESDAY,)
         self._night_ns = feed.at(self._days[-1], "23:00")
-        self._settings = fast_settings(feed.venue.name, CHANNELS, feed.hours())
+        # The capture and each import take the next format.
+        self._formats = cycle(Random(str(story)).choice(([1], [2], [1, 2], [2, 1])))
+        settings = fast_settings(feed.venue.name, CHANNELS, feed.hours())
+        self._settings = replace(settings, store_format=next(self._formats))
 
         self._sent = traffic(feed, self._days, [0] * len(CHANNELS))
         if story.protocol == SAME_NAME:
@@ -153,7 +157,7 @@ class Site:
     def _import(self, store: str, packets: Sequence[Packet]) -> None:
         (self._host.folder / "in.pcap").write_bytes(capture_file(packets))
         pairs = (f"--pair={group(channel, 'A')},{group(channel, 'B')}" for channel in CHANNELS)
-        flags = "--protocol", self._feed.venue.name, *pairs
+        flags = "--protocol", self._feed.venue.name, *pairs, "--store-format", next(self._formats)
         self._host.run("feed", "arbitrate", "in.pcap", *flags, "--out", store, codes=CODES)
 
     def _import_kept(self) -> None:

@@ -105,6 +105,8 @@ class Site:
         scenario = store.scenario
         settings = fast_settings(scenario.feed.venue.name, tuple(store.channels), scenario.hours())
         settings = replace(settings, nap=NAP, day_begins=self.DAY_BEGINS)
+        if store.host.program == os.environ.get(RELEASE):
+            settings = replace(settings, store_format=1)
         if scenario.incidents[0].has_retention:
             settings = replace(settings, retains_all=False, retain_seconds=RETAIN_HOURS * HOUR // SECOND)
         self._arriving = arriving

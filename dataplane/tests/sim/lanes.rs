@@ -1,7 +1,8 @@
-//! The same frames through the whole capture, in each layout and without lanes. Stores, rings, reports and counters must be equal.
+//! The same frames through the whole capture, in each layout and format, and without lanes. Stores, rings, reports and counters must be equal.
 
 mod every_protocol;
 mod late_line;
+mod twins;
 mod witness;
 
 use std::collections::BTreeMap;
@@ -22,6 +23,7 @@ use sluice::units::{CaptureClock, NANOS_PER_MILLI};
 use sluice::wire::framing::segment::{Protocol, SessionKey};
 use sluice::wire::framing::{iextp, write};
 use sluice::wire::packet::{UdpHeader, VLAN_NONE};
+use sluice::wire::tri::Format;
 
 use self::witness::Witness;
 use crate::support::feed::{EPOCH_NS, session};
@@ -31,6 +33,8 @@ use crate::support::pipeline::{ByHand, with_layout};
 const PROTOCOLS: [&str; 5] = ["iex-tp", "moldudp64", "cme-mdp3", "sola", "t7-fast"];
 /// The cores of one or two ports, of the arbiters and of the store. Each seed runs two ports on one core, and one of these.
 const LAYOUTS: [&str; 6] = ["aabb", "aaab", "abcc", "aabc", "abcd", "aaa"];
+const FORMATS: [Format; 2] = [Format::V1, Format::V2];
+const WITHOUT_LANES: Option<Format> = None;
 const GROUPS: u8 = 3;
 const PACKETS: usize = 2_500;
 /// The clock stands still during a batch of frames, so a batch ends at a long pause.
@@ -228,7 +232,8 @@ fn add_records(store: &Path, lines: &mut Lines) {
 }
 
 /// Returns all results, and the frames that lanes have taken.
-fn capture(world: &World, seed: u64, layout: &str, has_lanes: bool) -> (Lines, u64) {
+fn capture(world: &World, seed: u64, layout: &str, lanes: Option<Format>) -> (Lines, u64) {
+    let has_lanes = lanes.is_some();
     let (folder, published) = (tempfile::tempdir().expect("a directory"), Arc::<Mutex<Lines>>::default());
     let ports = layout.len() - 2;
     let queue = |port| {
@@ -243,6 +248,7 @@ fn capture(world: &World, seed: u64, layout: &str, has_lanes: bool) -> (Lines, u
     let facts: Vec<_> = queues.iter().map(MemoryQueue::facts).collect();
     let mut config = with_layout(configuration(world, folder.path(), ports), layout);
     config.stores[0].zstd = config.filling_core(&config.stores[0]).is_some().into();
+    config.stores[0].format = lanes.unwrap_or_default().version().into();
     let mut hand = ByHand::start(&config, queues, witness);
     let (mut random, mut released, start_ns) = (Pcg64Mcg::seed_from_u64(seed), 0, clock::monotonic_ns());
     hand.has_lanes = has_lanes;
@@ -274,6 +280,13 @@ fn capture(world: &World, seed: u64, layout: &str, has_lanes: bool) -> (Lines, u
     (lines, in_lanes)
 }
 
+/// The layouts and formats of a seed.
+fn variants(seed: u64) -> [(&'static str, Format); 3] {
+    let turn = seed as usize;
+    let other = (LAYOUTS[turn % LAYOUTS.len()], FORMATS[(1 + turn / LAYOUTS.len()) % FORMATS.len()]);
+    [("aaaa", Format::V1), ("aaaa", Format::V2), other]
+}
+
 /// Compares each result with that of the first run that had it. Only the counters of queues depend on the number of ports.
 fn compare(known: &mut Lines, found: Lines, run: &str) {
     let shared = |lines: &Lines| Vec::from_iter(lines.keys().filter(|what| !what.contains(" with ports: ")).cloned());
@@ -294,11 +307,11 @@ fn lanes_store_publish_and_count_the_same_as_the_other_paths() {
     for seed in crate::seeds(10) {
         let world = world(seed);
         // One queue has all frames in the order of their times, so this run merges no queues.
-        let (mut known, none) = capture(&world, seed, "aaa", false);
+        let (mut known, none) = capture(&world, seed, "aaa", WITHOUT_LANES);
         assert_eq!(none, 0);
-        for layout in ["aaaa", LAYOUTS[seed as usize % LAYOUTS.len()]] {
-            let (found, taken) = capture(&world, seed, layout, true);
-            let run = format!("SLUICE_SEED={seed}, layout {layout}");
+        for (layout, format) in variants(seed) {
+            let (found, taken) = capture(&world, seed, layout, Some(format));
+            let run = format!("SLUICE_SEED={seed}, layout {layout}, {format:?}");
             compare(&mut known, found, &run);
             assert!(taken > 0, "{run}: no frame in a lane");
             eprintln!("{run}: {:?}, {taken} of {} frames in lanes", world.protocols, world.frames.len());

@@ -13,9 +13,12 @@ use sluice::store::{
     Codec, DiskError, FLAG_LATE_FILL, Op, QueryResult, Reader, RecordKind, RecordMeta, SegmentGrant, Select,
     StampSource, StoreWriter, SyncPolicy, WriterSettings,
 };
-use sluice::units::{Side, StreamId};
+use sluice::units::{CaptureClock, Side, StreamId};
+use sluice::wire::framing::plan::data::shape::MOLD_UDP64;
 use sluice::wire::framing::segment::Framing;
-use sluice::wire::tri::{SECTOR_BYTES, SegmentInfo};
+use sluice::wire::tri::datagram::Datagram;
+use sluice::wire::tri::fill::loan::NewDatagram;
+use sluice::wire::tri::{Format, NO_TIME, SECTOR_BYTES, SegmentInfo};
 
 const SEEDS: u64 = 200;
 const STREAMS: usize = 3;
@@ -77,10 +80,27 @@ struct Sim {
     offered: Vec<Offered>,
     next_sequence: [u64; STREAMS],
     segment_bytes: u64,
+    format: Format,
+    earlier: Earlier,
+}
+
+/// What a writer of the other format has left.
+#[derive(Default)]
+struct Earlier {
+    found: BTreeSet<u64>,
+    arrival_next: u64,
 }
 
 fn key(stream: usize) -> String {
     format!("iex-tp/0x8004/1/0x43810000/r{stream}")
+}
+
+fn new_writer(settings: WriterSettings, blocks: usize, format: Format) -> StoreWriter<Vec<u8>> {
+    let mut writer = StoreWriter::new(settings, vec![vec![0; settings.block_bytes]; blocks]).with_format(format);
+    for stream in 0..STREAMS {
+        writer.stream_begin(StreamId(stream as u32), &key(stream));
+    }
+    writer
 }
 
 impl Sim {
@@ -103,11 +123,8 @@ impl Sim {
             retry_ns: 20_000_000,
             ..WriterSettings::default()
         };
-        let pool = random.random_range(2..7);
-        let mut writer = StoreWriter::new(settings, vec![vec![0; block_bytes]; pool]);
-        for stream in 0..STREAMS {
-            writer.stream_begin(StreamId(stream as u32), &key(stream));
-        }
+        let format = if seed.is_multiple_of(2) { Format::V1 } else { Format::V2 };
+        let writer = new_writer(settings, random.random_range(2..7), format);
         Sim {
             seed,
             random,
@@ -124,6 +141,8 @@ impl Sim {
             offered: Vec::new(),
             next_sequence: [1; STREAMS],
             segment_bytes,
+            format,
+            earlier: Earlier::default(),
         }
     }
 
@@ -161,16 +180,29 @@ impl Sim {
         let (mut block, mut bodies) = (Vec::new(), Vec::new());
         for _ in 0..count {
             let body = vec![self.random.random(); self.random.random_range(0..200)];
-            block.extend_from_slice(&(body.len() as u16).to_le_bytes());
+            block.extend_from_slice(&(body.len() as u16).to_be_bytes());
             block.extend_from_slice(&body);
             bodies.push(body);
         }
-        let _told = self.writer.append_run(&meta, count, Framing::U16Le, &block, self.now);
+        if self.format == Format::V1 || self.append_datagram(&meta, count as u8, &block).is_none() {
+            let _told = self.writer.append_run(&meta, count, Framing::U16Be, &block, self.now);
+        }
         for body in bodies {
             let meta = RecordMeta { sequence: self.next_sequence[stream], ..meta };
             self.next_sequence[stream] += 1;
             self.offer(stream, &meta, body);
         }
+    }
+
+    /// Appends as a lane does. `None` at the end of a block.
+    fn append_datagram(&mut self, meta: &RecordMeta, count: u8, block: &[u8]) -> Option<()> {
+        let RecordMeta { stream, side, sequence: first, capture_ns, .. } = *meta;
+        let first_at = MOLD_UDP64.layout.header_bytes();
+        let bytes = &[&vec![0; first_at], block].concat();
+        let datagram = Datagram { layout: MOLD_UDP64.layout, count, index: 0, send_ns: NO_TIME, bytes };
+
+        let mut loan = self.writer.lend(0..STREAMS, CaptureClock::Recorder)?;
+        loan.append_datagram(&NewDatagram { stream, side, capture_ns, first, first_at, datagram }).map(drop)
     }
 
     fn offer(&mut self, stream: usize, meta: &RecordMeta, body: Vec<u8>) {
@@ -262,7 +294,7 @@ impl Sim {
             stamp_source: StampSource::Software,
         };
         let mut durable = vec![0; self.segment_bytes as usize];
-        durable[..SECTOR_BYTES].copy_from_slice(&info.encode());
+        durable[..SECTOR_BYTES].copy_from_slice(&info.encode_as(self.format));
         self.segments.insert(number, SimSegment { durable, written: Vec::new(), sealed: false });
         self.writer.segment_ready(SegmentGrant { info, begin: SECTOR_BYTES as u64 }, self.now);
     }
@@ -359,7 +391,22 @@ impl Sim {
             assert!(durable_now >= durable, "seed {}: the durable watermark went back", self.seed);
             durable = durable_now;
         }
-        if self.random.random() { self.crash(durable) } else { self.close() }
+        if self.random.random() {
+            return self.crash(durable);
+        }
+
+        self.close()?;
+        if self.earlier.arrival_next == 0 && self.chance(2) { self.continue_in_other_format() } else { Ok(()) }
+    }
+
+    fn continue_in_other_format(&mut self) -> Result<(), String> {
+        self.earlier = Earlier { found: self.read(self.save().path())?, arrival_next: self.writer.arrival_next() };
+        self.format = if self.format == Format::V1 { Format::V2 } else { Format::V1 };
+        self.flights.clear();
+
+        let settings = WriterSettings { arrival_first: self.earlier.arrival_next, ..*self.writer.settings() };
+        self.writer = new_writer(settings, self.writer.blocks(), self.format);
+        self.run()
     }
 
     /// Power goes: what was synced is there; of the rest, and of what was out, any sector may be.
@@ -384,7 +431,7 @@ impl Sim {
         let directory = self.save();
         let found = self.read(directory.path())?;
         let lost = self.lost();
-        for arrival in 0..durable {
+        for arrival in self.earlier.arrival_next..durable {
             let offered = &self.offered[arrival as usize];
             let is_lost = if offered.kind.is_data() {
                 lost.contains(&(offered.stream, offered.sequence))
@@ -442,7 +489,7 @@ impl Sim {
         if counters.stored_marks + self.writer.losses().mark_records() != counters.appended_marks {
             return Err("marks do not add up".into());
         }
-        let missing: BTreeSet<(usize, u64)> = (0..self.offered.len() as u64)
+        let missing: BTreeSet<(usize, u64)> = (self.earlier.arrival_next..self.offered.len() as u64)
             .filter(|arrival| !found.contains(arrival))
             .map(|arrival| &self.offered[arrival as usize])
             .filter(|offered| offered.kind.is_data())
@@ -477,7 +524,7 @@ impl Sim {
         directory
     }
 
-    /// The arrival indexes found, each record compared with what was offered.
+    /// The arrival indexes found of the current writer, each record compared with what was offered.
     fn read(&self, directory: &Path) -> Result<BTreeSet<u64>, String> {
         let mut found = BTreeSet::new();
         if self.segments.is_empty() {
@@ -512,7 +559,9 @@ impl Sim {
             before = Some(record.arrival);
             found.insert(record.arrival);
         }
-        Ok(found)
+
+        let own = found.split_off(&self.earlier.arrival_next);
+        if found == self.earlier.found { Ok(own) } else { Err("the records of the other format have changed".into()) }
     }
 }
 

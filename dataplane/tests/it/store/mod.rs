@@ -4,6 +4,7 @@ pub mod backlog;
 pub mod commands;
 mod compressor;
 pub mod files;
+mod formats;
 pub mod handover;
 pub mod history;
 pub mod inbox;

@@ -5,7 +5,7 @@ mod built_in;
 #[cfg(feature = "parquet")]
 mod cases;
 #[cfg(feature = "parquet")]
-mod lake;
+pub mod lake;
 mod layouts;
 mod sbe;
 mod select;

@@ -134,14 +134,14 @@ fn lanes_continue_behind_holes_with_the_same_results() {
     for seed in crate::seeds(TROUBLES.len() as u64) {
         let trouble = TROUBLES[seed as usize % TROUBLES.len()];
         let world = world(seed, trouble);
-        let (mut known, _) = capture(&world, seed, "aaa", false);
+        let (mut known, _) = capture(&world, seed, "aaa", WITHOUT_LANES);
         if let Some(counter) = trouble.counter() {
             let has_counted = |line: &String| line.contains(counter) && !line.ends_with(": 0,");
             assert!(known["reports"].iter().any(has_counted), "SLUICE_SEED={seed}: {counter} is 0");
         }
-        for layout in ["aaaa", LAYOUTS[seed as usize % LAYOUTS.len()]] {
-            let (found, taken) = capture(&world, seed, layout, true);
-            let run = format!("SLUICE_SEED={seed}, {trouble:?}, layout {layout}");
+        for (layout, format) in variants(seed) {
+            let (found, taken) = capture(&world, seed, layout, Some(format));
+            let run = format!("SLUICE_SEED={seed}, {trouble:?}, layout {layout}, {format:?}");
             compare(&mut known, found, &run);
             let frames = world.frames.len() as u64;
             eprintln!("{run}: {:?}, {taken} of {frames} frames in lanes", world.protocols);

@@ -1,0 +1,271 @@
+//! Formats 1 and 2 give a reader the same, apart from arrival indexes. `sim lanes` shows that for live captures and their rings.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use serde_json::Value;
+use sluice::config::capture::protocols;
+use sluice::history::answer::RequestServer;
+use sluice::store::scan::unpack;
+use sluice::wire::tri::{BlockHeader, BlockKind, HEADER_BYTES, Records, record_bytes};
+
+use crate::support::command::{sluice_line, text};
+use crate::tables::lake::batches;
+
+/// Protocols whose generated packets have several messages, with each kind of length.
+const WITH_DATAGRAMS: [&str; 4] = ["moldudp64", "cboe-pitch", "nyse-pillar", "opra"];
+
+/// A folder for the inputs, with a folder for each format in it.
+struct Pair(tempfile::TempDir);
+
+/// The standard output of a command that must not fail. Code 3 only says that messages are missing.
+#[track_caller]
+fn run(folder: &Path, line: &str) -> Vec<u8> {
+    let output = sluice_line(folder, line);
+    assert!(matches!(output.status.code(), Some(0 | 3)), "{line}: {}", text(&output.stderr));
+    output.stdout
+}
+
+impl Pair {
+    fn new() -> Pair {
+        let pair = Pair(tempfile::tempdir().expect("a directory"));
+        pair.folders().iter().for_each(|folder| fs::create_dir(folder).expect("a directory"));
+        pair
+    }
+
+    fn generated(protocol: &str) -> Pair {
+        let pair = Pair::new();
+        let name = if protocol == "iex-tp" { "deep" } else { protocol };
+        run(pair.0.path(), &format!("feed generate --protocol {name} --messages 1500 --out day.pcap"));
+        pair
+    }
+
+    fn folders(&self) -> [PathBuf; 2] {
+        ["1", "2"].map(|format| self.0.path().join(format))
+    }
+
+    fn import(&self, words: &str) {
+        for (folder, format) in self.folders().iter().zip(1..) {
+            run(folder, &format!("feed arbitrate {words} --fingerprints 65536 --store-format {format}"));
+        }
+    }
+
+    /// What `read` gives in both folders.
+    #[track_caller]
+    fn same<T: PartialEq>(&self, what: &str, read: impl Fn(&Path) -> T) -> T {
+        let [one, two] = self.folders().map(|folder| read(&folder));
+        assert!(one == two, "the formats differ: {what}");
+        two
+    }
+
+    /// Compares the packets and the rows of a selection, and returns the number of its messages.
+    #[track_caller]
+    fn same_exports(&self, what: &str, selection: &str) -> usize {
+        let export =
+            |folder: &Path, format| run(folder, &format!("store export {selection} --format {format} --out -"));
+        self.same(&format!("{what}: packets of {selection}"), |folder| export(folder, "pcap"));
+        let rows =
+            self.same(&format!("{what}: rows of {selection}"), |folder| without_arrivals(&export(folder, "csv")));
+        rows.iter().filter(|row| row.iter().any(|cell| cell == "message")).count()
+    }
+}
+
+fn without_arrivals(csv: &[u8]) -> Vec<Vec<String>> {
+    let mut rows: Vec<Vec<String>> = text(csv).lines().map(|row| row.split(',').map(String::from).collect()).collect();
+    if let Some(column) = rows[0].iter().position(|name| name == "arrival") {
+        rows.iter_mut().for_each(|row| row[column].clear());
+    }
+    rows
+}
+
+fn segments(store: &Path) -> Vec<PathBuf> {
+    let mut files: Vec<PathBuf> =
+        fs::read_dir(store).expect("a store").map(|entry| entry.expect("a file").path()).collect();
+    files.retain(|file| file.extension().is_some_and(|end| end == "tri"));
+    files.sort();
+    files
+}
+
+/// The blocks of a segment, each from its header on.
+fn blocks(segment: &[u8]) -> impl Iterator<Item = (BlockHeader, &[u8])> {
+    let parse = |bytes| Some((BlockHeader::parse(bytes).ok()?, bytes));
+    std::iter::successors(parse(segment), move |(header, bytes)| parse(bytes.get(header.padded_bytes()..)?))
+}
+
+/// The version of each segment, which all its blocks and its trailer must share (docs/formats/tri.md).
+fn versions(store: &Path) -> Vec<u8> {
+    let version = |file: &PathBuf| {
+        let bytes = fs::read(file).expect("a segment");
+        assert!(blocks(&bytes).all(|(_, block)| block[24] == bytes[bytes.len() - 28]), "{file:?}");
+        bytes[24]
+    };
+    segments(store).iter().map(version).collect()
+}
+
+/// The stored bytes of the first segment's records, and those records.
+fn records(store: &Path) -> (usize, Vec<u8>) {
+    let segment = fs::read(&segments(store)[0]).expect("a segment");
+    let (mut stored_bytes, mut all, mut own) = (0, Vec::new(), Vec::new());
+    for (header, block) in blocks(&segment).filter(|(header, _)| header.kind == BlockKind::Records) {
+        unpack(&header, &block[HEADER_BYTES..][..header.records_bytes as usize], &mut own).expect("undamaged");
+        stored_bytes += header.records_bytes as usize;
+        all.extend(&own);
+    }
+    (stored_bytes, all)
+}
+
+/// The second message of each datagram record that has one.
+fn inner_sequences(store: &Path) -> Vec<u64> {
+    let (_, records) = records(store);
+    let mut rest = &records[..];
+    let mut sequences = Vec::new();
+    while let Some(record) = record_bytes(rest).and_then(|bytes| rest.split_off(..bytes)) {
+        sequences.extend(Records::new(record).nth(1).map(|second| second.expect("valid").0.sequence));
+    }
+    sequences
+}
+
+#[test]
+#[ignore = "slow"]
+fn each_protocol_gives_the_same_exports_verdicts_and_tables() {
+    for (at, name) in protocols::ABOUT.iter().map(|about| about.name).enumerate() {
+        let pair = Pair::generated(name);
+        run(
+            pair.0.path(),
+            &format!("feed split day.pcap --protocol {name} --out . --loss-a 5% --loss-b 5% --delay-b 1ms"),
+        );
+        pair.import(&format!("../a.pcap ../b.pcap --protocol {name} --zstd {} --out s", at % 2));
+
+        assert!(pair.same_exports(name, "s") > 300, "{name}");
+        pair.same(name, |folder| sluice_line(folder, "s --check"));
+        let tables = pair.same(name, |folder| {
+            run(folder, "store tables s --out lake --feed f --box b --threads 1");
+            let lake = folder.join("lake");
+            let rows = |table| lake.join("f").join(table).exists().then(|| batches(&lake, table));
+            ["other", "trade", "add_order", "ranges"].map(rows)
+        });
+        assert!(tables[..3].iter().flatten().any(|rows| !rows.is_empty()), "{name}");
+        assert!(sluice_line(&pair.folders()[1], "store verify s").status.success(), "{name}");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn real_captures_come_back_the_same_from_fewer_bytes() {
+    let Some(data) = crate::support::data() else { return };
+    for (capture, ratio_max) in [
+        ("iex/TOPS16.pcapng.gz", 0.65),
+        ("feeds/Ice.Mdf.iMpact.v1.1.33.Ice.Mdf.iMpact.v1.1.33.Example.pcap", 0.7),
+        ("feeds/Miax.Tom.Mach.v1.9.Miax.Tom.Mach.v1.9.Example.pcap", 0.85),
+        ("feeds/Cme.Mdp3.Sbe.v1.6.Cme.Mdp3.Sbe.v6.1.pcap", 0.95),
+        ("framings/deribit/sample_capture_v1_6.pcapng", 1.03),
+    ] {
+        let pair = Pair::new();
+        fs::copy(data.join(capture), pair.0.path().join("capture")).expect("a capture");
+        pair.import("../capture --zstd 1 --out s");
+
+        assert!(pair.same_exports(capture, "s") > 1_000, "{capture}");
+        let [one, two] = pair.folders().map(|folder| records(&folder.join("s")).0 as f64);
+        assert!(two <= ratio_max * one, "{capture}: {two} bytes, and {one} in format 1");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn selections_cursors_and_repairs_begin_and_end_inside_a_datagram() {
+    for name in WITH_DATAGRAMS {
+        let pair = Pair::generated(name);
+        pair.import(&format!("../day.pcap --protocol {name} --out s"));
+        let inner = inner_sequences(&pair.folders()[1].join("s"));
+        let (first, end) = (inner[3], inner[9]);
+        assert!(pair.same_exports(name, &format!("s --sequence {first}..{}", end - 1)) as u64 >= end - first);
+
+        // Steps of two records stop inside some of these datagrams.
+        let tail = format!("ring tail no-ring --store s --from {first} --cursor cursor --limit 2 --json");
+        let lines = pair.same(name, |folder| text(&[0; 8].map(|_| run(folder, &tail)).concat()));
+        let read = lines.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
+        let read: Vec<u64> =
+            read.filter(|line| line["kind"] == "message").filter_map(|line| line["sequence"].as_u64()).collect();
+        assert!(read.len() >= 7 && read.windows(2).all(|pair| pair[1] == pair[0] + 1), "{name}: {read:?}");
+
+        for folder in pair.folders() {
+            run(&folder, &format!("store export s --sequence 0..{} --out before.pcap", first - 1));
+            run(&folder, &format!("store export s --sequence {end}.. --out after.pcap"));
+        }
+        pair.import(&format!("--side-a before.pcap after.pcap --protocol {name} --out lacking"));
+        assert!(pair.same_exports(name, "lacking") < 1_500, "{name}");
+        pair.folders().iter().for_each(|folder| drop(run(folder, "store repair lacking s")));
+        assert_eq!(pair.same_exports(name, "lacking"), 1_500, "{name}");
+        assert_eq!(pair.folders().map(|folder| versions(&folder.join("lacking"))), [[1, 1], [2, 2]]);
+    }
+}
+
+#[test]
+fn requests_begin_and_end_inside_a_datagram() {
+    let pair = Pair::generated("moldudp64");
+    pair.import("../day.pcap --out s");
+    let inner = inner_sequences(&pair.folders()[1].join("s"));
+    // The first frame follows the headers of the file and of its record, and has 42 bytes before its payload.
+    let session = fs::read(pair.0.path().join("day.pcap")).expect("a capture")[24 + 16 + 42..][..10].to_vec();
+
+    for (first, end) in inner.iter().zip(&inner[1..20]) {
+        let request = [&session[..], &first.to_be_bytes(), &((end - first).min(10) as u16).to_be_bytes()].concat();
+        let answer = pair.same("an answer", |folder| {
+            let mut packet = Vec::new();
+            RequestServer::open(&folder.join("s"), "").expect("opens").answer(&request, &mut packet).expect("readable");
+            packet
+        });
+        assert!(answer.starts_with(&request), "{first}");
+    }
+}
+
+#[test]
+fn a_walk_continues_at_each_of_its_positions() {
+    for name in ["moldudp64", "opra"] {
+        let pair = Pair::generated(name);
+        pair.import(&format!("../day.pcap --protocol {name} --zstd 1 --out s"));
+        let store = pair.folders()[1].join("s");
+        assert!(!inner_sequences(&store).is_empty());
+
+        let (_, bytes) = records(&store);
+        let mut position = 0;
+        let mut resumed = Vec::new();
+        while position < bytes.len() {
+            let mut walk = Records::from(&bytes, position);
+            resumed.extend(walk.next());
+            position = walk.position();
+        }
+        assert_eq!(resumed, Vec::from_iter(Records::new(&bytes)));
+    }
+}
+
+#[test]
+fn an_import_keeps_the_newest_format_and_a_crashed_segment_keeps_its_own() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let store = folder.path().join("s");
+    let import = |session: u32, flags: &str| {
+        run(
+            folder.path(),
+            &format!("feed generate --protocol moldudp64 --messages 300 --session {session} --out day.pcap"),
+        );
+        run(folder.path(), &format!("feed arbitrate day.pcap --fingerprints 65536 --out s{flags}"));
+    };
+    import(1, "");
+    import(2, " --store-format 2");
+    import(3, "");
+
+    let newest = segments(&store).pop().expect("a segment");
+    let bytes = fs::read(&newest).expect("a segment");
+    let (_, footer) = blocks(&bytes).last().expect("a footer");
+    fs::write(newest.with_extension("tri.partial"), &bytes[..bytes.len() - footer.len()]).expect("room");
+    fs::remove_file(newest).expect("a segment");
+
+    import(4, " --store-format 1");
+    import(5, "");
+    assert_eq!(versions(&store), [1, 2, 2, 1, 1]);
+    assert!(sluice_line(folder.path(), "store verify s").status.success());
+    assert_eq!(text(&run(folder.path(), "store export s --format csv --out -")).matches(",message,").count(), 1_500);
+
+    let refused = sluice_line(folder.path(), "feed arbitrate day.pcap --out s --store-format 3");
+    assert!(text(&refused.stderr).contains("the formats are 1 and 2"), "{refused:?}");
+}
