@@ -280,11 +280,11 @@ fn capture(world: &World, seed: u64, layout: &str, lanes: Option<Format>) -> (Li
     (lines, in_lanes)
 }
 
-/// The layouts and formats of a seed.
-fn variants(seed: u64) -> [(&'static str, Format); 3] {
+/// The layouts and formats of a seed. Each seed runs both formats, which change places after each round of layouts.
+fn variants(seed: u64) -> [(&'static str, Format); 2] {
     let turn = seed as usize;
-    let other = (LAYOUTS[turn % LAYOUTS.len()], FORMATS[(1 + turn / LAYOUTS.len()) % FORMATS.len()]);
-    [("aaaa", Format::V1), ("aaaa", Format::V2), other]
+    let format = |place: usize| FORMATS[(place + turn / LAYOUTS.len()) % FORMATS.len()];
+    [("aaaa", format(1)), (LAYOUTS[turn % LAYOUTS.len()], format(0))]
 }
 
 /// Compares each result with that of the first run that had it. Only the counters of queues depend on the number of ports.

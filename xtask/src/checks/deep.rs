@@ -10,6 +10,7 @@
 //! | `rollback` | the accounting test, in which the program of an earlier release continues the store |
 //! | `pairs` | the nightly job of two live hosts: each incident for each kind of numbering, and some beside the last release |
 //! | `repairs` | each reader of a repaired store: each loss and each kind of store, for each kind of numbering |
+//! | `features` | a check of the library with the feature `runtime` alone, and with `store` alone |
 //! | `dist` | the release package on a minimal Debian |
 //! | `scripts` | all scripts of bench/nic in their short form |
 //! | `soak` | many rounds of load and faults, to find leaks of memory and file descriptors |
@@ -44,7 +45,7 @@ pub struct Args {
 
 type Part = (&'static str, fn(&Args) -> Result<String, String>);
 
-const PARTS: [Part; 11] = [
+const PARTS: [Part; 12] = [
     ("loom", |_| tests(&mut loom())),
     ("miri", miri),
     ("seeds", seeds::run),
@@ -53,6 +54,7 @@ const PARTS: [Part; 11] = [
     ("rollback", rollback::run),
     ("pairs", pairs),
     ("repairs", repairs),
+    ("features", features),
     ("dist", dist),
     ("scripts", scripts),
     ("soak", soak),
@@ -125,6 +127,14 @@ fn miri(_: &Args) -> Result<String, String> {
     cargo.env_remove("RUSTUP_TOOLCHAIN").env("CARGO_TARGET_DIR", shell::target_folder().join("miri"));
     cargo.env("MIRIFLAGS", "-Zmiri-disable-isolation").env("PROPTEST_CASES", "8");
     tests(&mut cargo)
+}
+
+fn features(_: &Args) -> Result<String, String> {
+    let check = |feature| {
+        let args = ["check", "--quiet", "-p", "sluice", "--no-default-features", "--features", feature];
+        (feature, shell::run(&mut shell::cargo(&args)).map(|()| "compiles".into()))
+    };
+    all(["runtime", "store"].into_iter().map(check))
 }
 
 fn delivery(_: &Args) -> Result<String, String> {

@@ -132,12 +132,10 @@ fn take_only_idle_time() -> Result<(), String> {
     shell::quiet(shell::command("chrt").args(["--idle", "--pid", "0"]).arg(thread.file_name().unwrap_or_default()))
 }
 
-/// Checks the library with the demo's features, and with stores alone. The step `outside` does so with the features of each job.
+/// Checks the library with the demo's features. The step `outside` does so with the features of each job.
 fn features() -> Result<(), String> {
     let args = ["clippy", "--quiet", "-p", "sluice", "--lib", "--no-default-features", "--features=cli"];
-    shell::run(shell::cargo(&args).args(["--", "-D", "warnings"]))?;
-
-    shell::run(&mut shell::cargo(&["check", "--quiet", "-p", "sluice", "--no-default-features", "--features=store"]))
+    shell::run(shell::cargo(&args).args(["--", "-D", "warnings"]))
 }
 
 /// Runs each benchmark with small numbers.

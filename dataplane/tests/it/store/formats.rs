@@ -136,6 +136,8 @@ fn each_protocol_gives_the_same_exports_verdicts_and_tables() {
         );
         pair.import(&format!("../a.pcap ../b.pcap --protocol {name} --zstd {} --out s", at % 2));
 
+        let datagrams = inner_sequences(&pair.folders()[1].join("s")).len();
+        assert!(datagrams > 50 || !WITH_DATAGRAMS.contains(&name), "{name}: only {datagrams} datagram records");
         assert!(pair.same_exports(name, "s") > 300, "{name}");
         pair.same(name, |folder| sluice_line(folder, "s --check"));
         let tables = pair.same(name, |folder| {

@@ -60,9 +60,9 @@ pub struct Args {
     /// Compress the store with this zstd level, 1 to 19; 0: no compression.
     #[arg(long, value_name = "LEVEL", default_value_t = 0, requires = "out", value_parser = clap::value_parser!(i32).range(0..=19))]
     pub(crate) zstd: i32,
-    /// The format of the new segments: 1 or 2. Format 2 is smaller, but releases before 0.7.0 cannot read it.
+    /// The format of the new segments: 1, the default of a new store, or 2. Format 2 is usually smaller, but releases before 0.7.0 cannot read it.
     ///
-    /// Without this flag, a store keeps the format of its newest segment, and a new one gets 1. A running capture writes its own `format`.
+    /// Without this flag, a store keeps the format of its newest segment. A running capture writes its own `format`.
     #[arg(long, value_name = "FORMAT", requires = "out", value_parser = store_format)]
     pub(crate) store_format: Option<Format>,
     /// Most messages between the next message and the last one that waits for it. It must cover the delay between the sides.
