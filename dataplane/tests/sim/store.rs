@@ -202,7 +202,8 @@ impl Sim {
         let datagram = Datagram { layout: MOLD_UDP64.layout, count, index: 0, send_ns: NO_TIME, bytes };
 
         let mut loan = self.writer.lend(0..STREAMS, CaptureClock::Recorder)?;
-        loan.append_datagram(&NewDatagram { stream, side, capture_ns, first, first_at, datagram }).map(drop)
+        loan.append_datagram(&NewDatagram { stream, side, capture_ns, first, first_at, datagram }, |_: &[u8], _| ())
+            .map(drop)
     }
 
     fn offer(&mut self, stream: usize, meta: &RecordMeta, body: Vec<u8>) {

@@ -1,7 +1,8 @@
 //! Writes the headers of records as their differences from the earlier ones of the block.
 
 use super::numbers::{put, put_signed, take, take_byte, take_signed};
-use crate::wire::tri::datagram::{self, Datagram, Layout};
+use crate::wire::framing::plan::layout::Layout;
+use crate::wire::tri::datagram::{self, Datagram};
 use crate::wire::tri::{BLOCK_STREAMS_MAX, FLAGS_MASK, NO_TIME, RECORD_HEADER_BYTES, RecordHeader};
 
 // The bits of a head's first byte.

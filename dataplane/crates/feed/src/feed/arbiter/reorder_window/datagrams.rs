@@ -6,7 +6,8 @@
 use super::{SLOT_BYTES, Slot, SlotPool, Stored, Wrapping};
 use crate::sync::prefetch::prefetch_after;
 use crate::units::CaptureClock;
-use crate::wire::tri::datagram::{Datagram, Layout};
+use crate::wire::framing::plan::layout::Layout;
+use crate::wire::tri::datagram::Datagram;
 
 /// Each slot loads the one that lies so far after it. Neighbours in the free list are often neighbours in memory.
 const AHEAD_SLOTS: usize = 6;

@@ -1,7 +1,6 @@
 //! Appends a datagram to the open block: as one record in format 2, and as a record for each message in format 1.
 
 use super::{Block, Loan, NewPacket, PacketHeader, admit};
-use crate::sync::prefetch::prefetch_after;
 use crate::units::{Side, StreamId};
 use crate::wire::framing::envelope::{Delimiter, FIXED_BYTES};
 use crate::wire::framing::plan::FILL_BYTES_MAX;
@@ -12,6 +11,13 @@ use crate::wire::tri::{CHUNK_BYTES, Format, NO_TIME, RECORD_HEADER_BYTES, RangeC
 /// Each datagram loads some lines so far after its record. A write that waits for memory stops all later ones.
 const AHEAD_BYTES: usize = 2048;
 const AHEAD_LINES: usize = 4;
+/// In format 1, each message loads the line so far after it.
+const MESSAGE_AHEAD_BYTES: usize = 480;
+
+/// Loads the line so many bytes after the start of a slice. The caller brings it, because this folder has no unsafe code.
+pub trait Prefetch: Fn(&[u8], usize) + Copy {}
+
+impl<F: Fn(&[u8], usize) + Copy> Prefetch for F {}
 
 /// A checked datagram that has the next messages of its stream.
 #[derive(Clone, Copy)]
@@ -51,21 +57,21 @@ impl Loan<'_> {
 
     /// As [`Loan::append`].
     #[inline(always)]
-    pub fn append_datagram(&mut self, new: &NewDatagram<'_>) -> Option<RecordPlace> {
+    pub fn append_datagram(&mut self, new: &NewDatagram<'_>, prefetch: impl Prefetch) -> Option<RecordPlace> {
         match self.block.format {
-            Format::V1 => self.append_messages(&{ *new }).map(|()| RecordPlace::default()),
-            Format::V2 => self.append_record(new),
+            Format::V1 => self.append_messages(&{ *new }, prefetch).map(|()| RecordPlace::default()),
+            Format::V2 => self.append_record(new, prefetch),
         }
     }
 
     /// As [`Loan::append_held`].
     #[inline(always)]
-    pub fn append_held_datagram(&mut self, new: &NewDatagram<'_>, flags: u16) -> Option<()> {
+    pub fn append_held_datagram(&mut self, new: &NewDatagram<'_>, flags: u16, prefetch: impl Prefetch) -> Option<()> {
         let own_flags = self.flags;
         let watched = self.watched.take();
         self.set_flags(flags);
 
-        let place = self.append_datagram(new);
+        let place = self.append_datagram(new, prefetch);
 
         self.set_flags(own_flags);
         self.watched = watched;
@@ -73,7 +79,7 @@ impl Loan<'_> {
     }
 
     #[inline(always)]
-    fn append_record(&mut self, new: &NewDatagram<'_>) -> Option<RecordPlace> {
+    fn append_record(&mut self, new: &NewDatagram<'_>, prefetch: impl Prefetch) -> Option<RecordPlace> {
         let NewDatagram { side, capture_ns, first, first_at, ref datagram, .. } = *new;
         let Block { fill, buffer, serial, .. } = &mut self.block;
         let fill = &mut **fill;
@@ -114,7 +120,7 @@ impl Loan<'_> {
             self.end = fill.end_of_packet();
         }
 
-        (0..AHEAD_LINES).for_each(|line| prefetch_after(record, AHEAD_BYTES + 64 * line));
+        (0..AHEAD_LINES).for_each(|line| prefetch(record, AHEAD_BYTES + 64 * line));
         let to = &mut record[kept_at..];
         to.copy_from_slice(kept);
         // The header takes the place of the last copies. Cboe's lines have different borders, so its header of one word gets no branch.
@@ -131,27 +137,35 @@ impl Loan<'_> {
     }
 
     #[inline(never)]
-    fn append_messages(&mut self, new: &NewDatagram<'_>) -> Option<()> {
+    fn append_messages(&mut self, new: &NewDatagram<'_>, prefetch: impl Prefetch) -> Option<()> {
         let NewDatagram { stream, side, capture_ns, first, first_at, ref datagram } = *new;
         let is_derived = datagram.layout.delimiter() == Delimiter::MoldUdp64 && datagram.index == 0;
         let envelope_bytes_max = (!is_derived).then_some(FIXED_BYTES + datagram.layout.header_bytes() + FILL_BYTES_MAX);
         let count = datagram.count.into();
         let all = NewPacket { stream, side, first, count, capture_ns, send_ns: datagram.send_ns, envelope_bytes_max };
         if !datagram.layout.is_train() {
-            return self.append_packet(&all, datagram, first_at).map(drop);
+            return self.append_packet(&all, datagram, first_at, prefetch).map(drop);
         }
 
         self.is_sure_to_take(&all, datagram.count.into(), datagram.bytes.len()).then_some(())?;
         let mut at = first_at;
         for first in first..first + u64::from(count) {
-            at = self.append_packet(&NewPacket { first, count: 1, ..all }, datagram, at).expect("the block has room");
+            at = self
+                .append_packet(&NewPacket { first, count: 1, ..all }, datagram, at, prefetch)
+                .expect("the block has room");
         }
         Some(())
     }
 
     /// Appends the messages of one packet, from the byte `start` on. Returns the byte after them.
     #[inline(always)]
-    fn append_packet(&mut self, packet: &NewPacket, datagram: &Datagram<'_>, start: usize) -> Option<usize> {
+    fn append_packet(
+        &mut self,
+        packet: &NewPacket,
+        datagram: &Datagram<'_>,
+        start: usize,
+        prefetch: impl Prefetch,
+    ) -> Option<usize> {
         let mut at = start;
         self.append(
             packet,
@@ -159,7 +173,7 @@ impl Loan<'_> {
             |space| {
                 for sequence in packet.first..packet.first + u64::from(packet.count) {
                     let (body, next_at) = datagram.message(at)?;
-                    prefetch_after(space.copy(sequence, body)?, 480);
+                    prefetch(space.copy(sequence, body)?, MESSAGE_AHEAD_BYTES);
                     at = next_at;
                 }
                 let envelope = datagram.envelope(packet.first, start..at)?;
