@@ -5,13 +5,14 @@ use super::page::{Record, grouped, rows, wrapped};
 use super::summary::{RATE, Table};
 
 const LATE: &str = "sluice, late";
+const OPRA_LATE: &str = "sluice, opra_late";
 const DPDK_HEAD: &str = "DPDK's pcapng capture";
 
 /// The tool of a cell, and its words in a table.
 type Row = (&'static str, &'static str);
 
 /// These are compared with DPDK too, but the costs of `--explain` are not fitted to them.
-const MORE_FEEDS: &[Row] = &[("sluice, opra_small", "OPRA, small packets"), ("sluice, opra_late", "OPRA, late line")];
+const MORE_FEEDS: &[Row] = &[("sluice, opra_small", "OPRA, small packets"), (OPRA_LATE, "OPRA, late line")];
 
 const CASES: &[Row] = &[
     ("sluice", "clean lines"),
@@ -67,7 +68,8 @@ pub fn readme(records: &[Record]) -> String {
 
     let cpu = table.record.word("cpu").split(',').next().unwrap_or_default();
     let method = format!(
-        "The times are each whole program's CPU time for a frame, including its writes to files in memory. sluice merges \
+        "The times are each whole program's CPU time for a frame, including its writes to files in memory. The ratio is \
+        the median over pairs of neighbouring starts, so it can differ from the quotient of the times. sluice merges \
         lines A and B into store format {}, while DPDK's capture writes both unchecked. The rate counts only the core's \
         time in a burst. In this virtual machine ({cpu}), a thread stands in for the card and its driver.",
         store_format(&table)
@@ -107,10 +109,13 @@ pub fn cases(records: &[Record]) -> String {
 
 /// The end of the file with the costs of `--explain`.
 pub fn constant(records: &[Record]) -> Result<String, String> {
-    let factor = Table::newest(records, TABLE).and_then(|table| table.median(LATE, "cost_ratio"));
+    let factor = Table::newest(records, TABLE).and_then(|table| {
+        let opra = table.median(OPRA_LATE, "core_ns")? / table.median("sluice, opra", "core_ns")?;
+        Some(table.median(LATE, "cost_ratio")?.max(opra))
+    });
     let factor = factor.ok_or("no record has a late line: run \"cargo xtask bench peers --only sustained\"")?;
     Ok(format!(
-        "/// The core's time with a late, lossy line ÷ its time with clean lines, from the record of the sustained rate.\n\
+        "/// The core's time with a late, lossy line ÷ its time with clean lines: the worse of IEX TOPS and OPRA.\n\
          pub const LATE_LINE_FACTOR: f64 = {factor:.2};\n"
     ))
 }
