@@ -89,7 +89,9 @@ impl Demo {
             faults.push(format!("{stored} messages were written to the store, but {read} can be read"));
         }
         let Some(stream) = info["streams"][0]["key"].as_str() else { return Ok(()) };
-        let middle = info["streams"][0]["last_sequence"].as_u64().unwrap_or(2) / 2;
+        let [first, last] =
+            ["first_sequence", "last_sequence"].map(|key| info["streams"][0][key].as_u64().unwrap_or(1));
+        let middle = first.midpoint(last);
         let sequences = format!("{middle}..{}", middle + 99);
         tables.push_str(&self.query(&["--stream", stream, "--sequence", &sequences])?);
         let at = self.captured_at(stream, middle)?;
