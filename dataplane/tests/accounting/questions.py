@@ -26,8 +26,9 @@ STORE = "disk/week"
 def _live_hours(week: Week, now_ns: int) -> Hours:
     """Choose the hours around the live day. They also hold for the imported days, so these get their own sessions."""
     sessions = [range(date.start + TICKS[0], date.start + TICKS[-1]) for date in week.dates[:-1]]
-    # A session that closes after midnight would belong to the next trading day.
-    sessions.append(range(now_ns - HOUR, min(now_ns + HOUR, week.dates[-1].stop - MINUTE)))
+    # A session across midnight is a night session, and would belong to a later trading day.
+    today = week.dates[-1]
+    sessions.append(range(max(now_ns - HOUR, today.start), min(now_ns + HOUR, today.stop - MINUTE)))
     week.stored_hours = sessions
     return Hours("UTC", tuple(f"{weekday(own.start)} {clock(own.start)}-{clock(own.stop)}" for own in sessions))
 
