@@ -79,7 +79,7 @@ fn judge_lost(lost: &[String], ends_by_itself: bool) -> Outcome {
     Ok(Exit::Done)
 }
 
-/// The result of a run. `late` names the workers that did not stop in time.
+/// The result of a run. `late` names the workers that did not stop in time, or that failed during the stop.
 pub fn outcome(status: &Value, losses: &[Loss], ending: &Ending, late: Vec<String>, files: &[FileFeed]) -> Outcome {
     let Lines { lost, mut faults, damage } = Lines::of(losses);
     let from_files = !files.is_empty();
@@ -92,6 +92,7 @@ pub fn outcome(status: &Value, losses: &[Loss], ending: &Ending, late: Vec<Strin
     }
     if let Ending::Fault(reason) = ending {
         let lost = if from_files { lost } else { Vec::new() };
+        let late = late.into_iter().filter(|line| line != reason).collect();
         return Err(Failure::host([vec![reason.clone()], late, lost].concat().join("; ")));
     }
     if !late.is_empty() {

@@ -171,10 +171,8 @@ impl Launched {
 
     /// The first error of a worker: the process should stop with it. Each call also pins a core again that has lost its CPU.
     pub fn fault(&self) -> Option<String> {
-        while let Ok(report) = self.reports.try_recv() {
-            if let Report::Fault { worker, reason } = report {
-                return Some(format!("worker \"{worker}\": {reason}"));
-            }
+        if let Some(fault) = self.reports.try_iter().find_map(Report::fault) {
+            return Some(fault);
         }
         if self.threads.iter().any(JoinHandle::is_finished) {
             return Some("a core's thread has panicked: see the log above".into());
@@ -186,7 +184,7 @@ impl Launched {
     /// Stops the workers stage by stage, each within `bound`, then ends the cores.
     ///
     /// # Errors
-    /// The names of workers that did not finish in time; their cores end all the same.
+    /// The names of workers that did not finish in time, or that failed meanwhile; their cores end all the same.
     pub fn stop(self, bound: Duration) -> Result<(), Vec<String>> {
         self.stop_with(bound, || ())
     }
@@ -203,7 +201,7 @@ impl Launched {
             let expected = self.stages.iter().filter(|&&s| s == stage).count();
             self.shared.stop_stage.store(stage, Ordering::Release);
             self.wake_all();
-            let drained = self.await_drained(stage, expected, bound);
+            let drained = self.await_drained(stage, expected, bound, &mut late);
             if drained < expected {
                 late.push(format!(
                     "{} of {expected} workers of stage {stage} did not finish their data in {bound:?}",
@@ -225,6 +223,8 @@ impl Launched {
                 late.push(format!("core \"{}\" panicked", pulse.name));
             }
         }
+        late.extend(self.reports.try_iter().filter_map(Report::fault));
+        late.dedup();
         if late.is_empty() { Ok(()) } else { Err(late) }
     }
 
@@ -234,7 +234,8 @@ impl Launched {
         }
     }
 
-    fn await_drained(&self, stage: u8, expected: usize, bound: Duration) -> usize {
+    /// Adds the faults meanwhile to `faults`. After a short input, the stop can come before a worker has reported its own.
+    fn await_drained(&self, stage: u8, expected: usize, bound: Duration, faults: &mut Vec<String>) -> usize {
         let end = clock::monotonic_ns() + bound.as_nanos() as i64;
         let mut drained = 0;
         while drained < expected {
@@ -247,11 +248,18 @@ impl Launched {
                     crate::log::debug!(worker, stage, "drained");
                     drained += 1;
                 }
-                Ok(Report::Fault { worker, reason }) => crate::log::error!(worker, reason, "fault while draining"),
-                Ok(_) | Err(_) => {}
+                Ok(report) => faults.extend(report.fault()),
+                Err(_) => {}
             }
         }
         drained
+    }
+}
+
+impl Report {
+    fn fault(self) -> Option<String> {
+        let Report::Fault { worker, reason } = self else { return None };
+        Some(format!("worker \"{worker}\": {reason}"))
     }
 }
 
