@@ -40,7 +40,7 @@ impl RunMarks {
 }
 
 /// The JSON of `store coverage`, with the key `marks` for the streams that it names. A stream whose writer kept no marks has no entry.
-/// The key `idle` has the groups of the runs that consist of heartbeats.
+/// The key `idle` has the groups of the runs that consist of heartbeats. `takes_runs` tells a client that `/records` has the parameter `run`.
 pub(crate) fn coverage_with_marks(store: &Path, question: &Question) -> Result<String, StoreError> {
     #[derive(Serialize)]
     struct Answer<'a> {
@@ -49,6 +49,7 @@ pub(crate) fn coverage_with_marks(store: &Path, question: &Question) -> Result<S
         marks: BTreeMap<&'a str, RunMarks>,
         #[serde(skip_serializing_if = "BTreeMap::is_empty")]
         idle: BTreeMap<&'a str, String>,
+        takes_runs: bool,
     }
     // The marks are read first. So none lies behind the messages that the report names, also while the store grows.
     let all = coverage::marks(store)?;
@@ -66,7 +67,7 @@ pub(crate) fn coverage_with_marks(store: &Path, question: &Question) -> Result<S
 
     let marks =
         keys.iter().chain(idle.keys()).copied().filter_map(|key| Some((key, RunMarks::of(all.get(key)?)))).collect();
-    let answer = Answer { summary: Summary::new(&report, question.times), marks, idle };
+    let answer = Answer { summary: Summary::new(&report, question.times), marks, idle, takes_runs: true };
     Ok(serde_json::to_string(&answer).expect("a report is plain data"))
 }
 

@@ -29,6 +29,7 @@ const LAYERS: &[&str] = &[
     "headers",
     "streams",
     "error",
+    "threads",
 ];
 
 pub fn check(files: &[File]) -> Findings {

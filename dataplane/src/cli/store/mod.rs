@@ -42,6 +42,10 @@ pub enum Command {
     /// Print the records of a time range, or of a range of sequence numbers.
     Query(query::Args),
     /// Check every checksum of a store, and the order of its records.
+    #[command(name = "verify")]
+    VerifyWith(verify::Flags),
+    /// The same with the arguments of earlier releases.
+    #[command(skip)]
     Verify(verify::Args),
     /// Add the messages that a store lacks, from another host, a store or a capture. Or rebuild its manifest.
     Repair(repair::Args),
@@ -66,7 +70,7 @@ pub fn run(command: Command) -> Outcome {
         Command::Repair(args) => (&args.path, false),
         Command::Restore(args) => return restore::run(args),
         Command::Query(args) => (&args.path, true),
-        Command::Verify(args) => (&args.path, false),
+        Command::Verify(args) | Command::VerifyWith(verify::Flags { args, .. }) => (&args.path, false),
         Command::Export(args) => (&args.path, true),
         Command::Tables(args) => (&args.path, true),
         Command::Sql(args) => return tables::print_sql(args),
@@ -85,6 +89,7 @@ pub fn run(command: Command) -> Outcome {
         Command::Restore(args) => restore::run(&args),
         Command::Query(args) => query::run(args),
         Command::Verify(args) => verify::run(args),
+        Command::VerifyWith(flags) => verify::run_flags(flags),
         Command::Export(args) => export::run(args),
         Command::Tables(args) => tables::run(args),
         Command::Sql(args) => tables::print_sql(&args),
@@ -146,6 +151,11 @@ fn damage_json(damage: &Damage) -> serde_json::Value {
 fn progress_bar(bytes: bool) -> indicatif::ProgressBar {
     let text = if bytes { "{wide_bar} {bytes}/{total_bytes} {eta}" } else { "{wide_bar} {pos}/{len} {eta}" };
     crate::offline::styled_bar(0, text)
+}
+
+/// The value of `--threads`, or else the number of CPUs that the command may use.
+fn threads(flag: Option<u16>, default_max: usize) -> usize {
+    flag.map_or_else(|| crate::sys::process::cpu::allowed().len().clamp(1, default_max), usize::from)
 }
 
 /// Names the files that are copies, and those without a record.

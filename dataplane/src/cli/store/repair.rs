@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use indicatif::HumanBytes;
 
 use super::coverage::print;
-use super::failure;
+use super::{failure, threads};
 use crate::appliance::coverage_summary::Summary;
 use crate::cli::feed::arbitrate::{ending, import_day};
 use crate::cli::question::{QuestionArgs, exit_of};
@@ -22,7 +22,7 @@ use crate::offline::repair::source::Source;
 use crate::offline::repair::writer::Added;
 use crate::offline::shown::time_text;
 use crate::store::StoreError;
-use crate::store::coverage::{self, Cause, Question};
+use crate::store::coverage::{self, Cause, Question, Report};
 use crate::units::counted;
 use crate::values::day::Day;
 use crate::values::path_argument;
@@ -30,6 +30,8 @@ use crate::wire::url_secrets::without_secrets;
 
 /// The most notes of one step that are printed, and the most faults.
 const LINES_MAX: usize = 12;
+/// Four requests run at once, and the command needs about twice the CPU time of the server.
+const THREADS_MAX: usize = 8;
 
 /// Arguments of `sluice store repair`.
 ///
@@ -64,6 +66,9 @@ pub struct Args {
     /// a store or a server.
     #[arg(long, value_name = "NAME", default_value = "auto", value_parser = protocol::argument)]
     protocol: Transport,
+    /// Threads that repair the parts of a store [default: one for each CPU, at most 8].
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1024), requires = "source")]
+    threads: Option<u16>,
     /// Keep what interrupted imports have stored, and stop reporting these imports as unfinished.
     #[arg(long, conflicts_with = "source")]
     forget_imports: bool,
@@ -149,13 +154,13 @@ fn add_missing(args: &Args, source: &str, question: &Question) -> Outcome {
     }
 
     // A wrong store or question must fail before the source is read.
-    coverage::answer(&args.path, question).map_err(failure)?;
+    let verdict = coverage::answer(&args.path, question).map_err(failure)?;
     if Kind::of(Path::new(source)) == Some(Kind::DayFile) {
         return import_day(Path::new(source), &args.path, 0, None, false);
     }
 
     let mut stored = 0;
-    add_difference(args, source, question, &mut stored).or_else(|error| {
+    add_difference(args, source, question, &verdict, &mut stored).or_else(|error| {
         ending::of_error(match error {
             MergeError::Input(Failure { message, exit: Exit::Host }) => {
                 let result = if stored == 0 { "Nothing was added" } else { "The added messages stay" };
@@ -168,12 +173,18 @@ fn add_missing(args: &Args, source: &str, question: &Question) -> Outcome {
 }
 
 /// Adds what only the source has: that of the earlier days, and then that of the judged time. Only the latter gives the exit code.
-fn add_difference(args: &Args, source: &str, question: &Question, stored: &mut u64) -> Result<Exit, MergeError> {
+fn add_difference(
+    args: &Args,
+    source: &str,
+    question: &Question,
+    verdict: &Report,
+    stored: &mut u64,
+) -> Result<Exit, MergeError> {
     let opened = match is_server(source) {
         true => Source::server(source, args.token_file.as_deref(), args.ca.as_deref())?,
         false => Source::local(source, &args.path, args.protocol)?,
     };
-    let mut comparison = Comparison::new(&args.path, opened, question, args.protocol.fixed())?;
+    let mut comparison = Comparison::new(&args.path, opened, question, verdict, args.protocol.fixed())?;
     let mut has_fault = report("", &comparison.channels_left_out());
     if let Some(from_ns) = comparison.older_from_ns() {
         let [store, source] = [&*args.path.to_string_lossy(), &without_secrets(source)].map(quoted);
@@ -209,7 +220,7 @@ fn add_time(
     stored: &mut u64,
 ) -> Result<bool, MergeError> {
     let mut added = Added::default();
-    let repaired = comparison.repair(question, &mut added);
+    let repaired = comparison.repair(question, threads(args.threads, THREADS_MAX), &mut added);
     *stored += added.stored;
 
     let has_fault = added.findings.iter().any(|finding| finding.fault);

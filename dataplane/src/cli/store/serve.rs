@@ -16,6 +16,7 @@ use crate::access::tls::TlsServer;
 use crate::cli::{Exit, Failure, Outcome, take_signals};
 use crate::config::capture::hours::SiteHours;
 use crate::config::{AccessFlags, Bytes, KeyNames, Listen};
+use crate::store::read::catalog::Catalog;
 use crate::store::{Answer, Selection, StoreError};
 use crate::sys::net::tcp;
 use crate::sys::process::signal::Signal;
@@ -91,6 +92,7 @@ fn bind(listen: Listen) -> Result<TcpListener, Failure> {
 /// Shared by all answers.
 struct Served {
     store: PathBuf,
+    catalog: Catalog,
     schemas: Schemas,
     hours: Option<SiteHours>,
     access: Access,
@@ -125,6 +127,7 @@ pub fn run(args: Args) -> Outcome {
     io::stdout().flush().map_err(|error| Failure::host(format!("stdout: {error}")))?;
     let served = Arc::new(Served {
         store: args.path.clone(),
+        catalog: Catalog::new(&args.path),
         hours: args.hours.clone(),
         schemas,
         access: access.clone(),
@@ -139,7 +142,10 @@ pub fn run(args: Args) -> Outcome {
         match signals.wait(Duration::from_secs(1)) {
             Ok(Some(Signal::Stop)) => return Ok(Exit::Done),
             Ok(Some(Signal::Reload)) => access.reload(),
-            Ok(None) => served.spool.forget_old(),
+            Ok(None) => {
+                served.spool.forget_old();
+                served.catalog.forget_old();
+            }
             Err(error) => return Err(Failure::host(format!("waiting for signals: {error}"))),
         }
     }

@@ -121,7 +121,7 @@ mod converting {
     use crate::offline::listen_for_stop;
     use crate::store::coverage::{self, Cause};
     use crate::store::{Answer, Selection, StoreError};
-    use crate::sys::process::{cpu, stop};
+    use crate::sys::process::stop;
     use crate::tables::lake::Lake;
     use crate::tables::lake::convert::{Conversion, Converted};
     use crate::units::counted;
@@ -173,7 +173,7 @@ mod converting {
             input: &args.path,
             box_name: &args.box_name,
             schemas: &schemas,
-            threads: args.threads.map_or_else(|| cpu::allowed().len().clamp(1, THREADS_MAX), usize::from),
+            threads: crate::cli::store::threads(args.threads, THREADS_MAX),
             force: args.force,
             name: source.capture_name()?,
             progress: &|done, all| bar.update(|state| _ = (state.set_len(all), state.set_pos(done))),

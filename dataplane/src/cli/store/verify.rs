@@ -4,13 +4,18 @@ use std::path::PathBuf;
 
 use serde_json::json;
 
-use super::{Interrupt, failure, judge_store, missing_text, progress_bar, totals};
+use super::{Interrupt, failure, judge_store, missing_text, progress_bar, threads, totals};
+use crate::cli::question::DayArgs;
 use crate::cli::{Exit, Failure, Outcome};
 use crate::metrics::fields::counted;
 use crate::store::coverage::Cause;
+use crate::store::read::verify::Verification;
 use crate::store::scan::{Damage, ScanMode};
-use crate::store::{self, WholeStore};
-use crate::values::path_argument;
+use crate::store::{Selection, WholeStore};
+use crate::values::{TimeRange, path_argument, time_range};
+
+/// So many threads check several GB each second, which few disks can deliver.
+const THREADS_MAX: usize = 12;
 
 /// Arguments of `sluice store verify`.
 #[derive(clap::Args, Debug)]
@@ -23,21 +28,58 @@ pub struct Args {
     pub json: bool,
 }
 
+/// Arguments of `sluice store verify`.
+#[derive(clap::Args, Debug)]
+pub struct Flags {
+    #[command(flatten)]
+    pub(super) args: Args,
+    /// Check only the segments that reach into these capture times, written as in `store query`.
+    #[arg(long, value_name = "A..B", value_parser = time_range, allow_hyphen_values = true)]
+    time: Option<TimeRange>,
+    #[command(flatten)]
+    day: DayArgs,
+    /// Threads that check segments [default: one for each CPU, at most 12].
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1024))]
+    threads: Option<u16>,
+}
+
 /// Whether the records were never in a file.
 fn is_of_whole_files(damage: &Damage) -> bool {
     Cause::LostOnThisHost.explains(damage) || Cause::ImportNotEnded.explains(damage)
 }
 
 pub fn run(args: Args) -> Outcome {
+    run_flags(Flags { args, time: None, day: DayArgs { day: None, hours: None }, threads: None })
+}
+
+pub(super) fn run_flags(flags: Flags) -> Outcome {
     let interrupt = Interrupt::watch()?;
+    let args = flags.args;
+    let mut selection = Selection::default();
+    selection.time = flags.time.map(|time| (time.first, time.last));
+    selection.day = flags.day.day;
+    selection.hours = flags.day.hours;
+    let times = selection.times_in(&args.path).map_err(failure)?;
+    let verification = Verification::open(&args.path, times).map_err(failure)?;
+
     let bar = progress_bar(true);
-    let verified = store::verify_while(&args.path, |done, total| {
-        bar.set_length(total.max(done));
+    bar.set_length(verification.bytes());
+    let verified = verification.run(threads(flags.threads, THREADS_MAX), &|done| {
         bar.set_position(done);
         !interrupt.came()
     });
     bar.finish_and_clear();
+
     let found = verified.map_err(failure)?;
+    if times.is_some()
+        && found.segments + found.unread_segments == 0
+        && found.damage.is_empty()
+        && found.missing.is_empty()
+    {
+        let message =
+            format!("{}: no segment has this time: \"sluice store info\" shows the stored times", args.path.display());
+        return Err(Failure { message, exit: Exit::NothingFound });
+    }
     if let Some(line) = super::empty_text(&found.empty) {
         if found.segments == 0 && found.damage.is_empty() && found.unread_segments == 0 {
             return Err(Failure { message: format!("{}: {line}", args.path.display()), exit: Exit::NothingFound });
@@ -87,8 +129,9 @@ pub fn run(args: Args) -> Outcome {
         );
         if absent > 0 {
             println!(
-                "  the streams are missing {}: \"sluice store info\" names them",
-                counted(absent, "sequence number")
+                "  the streams are missing {}{}: \"sluice store info\" names them",
+                counted(absent, "sequence number"),
+                if times.is_some() { " in the whole store" } else { "" }
             );
         }
         totals::print_unplaced(&streams);

@@ -100,6 +100,12 @@ pub fn open_output(
     input_bytes: Option<u64>,
     mornings: Mornings,
 ) -> Result<Output, StoreError> {
+    let settings = store_settings(zstd, input_bytes);
+    Ok(output_of(path.map(|path| Target::open_for(path, settings, format, mornings)).transpose()?))
+}
+
+/// The settings of [`open_output`].
+pub fn store_settings(zstd: i32, input_bytes: Option<u64>) -> SyncSettings {
     // The disk works during the merge. Otherwise the last sync would wait for all bytes.
     let sync = SyncPolicy::Interval(SYNC_EVERY_NS);
     let mut settings = SyncSettings { direct: true, sync, blocks_in_flight: BLOCKS, ..SyncSettings::default() };
@@ -110,10 +116,13 @@ pub fn open_output(
     if let Some(bytes) = input_bytes {
         settings.segment_bytes = settings.segment_bytes.min(bytes.saturating_mul(4).max(SEGMENT_BYTES_MIN));
     }
-    let opened = path.map(|path| Target::open_for(path, settings, format, mornings)).transpose()?;
+    settings
+}
+
+pub fn output_of(opened: Option<Opened>) -> Output {
     let parts = |Opened { target, writer, stored_runs, importer }| (Some(target), Some(writer), stored_runs, importer);
     let (target, store, stored_runs, importer) = opened.map(parts).unwrap_or_default();
-    Ok(Output {
+    Output {
         store,
         target,
         lines: Vec::new(),
@@ -132,7 +141,7 @@ pub fn open_output(
         begin: None,
         clock_flag: 0,
         unplaced_next: [0; UNPLACED_STREAMS],
-    })
+    }
 }
 
 /// Writes the marks of a run into the manifest. There, a run without any entry has an unknown end.
@@ -324,7 +333,7 @@ impl Output {
         let Some(store) = self.store.take() else { return Ok(None) };
         let closed = store.close()?;
         for damage in &closed.damage {
-            eprintln!("sluice: {}: earlier damage: {damage:?}", path.unwrap_or(Path::new("")).display());
+            eprintln!("sluice: {}: earlier damage: {damage}", path.unwrap_or(Path::new("")).display());
         }
         Ok(Some(self.appended))
     }

@@ -13,6 +13,7 @@ use crate::feed::channels::known::KnownChannel;
 use crate::offline::arbitrate::error::MergeError;
 use crate::store::coverage::{Channel, Report, Span, addresses};
 use crate::store::parse_key;
+use crate::store::read::catalog::Catalog;
 use crate::store::read::known_channels;
 use crate::store::repair::difference::runs::{Run, Runs, Stretch, common, count, widened};
 use crate::store::repair::difference::window::{OVERLAP, Overlap};
@@ -198,9 +199,10 @@ fn pair_by_contents(
     }
 
     let requests = Vec::from_iter(candidates.iter().map(|(.., meeting)| meeting.request));
+    let stored = Catalog::new(store);
     let mut copies = HashMap::<usize, Vec<usize>>::new();
     for ((index, at, meeting), sample) in candidates.iter().zip(sample::read(source, &requests)?) {
-        if meeting.is_proved_by(&Agreement::of(&sample.messages, store, &meeting.overlap)?) {
+        if meeting.is_proved_by(&Agreement::of(&sample.messages, &stored, &meeting.overlap)?) {
             copies.entry(*index).or_default().push(*at);
         }
     }
@@ -277,7 +279,7 @@ pub(super) fn clock_offset(
     let Some(meeting) = suspect else { return Ok(0) };
 
     let sample = sample::read(source, &[meeting.request])?.remove(0);
-    let agreement = Agreement::of(&sample.messages, store, &meeting.overlap)?;
+    let agreement = Agreement::of(&sample.messages, &Catalog::new(store), &meeting.overlap)?;
     Ok(match (meeting.is_proved_by(&agreement), agreement.clock()) {
         (true, Clock::Offset(offset_ns)) => offset_ns,
         _ => 0,

@@ -4,19 +4,17 @@ use std::path::Path;
 
 use super::channels::{self, Pair, Paired};
 use super::days::{self, Days};
-use super::edges::{self, Checked};
-use super::limit;
 use super::offer::{Offer, OfferedChannel};
-use super::plan::{Fetch, Plan, Wanted};
-use super::sample::{Clock, SAMPLED_MAX};
+use super::plan::{Plan, Wanted};
 use super::source::{Access, Source};
+use super::workers::Workers;
 use super::writer::{self, Added};
 use crate::offline::Failure;
 use crate::offline::arbitrate::error::MergeError;
 use crate::offline::finding::Finding;
 use crate::offline::shown::failure;
 use crate::store::coverage::{self, ALL_TIMES, Cause, Question, Report};
-use crate::store::repair::difference::runs::{CLOCKS_APART_NS, Times, common, count, hull, moved, widened};
+use crate::store::repair::difference::runs::{CLOCKS_APART_NS, Times, common, hull, moved, widened};
 use crate::store::some_keys;
 use crate::values::day::{DAY_NS, Day};
 use crate::wire::framing::segment::Protocol;
@@ -38,16 +36,17 @@ pub struct Comparison<'a> {
 }
 
 impl<'a> Comparison<'a> {
-    /// `named` is the protocol that the user has given.
+    /// `verdict` is the store's answer to the question. `named` is the protocol that the user has given.
     pub fn new(
         store: &'a Path,
         mut source: Source,
         question: &'a Question,
+        verdict: &Report,
         named: Option<Protocol>,
     ) -> Result<Comparison<'a>, MergeError> {
         let whole =
             coverage::answer(store, &Question { times: None, day: None, ..question.clone() }).map_err(failure)?;
-        let days = Days::new(store, question, &whole, source.is_local()).map_err(failure)?;
+        let days = Days::new(store, question, verdict, &whole, source.is_local()).map_err(failure)?;
 
         // A lost beginning or end of a session can lie up to a day from its span.
         let (from_ns, to_ns) = widened(days.compared, DAY_NS);
@@ -130,7 +129,7 @@ impl<'a> Comparison<'a> {
     }
 
     /// Adds what only the source has of a question's time. After a failure, `added` has the result until then.
-    pub fn repair(&mut self, question: &Question, added: &mut Added) -> Result<(), MergeError> {
+    pub fn repair(&mut self, question: &Question, threads: usize, added: &mut Added) -> Result<(), MergeError> {
         let verdict = coverage::answer(self.store, question).map_err(failure)?;
         let own = coverage::read(self.store, self.offered).map_err(failure)?;
         let (from_ns, to_ns) = days::asked_times(question, &verdict);
@@ -146,22 +145,11 @@ impl<'a> Comparison<'a> {
         let Plan { rounds, mut findings } = Plan::new(&wanted, &own, &self.paired.pairs, &self.offer);
         added.findings.append(&mut findings);
 
-        let source = &mut self.source;
-        let mut access = if wanted.is_whole { Access::Everything } else { Access::ByTime };
-        for mut round in rounds {
-            while !round.is_empty() {
-                let fetches = Vec::from_iter(round.drain(..fitting_in_memory(&round, source)));
-                let mut checked = edges::check(fetches, source, self.store, &mut added.findings)?;
-                if limit::cut(&mut checked, self.days.limit, source)? {
-                    let fetches = checked.into_iter().map(|checked| checked.fetch).collect();
-                    checked = edges::check(fetches, source, self.store, &mut added.findings)?;
-                }
-
-                added.findings.extend(clock_notes(&checked).map(Finding::note));
-                writer::write(checked, source, access, self.store, added)?;
-                access = Access::ByTime;
-            }
-        }
+        let access = if wanted.is_whole { Access::Everything } else { Access::ByTime };
+        let workers = Workers { store: self.store, limit: self.days.limit, access, threads };
+        let result = workers.run(rounds, &mut self.source, added);
+        added.sum_up();
+        result?;
 
         let laps = Vec::from_iter(days::laps(&verdict).filter(|&lap| self.is_source_complete(lap, &own)));
         if laps.is_empty() || added.findings.iter().any(|finding| finding.fault) {
@@ -180,36 +168,4 @@ impl<'a> Comparison<'a> {
             && own.channels.iter().all(|channel| pairs.iter().any(|pair| pair.has(channel)))
             && pairs.iter().all(is_proved)
     }
-}
-
-/// The number of fetches whose edges are read together; at least one.
-fn fitting_in_memory(fetches: &[Fetch<'_>], source: &Source) -> usize {
-    let mut sampled = 0;
-    let fitting = fetches.iter().take_while(|fetch| {
-        sampled +=
-            fetch.windows.iter().flat_map(|window| edges::edges_of(fetch, window, source)).map(count).sum::<u64>();
-        sampled <= SAMPLED_MAX
-    });
-    fitting.count().max(1)
-}
-
-/// Tells which capture times the added messages get, unless both clocks agree.
-fn clock_notes(all: &[Checked<'_>]) -> impl Iterator<Item = String> {
-    let adding = all.iter().filter(|checked| checked.fetch.windows.iter().any(|window| !window.missing.is_empty()));
-    let mut clocks = adding.flat_map(|checked| checked.clocks.iter().map(move |(_, clock)| (checked, *clock)));
-
-    let offsets = clocks.clone().filter_map(|(_, clock)| if let Clock::Offset(ns) = clock { Some(ns) } else { None });
-    let moved = offsets.max_by_key(|ns| ns.unsigned_abs()).map(|offset_ns| {
-        let seconds = offset_ns.unsigned_abs() as f64 / 1e9;
-        let direction = if offset_ns > 0 { "ahead of" } else { "behind" };
-        format!("the source's clock is {seconds:.3} s {direction} the store's, so the messages that are added to stored runs get the store's clock")
-    });
-    let varies = clocks.find(|(_, clock)| *clock == Clock::Varies).map(|(checked, _)| {
-        format!(
-            "the messages around a loss of {} disagree about the offset between the two clocks, so the added ones keep the \
-             source's times. A query by time can miss them",
-            checked.fetch.session
-        )
-    });
-    moved.into_iter().chain(varies)
 }

@@ -30,9 +30,14 @@ struct DayStart {
 }
 
 impl Days {
-    /// `whole` is the store's verdict for all time.
-    pub fn new(store: &Path, question: &Question, whole: &Report, is_local: bool) -> Result<Days, StoreError> {
-        let verdict = coverage::answer(store, question)?;
+    /// `verdict` is the store's answer to the question, and `whole` that for all time.
+    pub fn new(
+        store: &Path,
+        question: &Question,
+        verdict: &Report,
+        whole: &Report,
+        is_local: bool,
+    ) -> Result<Days, StoreError> {
         let last_day = verdict.day.as_ref().filter(|_| question.day == Some(AskedDay::Last));
         let kept_from_ns = coverage::kept_from(store)?;
 
@@ -47,8 +52,8 @@ impl Days {
         };
         let first_day_ns = first_day.map(|day| day.at_ns);
 
-        let mut times = uncut_times(question, &verdict);
-        let mut compared = with_losses(asked_times(question, &verdict), &verdict);
+        let mut times = uncut_times(question, verdict);
+        let mut compared = with_losses(asked_times(question, verdict), verdict);
         let mut earlier = Vec::new();
         for date in last_day.into_iter().flat_map(|last| last.date.0 - EARLIER_DAYS..last.date.0).map(Day) {
             let verdict = coverage::answer(store, &for_date(question, date))?;

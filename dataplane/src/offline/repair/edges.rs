@@ -2,21 +2,21 @@
 //!
 //! A short window is read whole, so a small gap costs one request.
 
-use std::collections::VecDeque;
-use std::path::Path;
+use std::collections::{HashSet, VecDeque};
+
+use indicatif::ProgressBar;
 
 use super::plan::Fetch;
-use super::sample::{self, Agreement, Clock, OwnedMessage, Sample};
+use super::sample::{self, Agreement, Clock, OwnedMessage, SHORT_MAX, Sample};
 use super::source::{Request, Source};
 use crate::offline::Failure;
 use crate::offline::arbitrate::error::MergeError;
 use crate::offline::finding::Finding;
 use crate::store::parse_key;
+use crate::store::read::catalog::Catalog;
 use crate::store::repair::difference::runs::{Numbers, Times, count, head, hull, tail};
 use crate::store::repair::difference::window::Window;
 
-/// The most numbers of a short window. A run has up to 96 windows, and these must fit into memory together.
-pub(super) const SHORT_MAX: u64 = 4096;
 /// So many numbers contain a whole packet: one of 1,500 bytes has at most 250 messages in each built-in protocol.
 pub(super) const PACKET_NUMBERS: u64 = 256;
 
@@ -67,95 +67,110 @@ pub(super) fn edges_of(fetch: &Fetch<'_>, window: &Window<'_>, source: &Source) 
     edges
 }
 
-/// Adds a fault to `findings` for each fetch that it leaves out.
-pub(super) fn check<'a>(
-    fetches: Vec<Fetch<'a>>,
-    source: &mut Source,
-    store: &Path,
-    findings: &mut Vec<Finding>,
-) -> Result<Vec<Checked<'a>>, MergeError> {
-    let mut requests = Vec::new();
-    for (fetch, window) in fetches.iter().flat_map(|fetch| fetch.windows.iter().map(move |window| (fetch, window))) {
-        let edges = edges_of(fetch, window, source).into_iter();
-        requests.extend(edges.map(|numbers| Request::new(&fetch.pair.offered, window.run, numbers)));
-    }
-
-    let mut samples = sample::read(source, &requests)?.into_iter();
-    let mut all = Vec::new();
-    for fetch in fetches {
-        let of_window = |window| Vec::from_iter(samples.by_ref().take(edges_of(&fetch, window, source).len()));
-        let of_windows = Vec::from_iter(fetch.windows.iter().map(of_window));
-        let checked = check_fetch(fetch, of_windows, source, store, findings)?;
-        if checked.fetch.runs.is_empty() || !checked.fetch.windows.is_empty() || !checked.rest.is_empty() {
-            all.push(checked);
-        }
-    }
-    Ok(all)
+/// Checks the rounds of one thread.
+pub(super) struct Checker<'b> {
+    pub stored: Catalog,
+    pub bar: &'b ProgressBar,
+    /// The source's numberings whose messages have differed from the stored ones, each by the key of its first run.
+    pub differing: HashSet<String>,
 }
 
-/// Keeps the windows before the first one whose edges differ from the stored messages.
-fn check_fetch<'a>(
-    mut fetch: Fetch<'a>,
-    of_windows: Vec<Vec<Sample>>,
-    source: &Source,
-    store: &Path,
-    findings: &mut Vec<Finding>,
-) -> Result<Checked<'a>, Failure> {
-    let mut sampled = VecDeque::new();
-    let mut rest = Vec::new();
-    let mut clocks = Vec::new();
-    let mut proved_runs = Vec::new();
-    for (window, samples) in std::mem::take(&mut fetch.windows).into_iter().zip(of_windows) {
-        let times = times_of(&window, &samples);
-        let end = samples.iter().find_map(|sample| sample.end);
-        let mut messages = Vec::from_iter(samples.into_iter().flat_map(|sample| sample.messages));
-        messages.sort_by_key(|message| message.head.sequence);
+impl Checker<'_> {
+    /// Adds a fault to `findings` for each numbering that it leaves out.
+    pub fn check<'a>(
+        &mut self,
+        mut fetches: Vec<Fetch<'a>>,
+        source: &mut Source,
+        findings: &mut Vec<Finding>,
+    ) -> Result<Vec<Checked<'a>>, MergeError> {
+        fetches.retain(|fetch| !(fetch.is_continuation && self.differing.contains(&fetch.runs[0].key)));
 
-        let mut all = Agreement::default();
-        let mut differs = false;
-        for overlap in &window.overlaps {
-            let agreement = Agreement::of(&messages, store, overlap)?;
-            differs |= agreement.different > agreement.equal();
-            if agreement.equal() > agreement.different && !fetch.may_be_loop() {
-                let stored = parse_key(&overlap.key).filter(|(session, _)| *session == fetch.session);
-                proved_runs.extend(stored.map(|(_, run)| run));
-            }
-            all.offsets_ns.extend(agreement.offsets_ns);
+        let mut requests = Vec::new();
+        for (fetch, window) in fetches.iter().flat_map(|fetch| fetch.windows.iter().map(move |window| (fetch, window)))
+        {
+            let edges = edges_of(fetch, window, source).into_iter();
+            requests.extend(edges.map(|numbers| Request::new(&fetch.pair.offered, window.run, numbers)));
         }
-        if differs {
-            findings.push(Finding::fault(format!(
+
+        let mut samples = sample::read_showing(source, &requests, self.bar)?.into_iter();
+        let mut all = Vec::new();
+        for fetch in fetches {
+            let of_window = |window| Vec::from_iter(samples.by_ref().take(edges_of(&fetch, window, source).len()));
+            let of_windows = Vec::from_iter(fetch.windows.iter().map(of_window));
+            let checked = self.check_fetch(fetch, of_windows, source, findings)?;
+            if checked.fetch.runs.is_empty() || !checked.fetch.windows.is_empty() || !checked.rest.is_empty() {
+                all.push(checked);
+            }
+        }
+        Ok(all)
+    }
+
+    /// Keeps the windows before the first one whose edges differ from the stored messages.
+    fn check_fetch<'a>(
+        &mut self,
+        mut fetch: Fetch<'a>,
+        of_windows: Vec<Vec<Sample>>,
+        source: &Source,
+        findings: &mut Vec<Finding>,
+    ) -> Result<Checked<'a>, Failure> {
+        let mut sampled = VecDeque::new();
+        let mut rest = Vec::new();
+        let mut clocks = Vec::new();
+        let mut proved_runs = Vec::new();
+        for (window, samples) in std::mem::take(&mut fetch.windows).into_iter().zip(of_windows) {
+            let times = times_of(&window, &samples);
+            let end = samples.iter().find_map(|sample| sample.end);
+            let mut messages = Vec::from_iter(samples.into_iter().flat_map(|sample| sample.messages));
+            messages.sort_by_key(|message| message.head.sequence);
+
+            let mut all = Agreement::default();
+            let mut differs = false;
+            for overlap in &window.overlaps {
+                let agreement = Agreement::of(&messages, &self.stored, overlap)?;
+                differs |= agreement.different > agreement.equal();
+                if agreement.equal() > agreement.different && !fetch.may_be_loop() {
+                    let stored = parse_key(&overlap.key).filter(|(session, _)| *session == fetch.session);
+                    proved_runs.extend(stored.map(|(_, run)| run));
+                }
+                all.offsets_ns.extend(agreement.offsets_ns);
+            }
+            if differs {
+                findings.push(Finding::fault(format!(
                 "left out {} from message {} on: its messages there differ from the stored ones: check that both are of the same feed",
                 window.run.key, window.numbers.0
             )));
-            // Its marks belong to those messages.
-            fetch.marks = Some(Default::default());
-            fetch.whole = None;
-            fetch.compared.clear();
-            break;
+                self.differing.insert(fetch.runs[0].key.clone());
+
+                // Its marks belong to those messages.
+                fetch.marks = Some(Default::default());
+                fetch.whole = None;
+                fetch.compared.clear();
+                break;
+            }
+
+            if all.equal() > 0 {
+                clocks.push((window.numbers.1, all.clock()));
+            }
+            if let Some(end) = end {
+                fetch.marks.get_or_insert_default().note_end(end);
+            }
+            if !is_read_whole(&fetch, &window, source) {
+                rest.push(Request { times, ..Request::new(&fetch.pair.offered, window.run, window.numbers) });
+                drop_cut_packet(&window, &mut messages);
+            }
+            sampled.extend(messages);
+            fetch.windows.push(window);
         }
 
-        if all.equal() > 0 {
-            clocks.push((window.numbers.1, all.clock()));
+        if fetch.whole.is_some() {
+            rest = fetch.runs.iter().map(|run| Request::new(&fetch.pair.offered, run, run.numbers())).collect();
+        } else {
+            rest.extend(fetch.compared.iter().map(|&(run, numbers)| Request::new(&fetch.pair.offered, run, numbers)));
+            rest.sort_by_key(|request| request.numbers.1);
         }
-        if let Some(end) = end {
-            fetch.marks.get_or_insert_default().note_end(end);
-        }
-        if !is_read_whole(&fetch, &window, source) {
-            rest.push(Request { times, ..Request::new(&fetch.pair.offered, window.run, window.numbers) });
-            drop_cut_packet(&window, &mut messages);
-        }
-        sampled.extend(messages);
-        fetch.windows.push(window);
+        proved_runs.dedup();
+        Ok(Checked { fetch, sampled, rest, clocks, proved_runs })
     }
-
-    if fetch.whole.is_some() {
-        rest = fetch.runs.iter().map(|run| Request::new(&fetch.pair.offered, run, run.numbers())).collect();
-    } else {
-        rest.extend(fetch.compared.iter().map(|&(run, numbers)| Request::new(&fetch.pair.offered, run, numbers)));
-        rest.sort_by_key(|request| request.numbers.1);
-    }
-    proved_runs.dedup();
-    Ok(Checked { fetch, sampled, rest, clocks, proved_runs })
 }
 
 /// The time of a window's messages in the source. Unless the samples have both its ends, it is that of the run.

@@ -2,8 +2,8 @@
 //!
 //! A gap between stored messages is never cut: the verdict counts all of its time as incomplete until it is filled.
 
-use super::edges::{Checked, PACKET_NUMBERS, SHORT_MAX};
-use super::sample;
+use super::edges::{Checked, PACKET_NUMBERS};
+use super::sample::{self, SHORT_MAX};
 use super::source::{Access, Item, Request, Source};
 use crate::offline::arbitrate::error::MergeError;
 use crate::offline::arbitrate::tap::Message;

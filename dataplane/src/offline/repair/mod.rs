@@ -6,6 +6,8 @@
 //! 2. The [`plan`] finds the numbers that only the source has of the asked [`days`]. [`limit`] cuts them at the edges of that time.
 //! 3. [`edges`] compares the messages around each loss, and measures the offset between the clocks.
 //! 4. The [`writer`] gives the messages to the store's importer, in batches of a bounded size.
+//!
+//! [`workers`] run the last two steps, for the parts of a store on several threads.
 
 mod channels;
 pub mod comparison;
@@ -16,4 +18,5 @@ mod offer;
 pub mod plan;
 mod sample;
 pub mod source;
+mod workers;
 pub mod writer;

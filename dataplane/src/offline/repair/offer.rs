@@ -18,6 +18,9 @@ pub(super) struct Offer {
     pub marks: Option<HashMap<String, Marks>>,
     /// By stream key: the lowest and the highest number in the run's gaps.
     pub gaps: HashMap<String, Numbers>,
+    /// One query can name several runs. Version 0.6.0 and earlier ones would refuse that.
+    #[cfg_attr(not(feature = "object-store"), allow(dead_code, reason = "only a server gets queries"))]
+    pub takes_runs: bool,
 }
 
 #[derive(Default)]
@@ -40,6 +43,8 @@ struct Coverage {
     marks: Option<HashMap<String, RunMarks>>,
     #[serde(default)]
     idle: HashMap<String, String>,
+    #[serde(default)]
+    takes_runs: bool,
 }
 
 #[derive(Deserialize)]
@@ -72,9 +77,9 @@ pub(super) fn shares_group(a: &str, b: &str) -> bool {
 
 impl Offer {
     pub fn parse(coverage: &[u8]) -> serde_json::Result<Offer> {
-        let Coverage { channels, spans: of_store, marks, idle } = serde_json::from_slice(coverage)?;
+        let Coverage { channels, spans: of_store, marks, idle, takes_runs } = serde_json::from_slice(coverage)?;
         let marks = marks.map(|all| all.into_iter().map(|(key, marks)| (key, marks.marks())).collect());
-        let mut offer = Offer { marks, ..Offer::default() };
+        let mut offer = Offer { marks, takes_runs, ..Offer::default() };
 
         for CoveredChannel { groups, spans } in channels {
             let gaps = spans.iter().filter(|span| matches!(&*span.cause, "lost_on_all_sides" | "not_running"));

@@ -6,13 +6,14 @@ use std::collections::{BTreeSet, HashMap};
 
 use super::channels::Pair;
 use super::offer::Offer;
+use super::sample::{SAMPLED_MAX, SHORT_MAX};
 use crate::config::capture::hours::joined;
 use crate::offline::finding::Finding;
 use crate::store::coverage::{Cause, Report, Span, State};
 use crate::store::repair::difference::runs::{
-    CLOCKS_APART_NS, Numbers, Run, Runs, Times, common, hull, moved, times_of_marks,
+    CLOCKS_APART_NS, Numbers, Run, Runs, Times, common, count, hull, moved, times_of_marks,
 };
-use crate::store::repair::difference::window::{Overlap, Window, join_near, missing_in};
+use crate::store::repair::difference::window::{MESSAGES_PER_REQUEST, Overlap, Window, join_near, missing_in};
 use crate::store::repair::import::RunEnd;
 use crate::store::streams::number_set::NumberSet;
 use crate::store::{parse_key, some_keys};
@@ -48,6 +49,8 @@ pub(super) struct Fetch<'a> {
     pub may_be_morning: bool,
     /// Its last message, by the source's clock.
     pub end: Option<RunEnd>,
+    /// An earlier round has the first windows of its numbering.
+    pub is_continuation: bool,
 }
 
 impl<'a> Fetch<'a> {
@@ -76,10 +79,34 @@ impl<'a> Fetch<'a> {
         beginnings.iter().enumerate().filter_map(part).collect()
     }
 
+    /// Divides it if the edges of its windows do not fit into memory together. Each piece has stored messages, which show its run.
+    fn in_pieces(self) -> Vec<Fetch<'a>> {
+        let mut beginnings = vec![0];
+        let mut sampled = 0;
+        let mut has_overlap = false;
+        for window in &self.windows {
+            if sampled + SHORT_MAX > SAMPLED_MAX && has_overlap && !window.overlaps.is_empty() {
+                beginnings.push(window.numbers.0);
+                sampled = 0;
+            }
+            sampled += count(window.numbers).min(SHORT_MAX);
+            has_overlap |= !window.overlaps.is_empty();
+        }
+        if beginnings.len() == 1 || self.whole.is_some() || !self.compared.is_empty() {
+            return vec![self];
+        }
+
+        let ends = beginnings[1..].iter().map(|next| next - 1).chain([u64::MAX]);
+        let piece =
+            |(&first, last)| Some(Fetch { is_continuation: first > 0, ..self.part(self.session, (first, last))? });
+        beginnings.iter().zip(ends).filter_map(piece).collect()
+    }
+
     /// Its windows and marks within these numbers.
     fn part(&self, session: SessionKey, kept: Numbers) -> Option<Fetch<'a>> {
         let cut_overlap = |own: &Overlap| Some(Overlap { key: own.key.clone(), numbers: common(own.numbers, kept)? });
         let cut_window = |own: &Window<'a>| {
+            common(own.numbers, kept)?;
             let overlaps = own.overlaps.iter().filter_map(cut_overlap).collect();
             let mut window = Window { missing: own.missing.clone(), overlaps, ..*own };
             window.keep(kept).then_some(window)
@@ -159,6 +186,7 @@ impl<'a> Plan<'a> {
 
         let mut findings = notes(wanted.verdict, pairs, offer, &fetches);
         findings.extend(left_out.lines().map(Finding::fault));
+        let fetches = fetches.into_iter().flat_map(Fetch::in_pieces).collect();
         // Heartbeats come last, because they can belong to a run that the repair adds.
         Plan { rounds: rounds(fetches).into_iter().chain(rounds(idle)).collect(), findings }
     }
@@ -330,6 +358,7 @@ impl<'a, 'b> ChannelPlan<'a, 'b> {
             compared: Vec::new(),
             may_be_morning: false,
             end: None,
+            is_continuation: false,
         })
     }
 
@@ -415,6 +444,7 @@ impl<'a, 'b> ChannelPlan<'a, 'b> {
             compared,
             may_be_morning,
             end: Some(end),
+            is_continuation: false,
         };
         let has_overlap = fetch.windows.iter().any(|window| !window.overlaps.is_empty());
         if !has_overlap && (fetch.compared.is_empty() || !fetch.may_be_loop()) {
@@ -468,7 +498,10 @@ impl<'a, 'b> ChannelPlan<'a, 'b> {
                     losses.last_overlap = Some(Window::of_overlap(run, overlap));
                 }
             }
-            losses.windows.extend(join_near(windows));
+
+            // If the stored messages are read anyway, a long window costs nothing.
+            let distance_max = if self.wanted.compares_stored { u64::MAX } else { MESSAGES_PER_REQUEST };
+            losses.windows.extend(join_near(windows, distance_max));
         }
         losses
     }

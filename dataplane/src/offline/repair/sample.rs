@@ -1,21 +1,25 @@
 //! Keeps a few messages of the source in memory, and compares them with the stored ones.
 
-use std::path::Path;
+use indicatif::ProgressBar;
 
 use super::source::{Access, Item, Request, Source};
 use crate::offline::Failure;
 use crate::offline::arbitrate::error::MergeError;
 use crate::offline::arbitrate::tap::Message;
 use crate::offline::shown::failure;
+use crate::store::read::catalog::Catalog;
+use crate::store::repair::difference::runs::count;
 use crate::store::repair::difference::window::Overlap;
 use crate::store::{Answer, QueryResult, RecordKind, Selection};
 use crate::units::NANOS_PER_SECOND;
 use crate::wire::framing::envelope::Envelope;
 use crate::wire::framing::marks::Point;
 
-/// The most messages that a repair keeps in memory at once: about 100 MB for most feeds.
+/// The most messages that a thread keeps in memory at once: about 100 MB for most feeds.
 pub(super) const SAMPLED_MAX: u64 = 1 << 19;
-/// Their most bytes. That is room for messages of 4 KiB; a packet has at most 1.5 KiB without jumbo frames.
+/// The most numbers of a short window, which is read into memory whole.
+pub(super) const SHORT_MAX: u64 = 4096;
+/// The most bytes of all samples. That is room for messages of 4 KiB; a packet has at most 1.5 KiB without jumbo frames.
 const SAMPLED_BYTES_MAX: usize = 2 << 30;
 /// Capture times that differ by no more than this count as those of one clock.
 const SAME_CLOCK_NS: u64 = NANOS_PER_SECOND as u64;
@@ -58,13 +62,23 @@ pub(super) struct Sample {
 
 /// Reads a sample for each request.
 pub(super) fn read(source: &mut Source, requests: &[Request<'_>]) -> Result<Vec<Sample>, MergeError> {
+    read_showing(source, requests, &ProgressBar::hidden())
+}
+
+/// The same, and `bar` counts the messages.
+pub(super) fn read_showing(
+    source: &mut Source,
+    requests: &[Request<'_>],
+    bar: &ProgressBar,
+) -> Result<Vec<Sample>, MergeError> {
     let mut samples = Vec::from_iter(requests.iter().map(|_| Sample::default()));
     let mut bytes = 0;
-    let bar = source.progress_bar(requests.len() as u64, "ranges");
     source.read(requests, Access::ByNumber, &mut |item| {
         match item {
             Item::Message(index, message) => {
-                bar.set_position(index as u64);
+                if samples[index].messages.is_empty() {
+                    bar.inc(count(requests[index].numbers));
+                }
                 let message = OwnedMessage::new(message, None);
                 bytes += size_of_val(&message) + message.bytes.len();
                 samples[index].messages.push(message);
@@ -103,10 +117,10 @@ pub(super) enum Clock {
 
 impl Agreement {
     /// `messages` are in the order of their numbers.
-    pub fn of(messages: &[OwnedMessage], store: &Path, overlap: &Overlap) -> Result<Agreement, Failure> {
+    pub fn of(messages: &[OwnedMessage], store: &Catalog, overlap: &Overlap) -> Result<Agreement, Failure> {
         let mut selection = Selection::of_stream(&overlap.key);
         selection.sequence = Some(overlap.numbers);
-        let mut stored = Answer::open(store, &selection).map_err(failure)?;
+        let mut stored = Answer::open_in(store, &selection).map_err(failure)?;
 
         let mut agreement = Agreement::default();
         while let Some(result) = stored.step().map_err(failure)? {

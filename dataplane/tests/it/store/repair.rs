@@ -1,6 +1,8 @@
 //! A trading day as a user asks for it, and its repair from the `store serve` of another host.
 
 #[cfg(feature = "object-store")]
+mod night;
+#[cfg(feature = "object-store")]
 mod sources;
 
 use std::io::{Read, Write};

@@ -49,6 +49,11 @@ impl Server {
         Server { child, url, log }
     }
 
+    #[cfg(feature = "object-store")]
+    pub(super) fn id(&self) -> u32 {
+        self.child.id()
+    }
+
     pub(super) fn address(&self) -> &str {
         self.url.split('/').nth(2).expect("a URL")
     }

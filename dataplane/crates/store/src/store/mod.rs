@@ -14,7 +14,7 @@
 //! | `retention` | deletes the oldest segments when a limit is reached |
 //! | `block` | packs records into blocks, without I/O |
 //! | `parts`, `segments` | find and read the directories and the files |
-//! | `headers`, `streams`, `error` | the packets' headers, the streams' names, and the errors |
+//! | `headers`, `streams`, `error`, `threads` | the packets' headers, the streams' names, the errors, and work on several threads |
 //!
 //! Never does: keep a frame after a turn; write a sector twice; stop the capture.
 
@@ -37,6 +37,8 @@ pub mod retention;
 pub mod segments;
 #[doc(hidden)]
 pub mod streams;
+#[doc(hidden)]
+pub mod threads;
 #[cfg(feature = "capture")]
 mod worker;
 mod write;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use crate::store::StoreError;
 use crate::store::segments::file_list::{self, MANIFEST_NAME};
 use crate::store::segments::holes::whole_file;
-use crate::store::segments::scan::{Damage, read_info_and_format};
+use crate::store::segments::scan::{Damage, ScanMode, read_footer, read_info, read_info_and_format, scan};
 use crate::store::segments::segment::retry_on_shortage;
 use crate::sys::file;
 use crate::wire::parts::store_name;
@@ -142,4 +142,19 @@ pub fn newest_format(store: &Path) -> Format {
     let (parts, _) = list(store).unwrap_or_default();
     let newest = parts.iter().filter_map(newest_of_part).max_by_key(|(info, _)| info.created_ns);
     newest.map_or(Format::V1, |(_, format)| format)
+}
+
+/// Whether the newest segment of any part has compressed blocks. A stopped store is then repaired with zstd too.
+#[doc(hidden)]
+pub fn is_compressed(store: &Path) -> bool {
+    let of_segment = |path: &PathBuf| {
+        let file = fs::File::open(path).ok()?;
+        let footer = read_footer(&file, path, &read_info(&file, path).ok()?).ok()?;
+        let blocks = footer.or_else(|| Some(scan(&file, path, ScanMode::Index, true).ok()?.index))?.blocks;
+        (!blocks.is_empty()).then(|| blocks.iter().any(|block| block.records_bytes < block.records_raw_bytes))
+    };
+
+    let (parts, _) = list(store).unwrap_or_default();
+    let of_part = |part: &PathBuf| file_list::segment_paths(part).ok()?.iter().rev().find_map(of_segment);
+    parts.iter().any(|part| of_part(part) == Some(true))
 }

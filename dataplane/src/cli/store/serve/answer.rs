@@ -81,6 +81,7 @@ impl Served {
             }
             Ok(Wanted::Records(mut asked)) => {
                 asked.records.day.hours.clone_from(&self.hours);
+                asked.is_minimal = request.fields.has_token("prefer", "return=minimal");
                 self.send_records(connection, &request, &asked)
             }
         };

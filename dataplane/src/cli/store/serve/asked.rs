@@ -60,6 +60,12 @@ pub(super) struct Asked {
     /// The client accepts what there is.
     #[arg(long)]
     pub(super) partial: bool,
+    /// The whole names of several streams.
+    #[arg(long, conflicts_with_all = ["stream", "sequence", "arrival", "day", "unplaced", "table", "symbol"])]
+    pub(super) run: Vec<String>,
+    /// The client does not read the field `Sluice-Note`.
+    #[arg(skip)]
+    pub(super) is_minimal: bool,
 }
 
 impl Asked {

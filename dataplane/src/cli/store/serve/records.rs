@@ -17,6 +17,7 @@ use crate::cli::store::export::{FormatName, Shared};
 use crate::cli::store::jsonl::{self, Numbers};
 use crate::cli::store::messages::{Kept, Stopped, add_fields, write_table};
 use crate::store::export::{Export, csv};
+use crate::store::read::catalog::Catalog;
 use crate::store::scan::Damage;
 use crate::store::{Answer, FoundRecord, QueryResult, RecordKind, StoreError};
 use crate::sys::file::read_at;
@@ -59,7 +60,8 @@ enum Selected {
 }
 
 impl Selected {
-    fn open(store: &Path, asked: &Asked, schemas: &Schemas) -> Result<Selected, StoreError> {
+    fn open(catalog: &Catalog, asked: &Asked, schemas: &Schemas) -> Result<Selected, StoreError> {
+        let store = catalog.store();
         let format = match asked.format {
             Format::Pcapng | Format::Pcap => None,
             Format::Csv => Some(TableFormat::Csv),
@@ -73,7 +75,10 @@ impl Selected {
             table.limit(asked.limit);
             return Ok(Selected::Table(Box::new(table), format));
         }
-        let mut answer = asked.records.open(store, &Default::default())?;
+
+        let mut selection = asked.records.selection();
+        selection.runs.extend(asked.run.iter().cloned());
+        let mut answer = Answer::open_in(catalog, &selection)?;
         if format.is_none() {
             answer.select_whole_packets()?;
         }
@@ -159,16 +164,17 @@ impl Served {
     /// Opens the selected segments. Refuses an answer that is known to be incomplete.
     fn open<'a>(&'a self, asked: &'a Asked) -> Result<Opened<'a>, Refusal> {
         let permit = self.permit()?;
-        let mut selected = Selected::open(&self.store, asked, &self.schemas).map_err(refusal)?;
+        let mut selected = Selected::open(&self.catalog, asked, &self.schemas).map_err(refusal)?;
         let is_empty = !selected.reads_earlier_records() && selected.answer().is_at_end().map_err(refusal)?;
         let answer = selected.answer();
         answer.set_next_step(NEXT_STEP);
         let note = match answer.known_damage().first() {
+            // With a limit, the answer can end before the damage.
+            Some(damage) if !asked.partial && asked.limit.is_none() => return Err(incomplete(damage)),
+            _ if asked.is_minimal => None,
             Some(damage) if asked.partial => {
                 Some([vec![format!("The answer is incomplete: {damage}")], answer.warnings()].concat().join("; "))
             }
-            // With a limit, the answer can end before the damage.
-            Some(damage) if asked.limit.is_none() => return Err(incomplete(damage)),
             _ if is_empty => Some(asked.records.nothing_in(answer).message),
             _ => Some(answer.warnings().join("; ")).filter(|warnings| !warnings.is_empty()),
         };

@@ -3,8 +3,6 @@
 mod captures;
 #[cfg(feature = "object-store")]
 mod server;
-#[cfg(feature = "object-store")]
-mod slices;
 mod store;
 
 use std::collections::HashMap;
@@ -22,6 +20,7 @@ use crate::offline::arbitrate::stored::is_store;
 use crate::offline::arbitrate::tap::Message;
 use crate::offline::protocol::Transport;
 use crate::offline::{Failure, styled_bar};
+use crate::store::read::catalog::Catalog;
 use crate::store::repair::difference::runs::{Numbers, Run, Times};
 use crate::sys::process::stop;
 use crate::wire::framing::marks::Point;
@@ -86,7 +85,7 @@ impl Source {
     /// A store, a capture or a folder of captures. `target` is the store to repair.
     pub fn local(path: &str, target: &Path, protocol: Transport) -> Result<Source, MergeError> {
         if is_store(Path::new(path)) {
-            return Ok(Source::Store(Box::new(store::Store::new(Path::new(path)))));
+            return Ok(Source::Store(Box::new(store::Store::new(Catalog::new(Path::new(path))))));
         }
         Ok(Source::Captures(Box::new(captures::Captures::open(path, target, protocol)?)))
     }
@@ -110,12 +109,36 @@ impl Source {
         !matches!(self, Source::Captures(_))
     }
 
+    /// Whether it can send so many channels without the others, at a fair cost.
+    #[cfg_attr(not(feature = "object-store"), expect(unused_variables))]
+    pub(super) fn serves_share(&self, channels: usize) -> bool {
+        #[cfg(feature = "object-store")]
+        if let Source::Server(server) = self {
+            return server.serves_share(channels);
+        }
+        self.has_index()
+    }
+
+    /// Makes the same source for each of so many threads. It must have an index.
+    #[cfg_attr(not(feature = "object-store"), expect(unused_variables))]
+    pub(super) fn for_threads(&self, threads: usize) -> Box<dyn Fn() -> Result<Source, MergeError> + Sync + '_> {
+        match self {
+            Source::Captures(_) => unreachable!("captures have no index"),
+            Source::Store(store) => {
+                let catalog = &store.catalog;
+                Box::new(|| Ok(Source::Store(Box::new(store::Store::new(catalog.clone())))))
+            }
+            #[cfg(feature = "object-store")]
+            Source::Server(server) => Box::new(move || Ok(Source::Server(Box::new(server.for_share(threads)?)))),
+        }
+    }
+
     /// It is hidden for captures, which show the progress of their own reading.
-    pub(super) fn progress_bar(&self, length: u64, unit: &str) -> ProgressBar {
-        if !self.has_index() || length == 0 {
+    pub(super) fn progress_bar(&self, messages: u64) -> ProgressBar {
+        if !self.has_index() || messages == 0 {
             return ProgressBar::hidden();
         }
-        let bar = styled_bar(length, &format!("{{bar:40}} {{human_pos}}/{{human_len}} {unit} {{eta}}"));
+        let bar = styled_bar(messages, "{bar:40} {human_pos}/{human_len} messages {eta}");
         bar.tick();
         bar
     }

@@ -1,7 +1,6 @@
 //! Another store on this host as the source of a repair.
 
 use std::collections::HashMap;
-use std::path::{Path, PathBuf};
 
 use super::{Access, Item, Request, RunRequests, Take, check_stop};
 use crate::config::capture::hours::joined;
@@ -13,6 +12,7 @@ use crate::offline::marks::coverage_with_marks;
 use crate::offline::repair::offer::Offer;
 use crate::offline::shown::failure;
 use crate::store::coverage::{self, Question};
+use crate::store::read::catalog::Catalog;
 use crate::store::repair::difference::runs::Times;
 use crate::store::{Answer, FoundRecord, QueryResult, RecordKind, Selection};
 use crate::units::Side;
@@ -22,19 +22,20 @@ use crate::wire::tri::RecordHeader;
 const RECORDS_PER_CHECK: u64 = 4096;
 
 pub(crate) struct Store {
-    path: PathBuf,
+    pub(super) catalog: Catalog,
     pub(super) answer: Answer,
 }
 
 impl Store {
-    pub(super) fn new(path: &Path) -> Store {
-        Store { path: path.into(), answer: Answer::without_records(path) }
+    pub(super) fn new(catalog: Catalog) -> Store {
+        Store { answer: Answer::without_records(catalog.store()), catalog }
     }
 
     pub(super) fn offer(&self, times: Option<Times>) -> Result<Offer, Failure> {
         // These marks also have the heartbeats beside gaps, which a server does not send.
-        let marks = coverage::marks(&self.path).map_err(failure)?;
-        let json = coverage_with_marks(&self.path, &Question { times, ..Question::default() }).map_err(failure)?;
+        let marks = coverage::marks(self.catalog.store()).map_err(failure)?;
+        let json =
+            coverage_with_marks(self.catalog.store(), &Question { times, ..Question::default() }).map_err(failure)?;
         Ok(Offer { marks: Some(marks), ..Offer::parse(json.as_bytes()).expect("this program has written it") })
     }
 
@@ -59,7 +60,10 @@ impl Store {
         for (from_ns, end_ns) in
             joined(requests.iter().map(|request| (request.times.0, request.times.1.saturating_add(1))))
         {
-            self.read_selection(&Selection::between(from_ns, end_ns - 1), &by_key, take)?;
+            let mut selection = Selection::between(from_ns, end_ns - 1);
+            let asked = requests.iter().filter(|request| (from_ns..end_ns).contains(&request.times.0));
+            selection.runs = asked.map(|request| request.run.key.clone()).collect();
+            self.read_selection(&selection, &by_key, take)?;
         }
         Ok(())
     }
@@ -71,7 +75,7 @@ impl Store {
         take: &mut Take<'_>,
     ) -> Result<(), MergeError> {
         let is_everything = *selection == Selection::default();
-        self.answer.select(selection).map_err(failure)?;
+        self.answer = Answer::open_in(&self.catalog, selection).map_err(failure)?;
         if is_everything {
             self.answer.select_unplaced_too();
         }

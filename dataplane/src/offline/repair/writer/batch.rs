@@ -3,25 +3,26 @@
 use std::collections::HashMap;
 use std::path::Path;
 
-use super::Added;
+use super::{Added, Destination};
 use crate::appliance::import_inputs::ImportInputs;
 use crate::config::Feed;
 use crate::feed::arbiter::unplaced::Unplaced;
 use crate::feed::arbiter::{STREAMS_MAX_FILES, Sink};
 use crate::offline::arbitrate::error::MergeError;
-use crate::offline::arbitrate::output::{LastPacket, Output, open_output};
+use crate::offline::arbitrate::output::{LastPacket, Output, output_of, store_settings};
 use crate::offline::finding::Finding;
 use crate::offline::repair::edges::Checked;
 use crate::store::RecordMeta;
 use crate::store::coverage::Notes;
-use crate::store::repair::import::target::Mornings;
-use crate::store::repair::import::{Counts, RunEnd};
+use crate::store::repair::import::RunEnd;
+use crate::store::repair::import::target::{Mornings, Target};
 use crate::store::streams::groups::SideGroups;
 use crate::units::StreamId;
 use crate::wire::framing::envelope::Envelope;
 use crate::wire::framing::segment::SessionKey;
 
-/// The records of a batch wait twice: in one file for all parts, and in the inboxes. A running store seals a segment for each batch.
+/// The batches of all threads together. Their records wait twice: in a temporary file, and in the inboxes.
+/// A running store seals a segment for each batch.
 const WAITING_BYTES_MAX: usize = 768 << 20;
 /// What a waiting record takes at most besides its body and its envelope.
 const RECORD_BYTES: usize = 64;
@@ -32,6 +33,7 @@ pub(super) struct Batch {
     pub output: Output,
     last_packet: LastPacket,
     bytes: usize,
+    bytes_max: usize,
     runs: usize,
     free_streams: Vec<StreamId>,
     /// For each session that has begun, the run numbers that it has used.
@@ -39,20 +41,21 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    /// It takes over the `counts` of the earlier batches.
-    pub fn open(
-        store: &Path,
-        planned_bytes: u64,
-        mornings: Mornings,
-        counts: &mut Counts,
-    ) -> Result<Batch, MergeError> {
-        let mut output = open_output(Some(store), 0, None, Some(planned_bytes), mornings).map_err(MergeError::Store)?;
-        output.importer.iter_mut().for_each(|importer| importer.swap_counts(counts));
+    pub fn open(destination: Destination<'_>, planned_bytes: u64, mornings: Mornings) -> Result<Batch, MergeError> {
+        // A block does not name its zstd level, so a repair takes the fastest.
+        let settings = store_settings(destination.is_compressed.into(), Some(planned_bytes));
+        let opened = match destination.share {
+            Some((store, share)) => store.open(share, settings, mornings),
+            None => Target::open_for_batch(destination.store, settings, mornings),
+        };
+        let output = output_of(Some(opened.map_err(MergeError::Store)?));
+
         let free_streams = (0..STREAMS_MAX_FILES as u32).rev().map(StreamId).collect();
         Ok(Batch {
             output,
             last_packet: LastPacket::default(),
             bytes: 0,
+            bytes_max: WAITING_BYTES_MAX / destination.threads,
             runs: 0,
             free_streams,
             new_runs: HashMap::new(),
@@ -62,7 +65,7 @@ impl Batch {
     /// Whether it is full, or the store has failed.
     #[inline]
     pub fn must_end(&self) -> bool {
-        let is_full = self.bytes >= WAITING_BYTES_MAX || self.runs >= RUNS_MAX;
+        let is_full = self.bytes >= self.bytes_max || self.runs >= RUNS_MAX;
         (is_full && self.output.is_waiting()) || self.free_streams.is_empty() || self.output.error.is_some()
     }
 
@@ -121,14 +124,8 @@ impl Batch {
         self.free_streams.push(stream);
     }
 
-    /// Makes its records durable. It ends the unfinished imports of `inputs`. If there are `counts`, a later batch reports them.
-    pub fn store(
-        self,
-        store: &Path,
-        inputs: Option<&ImportInputs>,
-        counts: Option<&mut Counts>,
-        added: &mut Added,
-    ) -> Result<(), MergeError> {
+    /// Makes its records durable. It ends the unfinished imports of `inputs`.
+    pub fn store(self, store: &Path, inputs: Option<&ImportInputs>, added: &mut Added) -> Result<(), MergeError> {
         let mut output = self.output;
         let finished =
             inputs.map_or(Ok(()), |inputs| output.begin_import(inputs)).and_then(|()| output.finish(true, true));
@@ -141,8 +138,8 @@ impl Batch {
         added.stored += stored.unwrap_or(0);
 
         if let Some(importer) = &mut output.importer {
-            counts.into_iter().for_each(|counts| importer.swap_counts(counts));
-            added.findings.extend(importer.lines_after(added.stored).into_iter().map(Finding::from));
+            added.counts.add(importer.counts());
+            added.findings.extend(importer.warnings().into_iter().map(Finding::from));
         }
         added.findings.append(&mut output.lines);
         Ok(())

@@ -7,6 +7,7 @@
 mod batch;
 mod run;
 
+use std::collections::HashSet;
 use std::path::Path;
 
 use indicatif::ProgressBar;
@@ -21,6 +22,7 @@ use crate::offline::finding::Finding;
 use crate::store::repair::difference::runs::{Times, count};
 use crate::store::repair::import::Counts;
 use crate::store::repair::import::target::Mornings;
+use crate::store::repair::import::target::shares::{Share, SharedStore};
 use crate::units::counted;
 
 /// Messages between two updates of the progress bar.
@@ -36,21 +38,58 @@ pub(crate) struct Added {
     pub fetched: u64,
     pub stored: u64,
     pub findings: Vec<Finding>,
+    counts: Counts,
+}
+
+impl Added {
+    /// Takes the result of another thread.
+    pub(super) fn append(&mut self, other: Added) {
+        self.runs += other.runs;
+        self.fetched += other.fetched;
+        self.stored += other.stored;
+        self.findings.extend(other.findings);
+        self.counts.add(other.counts);
+    }
+
+    /// Adds the lines for the counts of all batches, and keeps each other line once.
+    pub(super) fn sum_up(&mut self) {
+        let counts = std::mem::take(&mut self.counts);
+        self.findings.splice(0..0, counts.lines().map(Finding::note));
+        self.findings.extend(counts.fault_after(self.stored).map(Finding::fault));
+
+        let mut seen = HashSet::new();
+        self.findings.retain(|finding| seen.insert(finding.text.clone()));
+    }
+}
+
+/// Where a thread stores its batches.
+#[derive(Clone, Copy)]
+pub(super) struct Destination<'a> {
+    pub store: &'a Path,
+    /// `None` for all of the store.
+    pub share: Option<(&'a SharedStore, &'a Share)>,
+    /// So many share the room for temporary files.
+    pub threads: usize,
+    pub is_compressed: bool,
+}
+
+impl Destination<'_> {
+    pub fn whole(store: &Path) -> Destination<'_> {
+        Destination { store, share: None, threads: 1, is_compressed: false }
+    }
 }
 
 /// The writer of one round.
 struct Writer<'a> {
-    store: &'a Path,
+    destination: Destination<'a>,
     added: &'a mut Added,
     /// In the order of their times.
     runs: Vec<RunWriter<'a>>,
     /// The runs before this index are written, or wait for the source.
     reached: usize,
     batch: Option<Batch>,
-    /// Of the earlier batches.
-    counts: Counts,
     planned_messages: u64,
-    bar: ProgressBar,
+    bar: &'a ProgressBar,
 }
 
 /// Adds the messages of one round. What has arrived before a failure of the source is stored too.
@@ -58,35 +97,33 @@ pub(super) fn write(
     checked: Vec<Checked<'_>>,
     source: &mut Source,
     access: Access,
-    store: &Path,
+    destination: Destination<'_>,
+    bar: &ProgressBar,
     added: &mut Added,
 ) -> Result<(), MergeError> {
     let rest = checked.iter().enumerate().flat_map(|(run, checked)| checked.rest.iter().map(move |&rest| (run, rest)));
     let rest = Vec::from_iter(rest);
     let unread = rest.iter().map(|(_, request)| count(request.numbers)).fold(0, u64::saturating_add);
     let planned_messages = checked.iter().map(|checked| checked.sampled.len() as u64).fold(unread, u64::saturating_add);
-    added.runs += checked.len() as u64;
+    added.runs += checked.iter().filter(|checked| !checked.fetch.is_continuation).count() as u64;
 
-    let bar = source.progress_bar(unread, "messages");
     let runs = checked.into_iter().map(RunWriter::new).collect();
-    let counts = Counts::default();
-    let mut writer = Writer { store, added, runs, reached: 0, batch: None, counts, planned_messages, bar };
+    let mut writer = Writer { destination, added, runs, reached: 0, batch: None, planned_messages, bar };
     let read = writer.read_all(source, rest, access);
-    writer.bar.finish_and_clear();
 
     // A source that was read whole repeats an interrupted import of the same input.
     let is_read = read.is_ok() && source.last_merge().is_none_or(|(merged, _)| merged.report.unread.is_empty());
     let inputs = (is_read && access == Access::Everything).then(|| source.inputs());
-    let stored = writer.store_batch(true, inputs.as_ref());
+    let stored = writer.store_batch(inputs.as_ref());
     writer.added.fetched += writer.runs.iter().map(|run| run.messages).sum::<u64>();
     stored.and(read)
 }
 
 /// Notes in the store that all messages which a recorder has missed in these times are there now.
 pub(super) fn end_laps(laps: &[Times], store: &Path, added: &mut Added) -> Result<(), MergeError> {
-    let mut batch = Batch::open(store, 0, Mornings::OwnRun, &mut Counts::default())?;
+    let mut batch = Batch::open(Destination::whole(store), 0, Mornings::OwnRun)?;
     laps.iter().for_each(|&times| batch.notes().lap_repaired(times));
-    batch.store(store, None, None, added)
+    batch.store(store, None, added)
 }
 
 impl<'a> Writer<'a> {
@@ -180,21 +217,20 @@ impl<'a> Writer<'a> {
 
     #[cold]
     fn begin_batch(&mut self) -> Result<(), MergeError> {
-        self.store_batch(false, None)?;
+        self.store_batch(None)?;
 
         // Waiting costs a second write, so only a repair that can bring a morning pays for it.
         let has_morning = self.runs.iter().any(|run| !run.is_finished && run.checked.fetch.may_be_morning);
         let mornings = if has_morning { Mornings::Fills } else { Mornings::OwnRun };
-        let mut batch =
-            Batch::open(self.store, self.planned_messages.saturating_mul(MESSAGE_BYTES), mornings, &mut self.counts)?;
+        let mut batch = Batch::open(self.destination, self.planned_messages.saturating_mul(MESSAGE_BYTES), mornings)?;
         batch.output.has_unknown_ends = self.runs.iter().any(|run| run.checked.fetch.marks.is_none());
         self.batch = Some(batch);
         Ok(())
     }
 
-    fn store_batch(&mut self, is_last: bool, inputs: Option<&ImportInputs>) -> Result<(), MergeError> {
+    fn store_batch(&mut self, inputs: Option<&ImportInputs>) -> Result<(), MergeError> {
         let Some(mut batch) = self.batch.take() else { return Ok(()) };
         self.runs.iter_mut().for_each(|run| run.pause(&mut batch));
-        batch.store(self.store, inputs, (!is_last).then_some(&mut self.counts), self.added)
+        batch.store(self.destination.store, inputs, self.added)
     }
 }

@@ -48,7 +48,7 @@ fn the_verdict_comes_first_and_the_text_is_short_for_100_channels() {
     let server = Server::start(&folder.join("s"), &[]);
     let json = ended(folder, "store coverage s --json --time 2024-03-15", 0);
     let (status, served) = get(&server, "coverage?time=2024-03-15");
-    assert_eq!((status, served.replace(r#","marks":{}"#, "")), (200, json));
+    assert_eq!((status, served.replace(r#","marks":{}"#, "").replace(r#","takes_runs":true"#, "")), (200, json));
     assert_eq!(["coverage?time=noon", "coverage?tme=2024"].map(|path| get(&server, path).0), [400; 2]);
 }
 

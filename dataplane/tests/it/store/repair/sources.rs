@@ -18,7 +18,7 @@ const NOON_MS: u64 = 12 * HOUR_MS;
 const PER_PACKET: u64 = 5;
 
 /// A packet of MITCH, which has neither a session id nor a send time. Packets count from 0, and `salt` tells days apart.
-fn mitch(nth: u64, salt: u8) -> Vec<u8> {
+pub(super) fn mitch(nth: u64, salt: u8) -> Vec<u8> {
     let first = nth * PER_PACKET + 1;
     let bodies =
         (first..first + PER_PACKET).flat_map(|number| [11, b'D', salt].into_iter().chain(number.to_le_bytes()));
@@ -62,7 +62,7 @@ fn timed(folder: &Path, store: &str) -> Vec<(u64, i64)> {
     timed
 }
 
-fn exported(folder: &Path, selection: &str) -> Vec<u8> {
+pub(super) fn exported(folder: &Path, selection: &str) -> Vec<u8> {
     expect(folder, &format!("store export {selection} --out exported.pcap"), 0);
     let bytes = std::fs::read(folder.join("exported.pcap")).unwrap();
     std::fs::remove_file(folder.join("exported.pcap")).unwrap();

@@ -2,10 +2,11 @@
 //!
 //! Begin with [`answer`], which gives a user the selected records of all parts. For each part it has a [`reader`], which knows the
 //! segments, and a [`query`], which walks their blocks. `export` and [`verify`] build on these.
-//! `numberings` knows the order in which the runs were sent.
+//! A [`catalog`] lets many answers share one listing of the store. `numberings` knows the order in which the runs were sent.
 //! `snapshot` looks up single messages for a repair, and `repair_scan` finds those that one has added.
 
 pub(super) mod answer;
+pub mod catalog;
 #[cfg(feature = "capture")]
 pub mod export;
 #[cfg(feature = "capture")]
@@ -19,7 +20,7 @@ pub(super) mod repair_scan;
 pub(super) mod snapshot;
 pub mod stream_groups;
 pub(super) mod time_border;
-pub(super) mod verify;
+pub mod verify;
 mod whole_packets;
 #[cfg(all(feature = "capture", feature = "ring"))]
 pub(crate) mod whole_store;

@@ -45,6 +45,14 @@ struct Stream<'a> {
 }
 
 impl TimeBorder {
+    /// Only the field `fills_end`, which needs no bisection. `None` if the stream has no message.
+    pub(crate) fn fills_end(parts: &mut [&mut Reader], key: &str, time_ns: i64) -> Result<Option<u64>, StoreError> {
+        let Some(mut stream) = Stream::new(parts, key) else { return Ok(None) };
+        let first =
+            stream.first_in_order(|stream| Select::Time { from: time_ns, to: i64::MAX, stream: Some(stream) })?;
+        Ok(Some(first.map_or(stream.highest + 1, |message| message.sequence)))
+    }
+
     /// The border before the first message at `time_ns` or later.
     ///
     /// `None` if the stream has not begun by then, if it is over, or if its clock has passed that time twice.

@@ -5,6 +5,7 @@
 use std::fmt;
 use std::fs::File;
 use std::io;
+use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
 use crate::store::error::{STREAMS_SHOWN, StoreError};
@@ -159,6 +160,34 @@ fn stands_before(index: &SegmentIndex, end: u64) -> bool {
 
 /// Scans all blocks of a segment. `live`: another process is writing it, so holes and an incomplete end are no damage yet.
 pub fn scan(file: &File, path: &Path, depth: ScanMode, live: bool) -> Result<Scan, StoreError> {
+    scan_with(file, path, depth, live, &mut plain_check)
+}
+
+/// Checks the stored records of a block, or ends the scan before that block.
+pub(crate) type RecordCheck<'a> = dyn FnMut(&BlockHeader, &BlockIndex, &[u8]) -> CheckResult + 'a;
+type CheckResult = ControlFlow<(), Result<(), BlockError>>;
+
+fn plain_check(header: &BlockHeader, index: &BlockIndex, stored: &[u8]) -> CheckResult {
+    ControlFlow::Continue(check_records(header, index, stored))
+}
+
+/// As [`scan`] of every byte, with `check` in place of [`check_records`].
+pub(crate) fn scan_checking(
+    file: &File,
+    path: &Path,
+    live: bool,
+    check: &mut RecordCheck<'_>,
+) -> Result<Scan, StoreError> {
+    scan_with(file, path, ScanMode::Full, live, check)
+}
+
+fn scan_with(
+    file: &File,
+    path: &Path,
+    depth: ScanMode,
+    live: bool,
+    check: &mut RecordCheck<'_>,
+) -> Result<Scan, StoreError> {
     if live {
         // Read-ahead would fill the page cache behind the last block with zeros, and `end_of_data` would take them for data. Without
         // this advice, a scan is only slower.
@@ -171,7 +200,7 @@ pub fn scan(file: &File, path: &Path, depth: ScanMode, live: bool) -> Result<Sca
     let footer = if is_full { find_footer(file, path, &info)? } else { None };
     let (index, end) = footer.unwrap_or((SegmentIndex::default(), SECTOR_BYTES as u64));
     let mut scan = Scan { info, index, end, resume: end, damage: Vec::new() };
-    let scanned = scan.go_on(file, path, depth, live);
+    let scanned = scan.walk(file, path, depth, live, check);
     if live {
         // Queries use the same descriptor, and read whole blocks in order.
         let _ = set_read_ahead(file, true);
@@ -182,17 +211,39 @@ pub fn scan(file: &File, path: &Path, depth: ScanMode, live: bool) -> Result<Sca
 impl Scan {
     /// Continues the last scan of the same file, for a segment that is still being written.
     pub fn go_on(&mut self, file: &File, path: &Path, depth: ScanMode, live: bool) -> Result<(), StoreError> {
+        self.walk(file, path, depth, live, &mut plain_check)
+    }
+
+    fn walk(
+        &mut self,
+        file: &File,
+        path: &Path,
+        depth: ScanMode,
+        live: bool,
+        check: &mut RecordCheck<'_>,
+    ) -> Result<(), StoreError> {
         let keep = self.index.blocks.partition_point(|block| block.offset < self.resume);
         self.index.blocks.truncate(keep);
         self.index.ranges.retain(|range| (range.block as usize) < keep);
         self.damage.retain(|damage| damage.offset < self.resume);
         let data_end = end_of_data(file).map_err(|source| StoreError::io("seek", path, source))?;
         let (mut prefetch, mut ahead) = (Prefetch::default(), ReadAhead::default());
-        let mut walk =
-            Walk { file, path, depth, live, hole: None, stale_end: 0, bytes: Vec::new(), data_end, next_head: None };
+        let mut walk = Walk {
+            file,
+            path,
+            depth,
+            live,
+            hole: None,
+            stale_end: 0,
+            bytes: Vec::new(),
+            records: Vec::new(),
+            data_end,
+            next_head: None,
+        };
         let mut at = self.resume;
         loop {
-            match walk.block(self, at)? {
+            match walk.block(self, at, check)? {
+                Step::Stop => break,
                 Step::Block(header, index) => {
                     walk.end_hole(self, at, Some((&header, &index)));
                     let next = at + header.padded_bytes() as u64;
@@ -283,6 +334,7 @@ enum Step {
     Torn(BlockHeader, BlockIndex, BlockError),
     Footer,
     Nothing,
+    Stop,
 }
 
 #[derive(Clone, Copy)]
@@ -301,6 +353,8 @@ struct Walk<'a> {
     /// Bytes before this one belong to an old block of another segment, and are no sign of an incomplete write.
     stale_end: u64,
     bytes: Vec<u8>,
+    /// Apart from `bytes`, so that it is not filled with zeros for each block.
+    records: Vec<u8>,
     /// Nothing was written after this byte, so the search for later blocks ends here.
     data_end: u64,
     /// The header after the last block. It was read together with the block's index, because a disk needs the same time for both.
@@ -314,7 +368,7 @@ impl Walk<'_> {
     }
 
     /// Reads the block at `at`. If there is none, a hole begins there, unless one is already open.
-    fn block(&mut self, scan: &mut Scan, at: u64) -> Result<Step, StoreError> {
+    fn block(&mut self, scan: &mut Scan, at: u64, check: &mut RecordCheck<'_>) -> Result<Step, StoreError> {
         let have = match self.next_head.take() {
             Some((place, head)) if place == at => {
                 self.bytes.clear();
@@ -357,12 +411,18 @@ impl Walk<'_> {
             Ok(index) => index,
             Err(error) => return Ok(self.nothing(at, error, true)),
         };
-        if self.depth == ScanMode::Full
-            && let Err(error) = self.records(at, &header, &index)?
-        {
-            return Ok(Step::Torn(header, index, error));
+        if self.depth == ScanMode::Index {
+            return Ok(Step::Block(header, index));
         }
-        Ok(Step::Block(header, index))
+
+        self.records.resize(header.records_bytes as usize, 0);
+        let read = read_at(self.file, &mut self.records, at + HEADER_BYTES as u64);
+        let have = read.map_err(|source| StoreError::io("read", self.path, source))?;
+        Ok(match check(&header, &index, &self.records[..have]) {
+            ControlFlow::Continue(Ok(())) => Step::Block(header, index),
+            ControlFlow::Continue(Err(error)) => Step::Torn(header, index, error),
+            ControlFlow::Break(()) => Step::Stop,
+        })
     }
 
     /// Reads a block's index area, and the header after the block. Returns the size of the index.
@@ -389,16 +449,6 @@ impl Walk<'_> {
             }
         }
         self.read(at, bytes)
-    }
-
-    fn records(
-        &mut self,
-        at: u64,
-        header: &BlockHeader,
-        index: &BlockIndex,
-    ) -> Result<Result<(), BlockError>, StoreError> {
-        let have = self.read(at + HEADER_BYTES as u64, header.records_bytes as usize)?;
-        Ok(check_records(header, index, &self.bytes[..have]))
     }
 
     fn nothing(&mut self, at: u64, reason: BlockError, dirty: bool) -> Step {

@@ -41,6 +41,15 @@ impl Segment {
         Segment { path: path.into(), info, summary, index, sealed, scan: None, to_stream: Vec::new() }
     }
 
+    /// The same segment for another reader. It has an index only if no footer has that.
+    pub(crate) fn copy(&self) -> Segment {
+        let mut copy = Segment::new(&self.path, self.info, self.summary.clone(), self.sealed);
+        if self.scan.is_some() {
+            copy.index.set(SegmentIndex::clone(&self.index));
+        }
+        Segment { scan: self.scan.clone(), to_stream: self.to_stream.clone(), ..copy }
+    }
+
     /// The number of a stream in the reader, from its number in the segment.
     #[inline]
     pub(crate) fn stream_of(&self, id: u32) -> Option<usize> {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 /// The first and the last number of each range. The ranges do not touch.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct NumberSet(BTreeMap<u64, u64>);
 
 impl NumberSet {

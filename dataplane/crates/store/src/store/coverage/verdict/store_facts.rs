@@ -1,7 +1,7 @@
 //! Joins the facts and the missing records of all parts, and gives them to the judge.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::missing::{Certainty, MissingRecords, RecordRange, reason_text};
 use super::stream_spans::Stream;
@@ -142,11 +142,15 @@ pub(crate) fn losses(
 
 /// The marks of each stream whose writer has kept them.
 pub fn marks(path: &Path) -> Result<HashMap<String, Marks>, StoreError> {
+    Ok(marks_of_parts(&parts::list(path)?.0))
+}
+
+pub(crate) fn marks_of_parts(parts: &[PathBuf]) -> HashMap<String, Marks> {
     let mut all = HashMap::<String, Marks>::new();
-    for path in parts::list(path)?.0 {
-        each_note(&path, |_, fact| crate::store::coverage::manifest::evidence::add_mark(&mut all, fact));
+    for part in parts {
+        each_note(part, |_, fact| crate::store::coverage::manifest::evidence::add_mark(&mut all, fact));
     }
-    Ok(all)
+    all
 }
 
 /// Gives the readable facts of a part's writers, each with the time up to which retention has taken records.

@@ -33,6 +33,12 @@ impl Selection {
         Ok(by_group(scopes, group)?.map(|scopes| scopes.into_iter().flat_map(|scope| scope.keys).collect()))
     }
 
+    /// The capture times that it selects in a store. For a day, they contain the ranges of all channels.
+    #[doc(hidden)]
+    pub fn times_in(&self, store: &Path) -> Result<Option<(i64, i64)>, StoreError> {
+        Ok(self.resolved(store, &FileNotes::default())?.0.time)
+    }
+
     pub(super) fn group(&self) -> Option<SocketAddr> {
         self.stream.as_deref()?.parse().ok()
     }
@@ -43,6 +49,10 @@ impl Selection {
         store: &Path,
         notes: &FileNotes,
     ) -> Result<(Selection, Option<StreamTimes>), StoreError> {
+        if !self.runs.is_empty() {
+            let by_key = self.runs.iter().map(|key| (key.clone(), ALL_TIMES)).collect();
+            return Ok((self.clone(), Some(StreamTimes { by_key, others: NO_TIMES })));
+        }
         let group = self.group();
         if group.is_none() && self.day.is_none() {
             return Ok((self.clone(), None));

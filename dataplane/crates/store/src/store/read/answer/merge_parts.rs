@@ -1,8 +1,23 @@
 //! Merges the results of a store's parts by their capture times.
 
+use super::tournament::Tournament;
 use super::{Answer, Part};
 use crate::store::StoreError;
 use crate::store::read::query::Next;
+
+/// The parts by the times of their next results.
+#[derive(Default)]
+pub(super) struct Merge {
+    times: Tournament,
+    /// The parts whose next result can have changed.
+    changed: Vec<usize>,
+}
+
+impl Merge {
+    pub fn new(parts: usize) -> Merge {
+        Merge { times: Tournament::new(parts), changed: (0..parts).rev().collect() }
+    }
+}
 
 impl Answer {
     /// The next result, and the index of its part.
@@ -19,9 +34,11 @@ impl Answer {
     }
 
     /// The part with the next result. Damage comes as soon as its part reaches it.
+    ///
+    /// Until the next call, the caller may change only that part.
     pub(super) fn earliest(&mut self) -> Result<Option<usize>, StoreError> {
-        let mut earliest: Option<(usize, i64)> = None;
-        for (place, part) in self.parts.iter_mut().enumerate() {
+        while let Some(&index) = self.merge.changed.last() {
+            let part = &mut self.parts[index];
             while let (None, Some(search)) = (&part.next, &mut part.search) {
                 match search.next(&mut part.reader)? {
                     Some(Next::Damage(damage)) if damage.records == Some(0) => self.harmless.push(*damage),
@@ -29,15 +46,22 @@ impl Answer {
                     next => part.next = next,
                 }
             }
-            let time = match &part.next {
-                Some(Next::Record(record)) => part.filled_until_ns.unwrap_or(record.header.capture_ns),
-                Some(Next::Damage(_)) => return Ok(Some(place)),
-                None => continue,
+
+            let time_ns = match &part.next {
+                Some(Next::Record(record)) => Some(part.filled_until_ns.unwrap_or(record.header.capture_ns)),
+                Some(Next::Damage(_)) => return Ok(Some(index)),
+                None => None,
             };
-            earliest = earliest.filter(|(_, known)| *known <= time).or(Some((place, time)));
+            self.merge.times.set(index, time_ns.map(i128::from));
+            self.merge.changed.pop();
         }
-        let Some((place, _)) = earliest else { return Ok(None) };
-        Ok(Some(if self.parts[place].waits_for(&self.parts) { self.earliest_ready().unwrap_or(place) } else { place }))
+
+        let Some(mut index) = self.merge.times.winner() else { return Ok(None) };
+        if self.parts[index].waits_for(&self.parts) {
+            index = self.earliest_ready().unwrap_or(index);
+        }
+        self.merge.changed.push(index);
+        Ok(Some(index))
     }
 
     /// The earliest part that waits for no other one. Imports in a wrong order can leave none.

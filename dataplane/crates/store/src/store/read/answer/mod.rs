@@ -5,8 +5,10 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use self::channels::StreamTimes;
+use self::merge_parts::Merge;
 pub use self::order::{LateWatch, RepairedRuns, UsualRecord};
 pub use self::selection::Selection;
+use crate::store::read::catalog::Catalog;
 use crate::store::read::numberings::Numberings;
 use crate::store::read::query::envelopes::Enveloped;
 use crate::store::read::query::{Next, Search};
@@ -24,6 +26,7 @@ mod merge_parts;
 mod order;
 mod selected_runs;
 mod selection;
+mod tournament;
 mod warnings;
 
 /// The selected records of a store. It is complete if [`Answer::step`] returns no damage and no error.
@@ -59,7 +62,10 @@ mod warnings;
 /// ```
 pub struct Answer {
     path: PathBuf,
+    /// If it has one, its readers come from there.
+    catalog: Option<Catalog>,
     parts: Vec<Part>,
+    merge: Merge,
     /// Whether the readers have all segments, so that they can serve another selection.
     has_all: bool,
     streams: Vec<StreamInfo>,
@@ -130,12 +136,22 @@ impl Answer {
         Ok(answer)
     }
 
+    /// As [`Answer::open`], for one of many queries.
+    #[doc(hidden)]
+    pub fn open_in(catalog: &Catalog, selection: &Selection) -> Result<Answer, StoreError> {
+        let mut answer = Answer { catalog: Some(catalog.clone()), ..Answer::without_records(catalog.store()) };
+        answer.select(selection)?;
+        Ok(answer)
+    }
+
     /// An answer that reads nothing, and reports nothing as missing.
     #[doc(hidden)]
     pub fn without_records(path: &Path) -> Answer {
         Answer {
             path: path.into(),
+            catalog: None,
             parts: Vec::new(),
+            merge: Merge::default(),
             has_all: false,
             streams: Vec::new(),
             selected: Vec::new(),
@@ -164,6 +180,7 @@ impl Answer {
         self.of_parts.clear();
         self.of_parts_given.clear();
         self.order = None;
+        self.merge = Merge::default();
         self.has_all &= !selection.unplaced;
         self.parts.iter_mut().for_each(|part| part.search = None);
         let group = selection.group();
@@ -222,8 +239,12 @@ impl Answer {
             self.of_parts.extend(is_selected.then(|| damage.clone()));
         }
         self.selection = Some(selection.clone());
+        self.merge = Merge::new(self.parts.len());
         if let Some(times) = selection.time {
-            let pruned = coverage::pruned_start(&self.path, times.0);
+            let pruned = match &self.catalog {
+                Some(catalog) => catalog.pruned_start(times.0),
+                None => coverage::pruned_start(&self.path, times.0),
+            };
             self.of_parts.extend(pruned.or_else(|| coverage::not_restored(&self.path, times)));
         }
         Ok(())
@@ -253,11 +274,12 @@ impl Answer {
     fn open_parts(&mut self, selection: &Selection) -> Result<(usize, Vec<Damage>), StoreError> {
         let readers = self.parts.drain(..).map(|part| (part.reader.path().to_path_buf(), part.reader));
         let mut known: HashMap<PathBuf, Reader> = readers.collect();
-        let (paths, missing) = parts::list(&self.path)?;
+        let (paths, missing) = self.catalog.as_ref().map_or_else(|| parts::list(&self.path), Catalog::parts)?;
         for path in &paths {
-            let reader = match known.remove(path).filter(|_| self.has_all) {
-                Some(mut reader) => reader.refresh().map(|()| reader),
-                None => Reader::open_part(path, ScanMode::Index, (!self.has_all).then(|| selection.wanted())),
+            let reader = match (known.remove(path).filter(|_| self.has_all), &self.catalog) {
+                (Some(mut reader), _) => reader.refresh().map(|()| reader),
+                (None, Some(catalog)) => catalog.reader(path, &selection.wanted(), &selection.runs),
+                (None, None) => Reader::open_part(path, ScanMode::Index, (!self.has_all).then(|| selection.wanted())),
             };
             match reader {
                 Ok(reader) => self.parts.push(Part {
@@ -366,9 +388,24 @@ impl Answer {
 impl Answer {
     /// The end marks within the selected times, by stream key. A broken manifest has none.
     pub(crate) fn end_marks(&self) -> HashMap<String, crate::wire::framing::marks::Point> {
-        let marks = self.marks().unwrap_or_default();
+        // The marks of an old store take longer to read than a small answer.
+        let marks = if self.may_have_last_message() { self.marks().unwrap_or_default() } else { HashMap::new() };
         let ends = marks.into_iter().filter_map(|(key, marks)| Some((key, marks.end?)));
         ends.filter(|(key, end)| coverage::ranges::meet(self.selected_times_of(key), (end.at_ns, end.at_ns))).collect()
+    }
+
+    /// Whether the selection can have the highest message of a stream.
+    fn may_have_last_message(&self) -> bool {
+        let (_, asked_last) = self.selection.as_ref().and_then(|selection| selection.sequence).unwrap_or((0, u64::MAX));
+        self.readers().any(|reader| {
+            let mut streams = reader.streams().iter().filter(|stream| self.has_selected(&stream.key));
+            streams.any(|stream| {
+                let Some((_, last)) = stream.sequences.filter(|(_, last)| *last <= asked_last) else { return false };
+                let mut totals =
+                    stream.segments.iter().flat_map(|&segment| &reader.segments()[segment].summary.streams);
+                totals.any(|totals| *totals.key == *stream.key && totals.meets(last, last))
+            })
+        })
     }
 
     /// Also selects the record that has the bytes of the first selected message. Call it before the first step.
@@ -393,6 +430,7 @@ impl Answer {
     pub fn rewind(&mut self) -> Result<(), StoreError> {
         self.of_parts.extend(self.of_parts_given.drain(..).rev());
         self.harmless.clear();
+        self.merge = Merge::new(self.parts.len());
         for part in &mut self.parts {
             part.next = None;
             part.search = part.search.take().map(|search| search.again(&part.reader));

@@ -1,5 +1,7 @@
 //! The records that a user asks for. Commands, HTTP, C and Python give it the same meaning.
 
+use std::collections::BTreeSet;
+
 use crate::config::capture::hours::SiteHours;
 use crate::store::coverage::AskedDay;
 use crate::store::read::reader::find_stream;
@@ -48,6 +50,9 @@ pub struct Selection {
     /// They win over the stored trading hours.
     #[doc(hidden)]
     pub hours: Option<SiteHours>,
+    /// The whole keys of several streams, in place of `stream`. Only `time` can go with them.
+    #[doc(hidden)]
+    pub runs: BTreeSet<String>,
 }
 
 impl Selection {
@@ -71,6 +76,14 @@ impl Selection {
 
     /// The stream that the selection names, or the only one that its sequences can mean.
     pub(crate) fn stream_among(&self, streams: &[StreamInfo]) -> Result<Option<usize>, StoreError> {
+        let known =
+            BTreeSet::from_iter(streams.iter().map(|stream| &stream.key).filter(|&key| self.runs.contains(key)));
+        if let Some(unknown) = self.runs.iter().find(|run| !known.contains(run)) {
+            return Err(StoreError::Unsupported(format!(
+                "the store has no run {unknown:?}: give the whole name of a stream"
+            )));
+        }
+
         let refusal = |text: &str| Err(StoreError::Unsupported(text.into()));
         let asks_unplaced = self.unplaced || self.stream.as_deref().is_some_and(is_unplaced);
         let is_selected = |stream: usize| is_unplaced(&streams[stream].key) == asks_unplaced;

@@ -128,7 +128,8 @@ impl Answer {
 
     /// The capture time of the first record of another selection.
     fn first_time(&self, selection: &Selection) -> Option<i64> {
-        let mut answer = Answer::open(&self.path, selection).ok()?;
+        let mut answer = Answer { catalog: self.catalog.clone(), ..Answer::without_records(&self.path) };
+        answer.select(selection).ok()?;
         loop {
             if let QueryResult::Record(found) = answer.step().ok()?? {
                 return Some(found.header.capture_ns);

@@ -1,7 +1,6 @@
 //! pcapng and pcap. A raw record becomes its original frame. Messages become the datagram that brought them.
 //! If that is not possible, each message becomes a frame with a rebuilt header.
 
-use std::collections::HashMap;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
@@ -38,7 +37,7 @@ pub(super) struct Capture<W: Write> {
     payload: Vec<u8>,
     frame: Vec<u8>,
     /// By stream.
-    reached: HashMap<usize, Reached>,
+    reached: Vec<Reached>,
     /// By the stream's place in the reader.
     groups: Vec<SideGroups>,
     /// For each stream, the first sequence of the last packet that the export has.
@@ -90,7 +89,7 @@ impl<W: Write> Capture<W> {
             messages: ExportedMessages::default(),
             payload: Vec::new(),
             frame: Vec::new(),
-            reached: HashMap::new(),
+            reached: vec![Reached { sequence: 1, offset: 0 }; groups.len()],
             last_packets: vec![None; groups.len()],
             groups,
             end_packets: EndPackets::default(),
@@ -197,7 +196,7 @@ impl<W: Write> Capture<W> {
             0 => (sequence.saturating_add(count as u64), length),
             others => (sequence, length.saturating_sub(own) * index / others),
         };
-        self.reached.insert(first.stream, Reached { sequence, offset: header.offset.saturating_add(before) });
+        self.reached[first.stream] = Reached { sequence, offset: header.offset.saturating_add(before) };
     }
 
     /// Writes a message as a packet of its own. `head` is the header of the packet that brought it.
@@ -208,8 +207,7 @@ impl<W: Write> Capture<W> {
         (body, head): (&[u8], Option<&[u8]>),
         exported: &mut Exported,
     ) -> Result<(), StoreError> {
-        let reached = self.reached.entry(stream).or_insert(Reached { sequence: 1, offset: 0 });
-        let offset = reached.offset(header.sequence, 2 + body.len() as u64);
+        let offset = self.reached[stream].offset(header.sequence, 2 + body.len() as u64);
         if !message_payload(&mut self.payload, key, header, (head.unwrap_or_default(), body), offset) {
             exported.skipped += 1;
             return Ok(());

@@ -2,20 +2,11 @@
 
 use super::{Next, Query, QueryResult, Search};
 use crate::store::StoreError;
-use crate::store::headers::read::{BodyPlace, ChunkEnvelopes};
+use crate::store::headers::read::BodyPlace;
 use crate::wire::framing::envelope::Envelope;
 
 /// A result, and the envelope if it is a message that has one.
 pub type Enveloped<'a> = (QueryResult<'a>, Option<Envelope<'a>>);
-
-/// The chunk that a search is in.
-#[derive(Default)]
-pub(super) struct OpenChunk {
-    /// Its first byte in the memory of the search.
-    pub begin: usize,
-    /// They are read when a caller first asks for one.
-    pub envelopes: Option<ChunkEnvelopes>,
-}
 
 impl Search {
     /// As [`Search::result`], with the envelope if it `is_wanted`.
@@ -24,14 +15,12 @@ impl Search {
         let (true, Next::Record(record), Some(block)) = (is_wanted, &next, &self.block) else {
             return (self.result(next), None);
         };
-        let begin = self.chunk.begin;
-        let chunk = &self.bytes[begin..block.end];
-        let place =
-            BodyPlace { record_at: record.record_at - begin, body: record.body.start - begin..record.body.end - begin };
+        let chunk = &self.bytes[..];
+        let place = BodyPlace { record_at: record.record_at, body: record.body.clone() };
         let sequence = record.header.sequence;
 
-        self.chunk.envelopes.get_or_insert_default().seek(chunk, &place, &block.index.1.streams);
-        let envelope = self.chunk.envelopes.as_ref().and_then(|envelopes| envelopes.envelope(chunk, &place, sequence));
+        self.envelopes.get_or_insert_default().seek(chunk, &place, &block.index.1.streams);
+        let envelope = self.envelopes.as_ref().and_then(|envelopes| envelopes.envelope(chunk, &place, sequence));
         (self.result(next), envelope)
     }
 }

@@ -116,3 +116,12 @@ pub(super) fn chunks(block: &(BlockHeader, BlockIndex), segment: &Segment, selec
         }
     }
 }
+
+/// Those of some chunks in which a query finds other records than late fills.
+pub(super) fn without_fills(index: &BlockIndex, segment: &Segment, chunks: impl Iterator<Item = u16>) -> Vec<u16> {
+    let mut has_others = vec![false; index.chunks.len()];
+    for range in index.ranges.iter().filter(|range| range.class != RangeClass::Late) {
+        has_others[usize::from(range.chunk)] |= segment.stream_of(index.streams[usize::from(range.local)].0).is_some();
+    }
+    chunks.filter(|&chunk| has_others[usize::from(chunk)]).collect()
+}

@@ -12,10 +12,10 @@ use crate::store::coverage::verdict::missing::is_other_run;
 use crate::store::streams::number_set::NumberSet;
 
 /// The second copies in one part, by the last arrival index of their range of records.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Duplicates(BTreeMap<u64, Duplicate>);
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Duplicate {
     arrival_first: u64,
     /// By the key of their stream.

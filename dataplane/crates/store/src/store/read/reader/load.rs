@@ -3,8 +3,8 @@
 use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
 
+use super::Reader;
 use super::missing::Present;
-use super::{INDEXES_MAX, Reader};
 use crate::store::StoreError;
 use crate::store::segments::copies::{Originals, Overlaps};
 use crate::store::segments::file_list::{SEALED_SUFFIX, SegmentFile, has_writer_name, remains, segment_name};
@@ -135,7 +135,7 @@ impl Reader {
         let footer = if listed.sealed { read_footer(&file, path, &info)? } else { None };
         if let Some(index) = footer {
             let mut segment = Segment::new(path, info, SegmentSummary::of(&index), true);
-            if self.segments.len() < INDEXES_MAX && self.may_need(&segment) {
+            if self.segments.len() < self.indexes_max() && self.may_need(&segment) {
                 segment.index.set(index);
             }
             return Ok(Some(segment));

@@ -1,12 +1,14 @@
 //! Reads a store: a directory of segments or one file, also after a crash or while a writer adds to it.
 
+mod cache;
 pub(super) mod duplicates;
+pub(super) mod listed;
 pub(super) mod watermark;
 use std::collections::{HashMap, VecDeque};
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
+use self::cache::{BlockCache, CheckedBlock};
 use self::duplicates::Duplicates;
 use crate::store::coverage::manifest::file::ManifestState;
 use crate::store::segments::copies::SegmentCopy;
@@ -19,22 +21,19 @@ use crate::store::segments::segment::{LoadedIndex, Segment, retry_on_shortage};
 pub use crate::store::segments::stream_totals::StreamInfo;
 use crate::store::segments::stream_totals::{SkippedTotals, add_segment, count, discount, merge, span, stream_place};
 use crate::store::segments::summary::SegmentSummary;
-use crate::store::{StoreError, is_unplaced, reported_name, selects};
+use crate::store::{StoreError, is_unplaced, parts, reported_name, selects};
 use crate::sys::file;
-use crate::wire::tri::{BlockEntry, BlockError, BlockHeader, BlockIndex};
+use crate::wire::tri::{BlockEntry, BlockError};
 
 mod load;
 mod missing;
 
-/// Most indexes of sealed segments in memory. A store of 5 TB has 5,000 segments.
+/// Most indexes of sealed segments in memory, for all parts together. A store of 5 TB has 5,000 segments.
 const INDEXES_MAX: usize = 256;
-/// Most block indexes in memory: about 3 KiB each, so 48 MiB. This is enough for 16 GiB of blocks of 1 MiB.
-const BLOCKS_CACHED_MAX: usize = 16 * 1024;
+/// Each part may keep so many: a reading in order needs those of the gaps and those of their fills.
+const INDEXES_MIN: usize = 8;
 /// Most readings of the directory. A segment can get its final name between the listing and the opening.
 const LIST_TRIES: u32 = 5;
-
-/// Header and index area of a block, after the check of their checksum.
-type CheckedBlock = Arc<(BlockHeader, BlockIndex)>;
 
 /// Selects segments when a store is opened. The reader keeps no index of other segments.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -94,8 +93,9 @@ pub struct Reader {
     /// For each stream, the capture times that queries return. Empty if that is all times.
     pub(crate) selected_times: Vec<(i64, i64)>,
     passed: SkippedTotals,
-    /// Block indexes, by segment and place in the file. A complete block never changes.
-    blocks: HashMap<([u8; 16], u64), CheckedBlock>,
+    /// The readers that share the memory for caches, with this one.
+    readers: usize,
+    pub(super) blocks: BlockCache,
     /// The segments whose index is in memory and can be freed, in the order of their reading.
     indexed: VecDeque<usize>,
     /// The segment that was read last, and its file.
@@ -148,36 +148,11 @@ impl Reader {
         is_of_live_store: bool,
     ) -> Result<Reader, StoreError> {
         let metadata = std::fs::metadata(path).map_err(|source| StoreError::io("open", path, source))?;
-        let mut reader = Reader {
-            path: path.into(),
-            single: !metadata.is_dir(),
-            depth,
-            live: false,
-            is_of_live_store,
-            manifest: ManifestState::Nothing,
-            files: Vec::new(),
-            paths: Vec::new(),
-            by_index: by_index && metadata.is_dir(),
-            index: IndexedSegments::default(),
-            segments: Vec::new(),
-            streams: Vec::new(),
-            by_key: HashMap::new(),
-            damage: Vec::new(),
-            empty: Vec::new(),
-            copies: Vec::new(),
-            missing: Vec::new(),
-            coming: None,
-            holes: Vec::new(),
-            duplicates: Duplicates::default(),
-            ordered: 0,
-            wanted,
-            selects_both: false,
-            selected_times: Vec::new(),
-            passed: SkippedTotals::default(),
-            blocks: HashMap::new(),
-            indexed: VecDeque::new(),
-            open: None,
-        };
+        let readers = parts::number_of(path).and(path.parent()).and_then(parts::noted_count).unwrap_or(0).max(1);
+        let by_index = by_index && metadata.is_dir();
+        let mut reader =
+            Reader { depth, is_of_live_store, by_index, wanted, ..Reader::unread(path, !metadata.is_dir(), readers) };
+
         reader.refresh()?;
         if !reader.segments.is_empty() || !reader.empty.is_empty() || reader.passed.segments > 0 {
             return Ok(reader);
@@ -190,6 +165,40 @@ impl Reader {
             return Err(StoreError::NoStore(path.into()));
         }
         Ok(reader)
+    }
+
+    fn unread(path: &Path, single: bool, readers: usize) -> Reader {
+        Reader {
+            path: path.into(),
+            single,
+            depth: ScanMode::Index,
+            live: false,
+            is_of_live_store: false,
+            manifest: ManifestState::Nothing,
+            files: Vec::new(),
+            paths: Vec::new(),
+            by_index: false,
+            index: IndexedSegments::default(),
+            segments: Vec::new(),
+            streams: Vec::new(),
+            by_key: HashMap::new(),
+            damage: Vec::new(),
+            empty: Vec::new(),
+            copies: Vec::new(),
+            missing: Vec::new(),
+            coming: None,
+            holes: Vec::new(),
+            duplicates: Duplicates::default(),
+            ordered: 0,
+            wanted: None,
+            selects_both: false,
+            selected_times: Vec::new(),
+            passed: SkippedTotals::default(),
+            readers,
+            blocks: BlockCache::new(readers),
+            indexed: VecDeque::new(),
+            open: None,
+        }
     }
 
     /// Adds new segments and new blocks, and removes deleted segments.
@@ -231,12 +240,18 @@ impl Reader {
 
     /// Adds the new blocks of unsealed segments. Returns false if anything else may have changed.
     fn grow(&mut self) -> Result<bool, StoreError> {
+        let is_plain = !self.files.is_empty() && self.copies.is_empty() && self.missing.is_empty();
+        let list = || file_list::segment_paths(&self.path);
+        Ok(is_plain && (self.single || retry_on_shortage(list)? == self.paths) && self.read_new_blocks())
+    }
+
+    /// As [`Reader::grow`], if the directory is known to have the same files.
+    fn read_new_blocks(&mut self) -> bool {
         let unsealed = self.files.iter().filter(|file| !file.sealed).count();
-        let read = self.segments.iter().filter(|segment| !segment.sealed).count();
-        let plain = !self.files.is_empty() && self.copies.is_empty() && self.missing.is_empty() && unsealed == read;
-        if !plain || (!self.single && retry_on_shortage(|| file_list::segment_paths(&self.path))? != self.paths) {
-            return Ok(false);
+        if unsealed != self.segments.iter().filter(|segment| !segment.sealed).count() {
+            return false;
         }
+
         for place in 0..self.segments.len() {
             let segment = &mut self.segments[place];
             if segment.sealed {
@@ -248,11 +263,11 @@ impl Reader {
                 segment.scan.as_ref().is_none_or(|scan| !scan.damage.is_empty()) || missing::drops_in(segment) != drops;
             // The first block decides what is a copy, and what is missing before it.
             if went_on.is_err() || is_damaged || (before.blocks == 0 && segment.summary.blocks > 0) {
-                return Ok(false);
+                return false;
             }
             self.recount(place, &before);
         }
-        Ok(true)
+        true
     }
 
     /// Updates the totals of the streams after a segment has grown.
@@ -309,6 +324,10 @@ impl Reader {
         }
         self.indexed = (0..self.segments.len()).filter(|&place| self.segments[place].can_free_index()).collect();
         self.free_indexes();
+        self.count_ordered();
+    }
+
+    fn count_ordered(&mut self) {
         let mut next = 0;
         let follows = |segment: &&Segment| {
             let (first, last) = segment.summary.arrivals;
@@ -319,8 +338,16 @@ impl Reader {
         self.ordered = self.segments.iter().take_while(follows).count();
     }
 
+    fn indexes_max(&self) -> usize {
+        INDEXES_MIN.max(INDEXES_MAX / self.readers)
+    }
+
+    fn free_all_indexes(&mut self) {
+        self.indexed.drain(..).for_each(|place| drop(self.segments[place].index.take()));
+    }
+
     fn free_indexes(&mut self) {
-        let too_many = self.indexed.len().saturating_sub(INDEXES_MAX);
+        let too_many = self.indexed.len().saturating_sub(self.indexes_max());
         self.indexed.drain(..too_many).for_each(|place| drop(self.segments[place].index.take()));
     }
 
@@ -399,6 +426,13 @@ impl Reader {
         Ok(&self.open.insert((segment, file)).1)
     }
 
+    /// Lets its cache take only the share of one among so many readers.
+    #[cfg(feature = "capture")]
+    pub(super) fn share_memory(&mut self, readers: usize) {
+        self.readers = readers;
+        self.blocks = BlockCache::new(readers);
+    }
+
     /// Closes its file until the next query. A deleted segment keeps its disk space while it is open.
     #[doc(hidden)]
     pub fn close_file(&mut self) {
@@ -427,24 +461,17 @@ impl Reader {
     /// Header and index of a block, from memory if they were read before.
     pub(crate) fn block(&mut self, segment: usize, block: u32) -> Result<Result<CheckedBlock, BlockError>, StoreError> {
         let (entry, uuid) = (self.entry(segment, block)?, self.segments[segment].info.uuid);
-        if let Some(known) = self.blocks.get(&(uuid, entry.offset)) {
-            return Ok(Ok(known.clone()));
+        if let Some(known) = self.blocks.index((uuid, entry.offset)) {
+            return Ok(Ok(known));
         }
         let read = read_block(self.file(segment)?, &entry, &uuid);
         let read = read.map_err(|source| StoreError::io("read", &self.segments[segment].path, source))?;
-        Ok(read.map(|read| {
-            if self.blocks.len() >= BLOCKS_CACHED_MAX {
-                self.blocks.clear();
-            }
-            let read = Arc::new(read);
-            self.blocks.insert((uuid, entry.offset), read.clone());
-            read
-        }))
+        Ok(read.map(|read| self.blocks.add_index((uuid, entry.offset), read)))
     }
 
     /// Empties the caches of the reader and of the kernel, to measure reads from the disk.
     pub fn drop_caches(&mut self) -> Result<(), StoreError> {
-        self.blocks.clear();
+        self.blocks = BlockCache::new(self.readers);
         for segment in 0..self.segments.len() {
             let dropped = file::drop_cache(self.file(segment)?);
             dropped.map_err(|source| StoreError::io("drop the cache of", &self.segments[segment].path, source))?;

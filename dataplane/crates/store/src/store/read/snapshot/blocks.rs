@@ -63,6 +63,7 @@ struct Open {
 impl Open {
     fn new(mut reader: Reader) -> Open {
         reader.selects_both = true;
+        reader.share_memory(READERS_MAX);
         let mut ids = vec![Vec::new(); reader.streams().len()];
         for (id, stream) in reader.segments().iter().flat_map(|segment| &segment.to_stream).enumerate() {
             ids.get_mut(*stream).into_iter().for_each(|ids| ids.push(id));

@@ -7,10 +7,12 @@ use super::runs::{Numbers, Run, Stretch, common, head, hull, tail};
 /// The stored messages on each side of a loss that are fetched with it. They show that both runs are the same.
 /// With the largest packets of 1,500 bytes, three losses then take less than 0.6 MB.
 pub const OVERLAP: u64 = 64;
-/// Losses with fewer messages between them share a request, because a request costs about as much as these messages.
+/// Losses with fewer messages between them always share a request.
 const NEAR: u64 = 256;
-/// The most requests for one run. More losses share a request across the shortest stretches between them.
-const REQUESTS_MAX: usize = 96;
+/// If a run has more losses than this, they also share a request across the shortest stretches between them.
+const FEW_WINDOWS: usize = 96;
+/// A request costs both hosts at least as much as so many messages, because each decompresses a whole block for it.
+pub const MESSAGES_PER_REQUEST: u64 = 4096;
 
 pub struct Window<'a> {
     /// The source's run.
@@ -85,13 +87,18 @@ impl<'a> Window<'a> {
     }
 }
 
-/// Joins windows of one run until they are few, and no number lies in two of them.
-pub fn join_near(mut windows: Vec<Window<'_>>) -> Vec<Window<'_>> {
+/// Joins the near windows of one run, so that no number lies in two of them. A window with stored messages stays apart beyond `distance_max`.
+pub fn join_near(mut windows: Vec<Window<'_>>, distance_max: u64) -> Vec<Window<'_>> {
     windows.sort_by_key(|window| window.numbers);
     let distances = windows.windows(2).map(|two| two[1].numbers.0.saturating_sub(two[0].numbers.1));
-    let mut cuts = Vec::from_iter(distances.zip(1..).filter(|&(distance, _)| distance > NEAR));
-    cuts.sort_unstable();
-    let cuts: BTreeSet<usize> = cuts.into_iter().rev().take(REQUESTS_MAX - 1).map(|(_, at)| at).collect();
+    let apart = distances.zip(1_usize..).filter(|&(distance, _)| distance > NEAR);
+
+    // Only stored messages let a window begin a further round. The others must fit into memory together.
+    let (far, mut others): (Vec<_>, Vec<_>) =
+        apart.partition(|&(distance, at)| distance > distance_max && !windows[at].overlaps.is_empty());
+    others.sort_unstable();
+    let cuts: BTreeSet<usize> = others.into_iter().rev().take(FEW_WINDOWS - 1).chain(far).map(|(_, at)| at).collect();
+
     let mut joined = Vec::<Window<'_>>::new();
     for (at, window) in windows.into_iter().enumerate() {
         match joined.last_mut() {

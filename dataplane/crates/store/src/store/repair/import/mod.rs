@@ -78,13 +78,47 @@ impl Warnings {
 }
 
 /// What has become of the records of an import.
-#[derive(Default)]
+#[derive(Clone, Copy, Default)]
 pub struct Counts {
     known: u64,
     filled: u64,
     frames_known: u64,
     /// Messages and whole frames of a time that retention has deleted.
     pruned: u64,
+    /// The end of that time.
+    kept_from_ns: Option<i64>,
+}
+
+impl Counts {
+    /// A repair uses an importer for each batch, and reports the sums once.
+    pub fn add(&mut self, other: Counts) {
+        self.known += other.known;
+        self.filled += other.filled;
+        self.frames_known += other.frames_known;
+        self.pruned += other.pruned;
+        self.kept_from_ns = self.kept_from_ns.max(other.kept_from_ns);
+    }
+
+    /// Notes for the user.
+    pub fn lines(&self) -> impl Iterator<Item = String> + use<> {
+        let count = |what: &str, count: u64, unit| (count > 0).then(|| format!("{what} {}", counted(count, unit)));
+        let lines = [
+            count("the store already had", self.known, "message"),
+            count("the store already had", self.frames_known, "whole frame"),
+            count("gaps of the store were filled with", self.filled, "message"),
+            count("left out", self.pruned, "record").zip(self.kept_from_ns).map(|(what, from_ns)| {
+                format!("{what} of pruned time: retention has deleted the time before {}", instant(from_ns))
+            }),
+        ];
+        lines.into_iter().flatten()
+    }
+
+    /// The fault of an input that has only pruned time, once the store has got this many messages.
+    pub fn fault_after(&self, stored: u64) -> Option<String> {
+        let has_only_pruned = self.pruned > 0 && [stored, self.known, self.frames_known] == [0; 3];
+        has_only_pruned
+            .then(|| "the input has only pruned time, so nothing was added: a repair must come before retention".into())
+    }
 }
 
 #[derive(Default)]
@@ -186,9 +220,8 @@ impl Importer {
         self.runs[self.streams[stream.0 as usize]].0.known_end = Some(end);
     }
 
-    /// Exchanges its counts with the caller's. A repair uses an importer for each batch, and reports the sums once.
-    pub fn swap_counts(&mut self, counts: &mut Counts) {
-        std::mem::swap(&mut self.summary.counts, counts);
+    pub fn counts(&self) -> Counts {
+        Counts { kept_from_ns: self.snapshot.kept_from_ns, ..self.summary.counts }
     }
 
     /// Names a stream of raw frames or unplaced packets. The caller registers it with the writer.
@@ -354,29 +387,18 @@ impl Importer {
 
     /// As [`Importer::lines`], once the store has got this many messages. An input that has only pruned time is a fault.
     pub fn lines_after(&self, stored: u64) -> Vec<(String, bool)> {
-        let Counts { known, frames_known, pruned, .. } = self.summary.counts;
-        let mut lines = self.lines();
-        if pruned > 0 && [stored, known, frames_known] == [0; 3] {
-            lines.push((
-                "the input has only pruned time, so nothing was added: a repair must come before retention".into(),
-                true,
-            ));
-        }
-        lines
+        self.lines().into_iter().chain(self.counts().fault_after(stored).map(|line| (line, true))).collect()
     }
 
     /// Lines for the user, and whether each points to a fault.
     pub fn lines(&self) -> Vec<(String, bool)> {
-        let Summary { counts: Counts { known, filled, frames_known, pruned }, below, mixed, differing, misplaced } =
-            &self.summary;
-        let count = |what: &str, count: u64, unit| (count > 0).then(|| format!("{what} {}", counted(count, unit)));
+        self.counts().lines().map(|line| (line, false)).chain(self.warnings()).collect()
+    }
+
+    /// The same without those of its counts.
+    pub fn warnings(&self) -> Vec<(String, bool)> {
+        let Summary { below, mixed, differing, misplaced, .. } = &self.summary;
         let lines = [
-            count("the store already had", *known, "message"),
-            count("the store already had", *frames_known, "whole frame"),
-            count("gaps of the store were filled with", *filled, "message"),
-            count("left out", *pruned, "record").zip(self.snapshot.kept_from_ns).map(|(what, from_ns)| {
-                format!("{what} of pruned time: retention has deleted the time before {}", instant(from_ns))
-            }),
             below.line("\"sluice feed arbitrate STORE FILE --out NEW\" makes one run of both"),
             mixed.line("import all parts into a new store to get the runs of the sender"),
         ];

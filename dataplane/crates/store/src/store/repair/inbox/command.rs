@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::appending::Inbox;
@@ -10,7 +11,7 @@ use super::format::{ANSWER_BYTES, Answer, HEAD_BYTES, NAME, NEW_NAME, SERVED_NAM
 use super::new_file::InboxFile;
 use crate::store::segments::file_list::{self, PARTIAL_SUFFIX, has_writer_name, number_in};
 use crate::store::segments::owner::act_as_writer_of;
-use crate::store::{StoreError, SyncSettings, SyncStore, parts};
+use crate::store::{Codec, StoreError, SyncSettings, SyncStore, parts};
 use crate::sys::{clock, file};
 use crate::units::NANOS_PER_SECOND;
 
@@ -48,7 +49,8 @@ pub struct Repair {
     served: Vec<PathBuf>,
     /// For each of them, the oldest segment that can still get records.
     first_segments: Vec<u64>,
-    _lock: file::Lock,
+    #[cfg_attr(not(feature = "cli"), expect(dead_code))]
+    lock: Arc<file::Lock>,
 }
 
 impl Repair {
@@ -67,9 +69,20 @@ impl Repair {
             }
             complete(part, &mut 0)?;
         }
-        let served = served_among(store, &parts::list(store)?.0)?;
+        Repair::of_served(served_among(store, &parts::list(store)?.0)?, Arc::new(lock))
+    }
+
+    fn of_served(served: Vec<PathBuf>, lock: Arc<file::Lock>) -> Result<Repair, StoreError> {
         let first_segments = served.iter().map(|part| first_open_segment(part)).collect::<Result<_, _>>()?;
-        Ok(Repair { served, first_segments, _lock: lock })
+        Ok(Repair { served, first_segments, lock })
+    }
+
+    /// The same right for some parts, of which one can be written. Read them only after this.
+    #[cfg(feature = "cli")]
+    pub(in crate::store) fn of_parts(&self, parts: &[PathBuf]) -> Result<Repair, StoreError> {
+        let served = Vec::from_iter(parts.iter().filter(|part| self.served.contains(part)).cloned());
+        assert_eq!(served.is_empty(), self.served.is_empty(), "a running store must not seem stopped");
+        Repair::of_served(served, Arc::clone(&self.lock))
     }
 
     /// The parts that have a running writer.
@@ -170,7 +183,8 @@ fn complete(part: &Path, free_at: &mut i64) -> Result<(), StoreError> {
 /// Becomes the writer of a part, for the file in its inbox.
 fn append_alone(part: &Path, file_bytes: u64) -> Result<(), StoreError> {
     let _owner = act_as_writer_of(part);
-    let mut settings = SyncSettings { uring: false, ..SyncSettings::default() };
+    let codec = if parts::is_compressed(part) { Codec::Zstd } else { Codec::None };
+    let mut settings = SyncSettings { uring: false, codec, ..SyncSettings::default() };
     settings.segment_bytes = file_bytes.saturating_mul(2).clamp(SEGMENT_BYTES_MIN, settings.segment_bytes);
     let mut store = SyncStore::create_as(part, settings, parts::newest_format(part))?;
     let mut inbox = Inbox::of(&mut store, 0)?.expect("a part is a directory");

@@ -3,57 +3,23 @@
 //! The indexes give the lowest late number of each segment and block. So a block is read only when its turn comes.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap, HashMap, VecDeque};
-use std::sync::Arc;
+use std::collections::{BTreeMap, BinaryHeap};
+use std::ops::Range;
 
 use super::runs::{Place, Run, Runs, Scope};
+use super::slices::{Location, Message, Slice, SliceCache};
 use crate::store::read::answer::Part;
 use crate::store::read::query::Next;
-use crate::store::read::query::envelopes::Enveloped;
 use crate::store::segments::scan::Damage;
 use crate::store::{FoundRecord, QueryResult, StoreError};
-use crate::wire::framing::envelope::Envelope;
 use crate::wire::tri::{FLAG_LATE_FILL, RangeClass};
 
-/// Memory of the blocks that were read last. Sessions whose late messages share a block then read it once.
-const CACHED_BYTES_MAX: usize = 32 << 20;
 /// Memory of the next messages of all sessions. With them, a session does not read its block again for each message.
 const READY_BYTES_MAX: usize = 32 << 20;
+/// Memory of one slice. The next block reuses that of the slices which are done.
+const SLICE_BYTES_MAX: usize = 64 << 10;
 
-/// A late message in memory.
-pub(super) struct Message {
-    pub place: Place,
-    /// Without its body. The stream is an index in the answer.
-    pub record: FoundRecord<'static>,
-    /// The body, then the envelope.
-    bytes: Vec<u8>,
-}
-
-impl Message {
-    pub fn enveloped(&self, is_wanted: bool) -> Enveloped<'_> {
-        let (body, rest) = self.bytes.split_at(self.record.header.body_bytes as usize);
-        let envelope = Envelope::decode(self.place.sequence, rest).filter(|_| is_wanted);
-        (QueryResult::Record(FoundRecord { body, ..self.record }), envelope.map(|(envelope, _)| envelope))
-    }
-
-    pub fn body(&self) -> &[u8] {
-        &self.bytes[..self.record.header.body_bytes as usize]
-    }
-
-    fn memory_bytes(&self) -> usize {
-        size_of::<Message>() + self.bytes.capacity()
-    }
-}
-
-/// A block, or a complete segment.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-struct Location {
-    part: usize,
-    segment: usize,
-    block: Option<u32>,
-}
-
-/// The late messages of one stream at one location.
+/// The late messages of one stream in a segment, a block or a slice.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Piece {
     /// None of the messages that are left is below this.
@@ -61,26 +27,35 @@ struct Piece {
     location: Location,
     /// Its index in the answer.
     stream: usize,
-    /// The messages that are no longer left.
+    slice: Option<usize>,
+    /// The messages of the slice that are no longer left.
     taken: usize,
 }
 
 /// The late messages of a session.
 #[derive(Default)]
 struct Queue {
-    ready: VecDeque<Arc<Message>>,
+    /// The slice that has the turn, and those of its messages that come before all other pieces.
+    slice: Slice,
+    ready: Range<usize>,
+    /// The rest of that slice. It is also among the pieces.
+    rest: Option<Piece>,
     pieces: BinaryHeap<Reverse<Piece>>,
+}
+
+/// A message that has left its queue.
+pub(super) struct Taken<'a> {
+    pub slice: &'a Slice,
+    pub index: usize,
+    /// The session's next message is ready, and came together with this one.
+    pub is_continued: bool,
 }
 
 /// The late messages of all sessions.
 #[derive(Default)]
 pub(super) struct Late {
     queues: Vec<Queue>,
-    /// The messages of each block by stream and number.
-    cached: HashMap<Location, Vec<Arc<Message>>>,
-    /// The cached blocks with their memory, oldest first.
-    ages: VecDeque<(Location, usize)>,
-    cached_bytes: usize,
+    cache: SliceCache,
     /// Damage that this reading has met.
     pub damage: Vec<Damage>,
 }
@@ -104,7 +79,7 @@ impl Late {
                 found.dedup_by_key(|(stream, ..)| *stream);
                 let location = Location { part, segment, block: None };
                 for (stream, lowest, session) in found {
-                    queues[session].pieces.push(Reverse(Piece { lowest, location, stream, taken: 0 }));
+                    queues[session].pieces.push(Reverse(Piece { lowest, location, stream, slice: None, taken: 0 }));
                 }
             }
         }
@@ -112,29 +87,66 @@ impl Late {
     }
 
     /// The next message of a session, after [`Late::prepare`].
+    #[inline]
     pub fn first(&self, session: usize) -> Option<&Message> {
-        self.queues[session].ready.front().map(|message| &**message)
+        let Queue { slice, ready, .. } = &self.queues[session];
+        slice.messages[ready.clone()].first()
     }
 
-    pub fn take(&mut self, session: usize) -> Option<Arc<Message>> {
-        self.queues[session].ready.pop_front()
+    /// That message with its body. The session must have one.
+    pub fn first_record(&self, session: usize) -> FoundRecord<'_> {
+        let Queue { slice, ready, .. } = &self.queues[session];
+        slice.record(ready.start)
+    }
+
+    /// Passes the next message. It stays in memory until the next [`Late::prepare`].
+    #[inline]
+    pub fn take(&mut self, session: usize) -> Taken<'_> {
+        let Queue { slice, ready, .. } = &mut self.queues[session];
+        let index = ready.next().expect("a chosen session has a message");
+        let next = slice.messages[ready.clone()].first();
+        Taken {
+            slice,
+            index,
+            is_continued: next.is_some_and(|next| slice.messages[index].is_continued_by(&next.record)),
+        }
     }
 
     /// Reads the next message of a session, if it has one. After an error, the call can be repeated.
+    #[inline]
     pub fn prepare(&mut self, session: usize, parts: &mut [Part], runs: &Runs) -> Result<(), StoreError> {
-        while self.queues[session].ready.is_empty()
-            && let Some(&Reverse(piece)) = self.queues[session].pieces.peek()
-        {
-            let part = &mut parts[piece.location.part];
-            match piece.location.block {
-                None => self.divide(piece, part, runs)?,
-                Some(block) if !self.cached.contains_key(&piece.location) => {
-                    self.read(piece.location, block, part, runs)?
+        if self.queues[session].ready.is_empty() { self.next_slice(session, parts, runs) } else { Ok(()) }
+    }
+
+    fn next_slice(&mut self, session: usize, parts: &mut [Part], runs: &Runs) -> Result<(), StoreError> {
+        loop {
+            let queue = &mut self.queues[session];
+            let slice = std::mem::take(&mut queue.slice);
+            queue.ready = 0..0;
+            if let Some(Piece { location, stream, slice: Some(number), .. }) = queue.rest.take() {
+                self.cache.put_back(location, (stream, number), slice);
+            }
+
+            let Some(&Reverse(piece)) = queue.pieces.peek() else { return Ok(()) };
+            match (piece.location.block, piece.slice) {
+                (None, _) => self.divide(piece, &mut parts[piece.location.part], runs)?,
+                (Some(block), _) if !self.cache.has(piece.location) => self.read(piece.location, block, parts, runs)?,
+                (_, None) => {
+                    let slices = self.cache.beginnings(piece.location, piece.stream);
+                    queue.pieces.pop();
+                    queue
+                        .pieces
+                        .extend(slices.map(|(number, lowest)| Reverse(Piece { lowest, slice: Some(number), ..piece })));
                 }
-                Some(_) => self.make_ready(session, piece),
+                (_, Some(number)) => {
+                    // Only new damage lets a second reading of the block lack the slice. That reading has noted it.
+                    queue.make_ready(self.cache.take(piece.location, (piece.stream, number)).unwrap_or_default());
+                    if !queue.ready.is_empty() {
+                        return Ok(());
+                    }
+                }
             }
         }
-        Ok(())
     }
 
     /// Replaces a session's first piece, which is a segment, with its blocks.
@@ -158,10 +170,12 @@ impl Late {
     }
 
     /// Puts the selected late messages of a block into the cache.
-    fn read(&mut self, location: Location, block: u32, part: &mut Part, runs: &Runs) -> Result<(), StoreError> {
+    fn read(&mut self, location: Location, block: u32, parts: &mut [Part], runs: &Runs) -> Result<(), StoreError> {
+        let bytes_max = SLICE_BYTES_MAX.min(READY_BYTES_MAX / self.queues.len());
+        let part = &mut parts[location.part];
         let usual = part.search.as_ref().expect("the part has a selected stream");
         let mut search = usual.in_block(&part.reader, location.segment, block);
-        let mut messages = Vec::new();
+        let mut by_stream = BTreeMap::<usize, Vec<Slice>>::new();
         while let Some(next) = search.next(&mut part.reader)? {
             let record = match next {
                 Next::Record(record) => record,
@@ -175,59 +189,47 @@ impl Late {
                 && run.is_late(location.part, record.arrival, &record.header)
                 && let (QueryResult::Record(found), envelope) = search.enveloped(Next::Record(record), true)
             {
-                let FoundRecord { arrival, mut header, body, stamp_source, clock_epoch, .. } = found;
+                let mut header = found.header;
                 match run.prefix.filter(|prefix| prefix.has(&header)) {
                     Some(prefix) if prefix.gives(&header) => header.flags &= !FLAG_LATE_FILL,
                     Some(_) => continue,
                     None => {}
                 }
 
-                let mut bytes = Vec::with_capacity(body.len() + envelope.as_ref().map_or(0, Envelope::encoded_bytes));
-                bytes.extend_from_slice(body);
-                envelope.inspect(|envelope| envelope.encode(header.sequence, &mut bytes));
-                let record = FoundRecord { stream, arrival, header, body: &[], stamp_source, clock_epoch };
-                messages.push(Arc::new(Message { place: run.place_of(&header), record, bytes }));
+                let place = run.place_of(&header);
+                let slices = by_stream.entry(stream).or_default();
+                let fits = |slice: &Slice| {
+                    slice.used_bytes() < bytes_max && slice.messages.last().is_some_and(|last| last.place <= place)
+                };
+                if !slices.last().is_some_and(fits) {
+                    slices.push(Slice::default());
+                }
+                let slice = slices.last_mut().expect("the stream has a slice");
+                slice.push(place, &FoundRecord { stream, header, ..found }, envelope.as_ref());
             }
         }
-        messages.sort_by_key(|message| (message.record.stream, message.place));
-        self.cache(location, messages);
+
+        let named =
+            by_stream.into_iter().flat_map(|(stream, slices)| (0..).map(move |number| (stream, number)).zip(slices));
+        self.cache.add(location, named.collect(), parts.len());
         Ok(())
     }
+}
 
-    fn cache(&mut self, location: Location, messages: Vec<Arc<Message>>) {
-        // A block without selected messages needs memory too.
-        let bytes = messages.iter().fold(size_of::<Message>(), |sum, message| sum + message.memory_bytes());
-        self.cached_bytes += bytes;
-        while self.cached_bytes > CACHED_BYTES_MAX
-            && let Some((oldest, bytes)) = self.ages.pop_front()
-        {
-            self.cached.remove(&oldest);
-            self.cached_bytes -= bytes;
-        }
-        self.ages.push_back((location, bytes));
-        self.cached.insert(location, messages);
-    }
+impl Queue {
+    /// Takes the slice of its first piece. The messages are ready until another piece can have a lower one.
+    fn make_ready(&mut self, slice: Slice) {
+        let Reverse(piece) = self.pieces.pop().expect("the slice has a piece");
+        let other = self.pieces.peek().map(|Reverse(other)| *other);
+        let comes_first =
+            |message: &Message| other.is_none_or(|other| Piece { lowest: message.place, ..piece } < other);
 
-    /// Takes messages from a session's first piece, which is a cached block, until another piece can have a lower one.
-    fn make_ready(&mut self, session: usize, piece: Piece) {
-        let bytes_max = READY_BYTES_MAX / self.queues.len();
-        let Queue { ready, pieces } = &mut self.queues[session];
-        pieces.pop();
-        let highest = pieces.peek().map_or(Place::END, |Reverse(other)| other.lowest);
-        let messages = &self.cached[&piece.location];
-        let first = messages.partition_point(|message| message.record.stream < piece.stream) + piece.taken;
-        let mut bytes = 0;
-        for message in messages.iter().skip(first).take_while(|message| message.record.stream == piece.stream) {
-            if message.place > highest || bytes > bytes_max {
-                return pieces.push(Reverse(Piece {
-                    lowest: message.place,
-                    taken: piece.taken + ready.len(),
-                    ..piece
-                }));
-            }
-            bytes += message.memory_bytes();
-            ready.push_back(Arc::clone(message));
-        }
+        let begin = piece.taken.min(slice.messages.len());
+        let end = begin + slice.messages[begin..].partition_point(comes_first);
+        self.rest = slice.messages.get(end).map(|next| Piece { lowest: next.place, taken: end, ..piece });
+        self.pieces.extend(self.rest.map(Reverse));
+        self.ready = begin..end;
+        self.slice = slice;
     }
 }
 

@@ -6,16 +6,17 @@
 mod late;
 mod repaired;
 mod runs;
+mod slices;
 mod watch;
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::HashSet;
 use std::path::PathBuf;
-use std::sync::Arc;
 
-use self::late::{Late, Message};
+use self::late::{Late, Taken};
 pub use self::repaired::{RepairedRuns, UsualRecord};
 use self::runs::{Place, Run, Runs, Scope};
 pub use self::watch::LateWatch;
+use super::tournament::Tournament;
 use super::{Answer, Part};
 use crate::store::read::query::Next;
 use crate::store::read::query::envelopes::Enveloped;
@@ -36,30 +37,24 @@ pub(super) struct Order {
     reached: Vec<Place>,
     /// The usual reading is at its end.
     has_ended: bool,
-    /// The sessions whose next message is a late one.
-    due: BTreeSet<Due>,
+    /// The sessions whose next message is a late one, by its capture time and then by its arrival index.
+    due: Tournament,
     /// The sessions whose next late message is not read yet.
     unread: Vec<usize>,
-    /// The late message that the caller has.
-    current: Option<Arc<Message>>,
+    /// The caller has got a part of this session's packet. The rest follows without a new choice.
+    within_packet: Option<usize>,
+    has_begun: bool,
     /// See [`Answer::time_reached`].
     time_ns: Option<i64>,
     /// File and offset of the damage that the caller has got.
     reported: HashSet<(PathBuf, u64)>,
 }
 
-/// A session, in the order of its next late message.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+/// The session whose late message is due first.
+#[derive(Clone, Copy)]
 struct Due {
     capture_ns: i64,
-    arrival: u64,
     session: usize,
-}
-
-impl Due {
-    fn of(session: usize, message: &Message) -> Due {
-        Due { capture_ns: message.record.header.capture_ns, arrival: message.record.arrival, session }
-    }
 }
 
 /// The source of the next result.
@@ -96,7 +91,10 @@ impl Answer {
     fn order_by(&mut self, scope: Scope) -> Result<(), StoreError> {
         let Some(selection) = &self.selection else { return Ok(()) };
         let Answer { parts, streams, selected, stream_times, .. } = self;
-        let is_selected = |key: &str| selected.is_empty() || selected.iter().any(|&stream| streams[stream].key == key);
+        let is_selected = |key: &str| {
+            let is_named = selected.is_empty() || selected.iter().any(|&stream| streams[stream].key == key);
+            is_named && (selection.runs.is_empty() || selection.runs.contains(key))
+        };
         let from_ns = |stream: usize| {
             let (from_ns, _) = selection.time?;
             Some(stream_times.as_ref().map_or(from_ns, |times| times.of(&streams[stream].key).0.max(from_ns)))
@@ -122,7 +120,17 @@ impl Answer {
 
     #[inline(never)]
     pub(super) fn step_in_order(&mut self, with_envelope: bool) -> Result<Option<Enveloped<'_>>, StoreError> {
+        let order = self.order.as_mut().expect("the answer has late messages");
+        if !std::mem::replace(&mut order.has_begun, true) && order.scope == Scope::Messages {
+            // Until the first step, only the usual reading shows whether the answer has any record.
+            self.parts.iter_mut().flat_map(|part| &mut part.search).for_each(|search| search.skips_fills = true);
+        }
+
+        let within_packet = order.within_packet;
         let choice = loop {
+            if let Some(session) = within_packet {
+                break Choice::Late(session);
+            }
             let earliest = self.earliest()?;
             let order = self.order.as_mut().expect("the answer has late messages");
             order.prepare(&mut self.parts)?;
@@ -139,7 +147,7 @@ impl Answer {
                 part.filled_until_ns = None;
                 part.next.take().and_then(|next| part.enveloped(next, with_envelope))
             }
-            Choice::Late(session) => Some(order.take(session).enveloped(with_envelope)),
+            Choice::Late(session) => Some(order.take(session, with_envelope)),
             Choice::End => order.unreported().map(|damage| (QueryResult::Damage(Box::new(damage)), None)),
             Choice::Skip(_) | Choice::Wait(..) => unreachable!("the loop above handles Skip and Wait"),
         })
@@ -161,9 +169,10 @@ impl Order {
             late: Late::new(parts, &runs),
             reached: runs.starts.clone(),
             has_ended: false,
-            due: BTreeSet::new(),
+            due: Tournament::new(runs.starts.len()),
             unread: (0..runs.starts.len()).collect(),
-            current: None,
+            within_packet: None,
+            has_begun: false,
             time_ns: None,
             reported: HashSet::new(),
             runs,
@@ -175,7 +184,9 @@ impl Order {
             self.late.prepare(session, parts, &self.runs)?;
             self.unread.pop();
             self.sessions_left -= usize::from(self.late.first(session).is_none());
-            self.reach(session, self.reached[session]);
+            if !self.reach(session, self.reached[session]) {
+                self.due.set(session, None);
+            }
         }
         Ok(())
     }
@@ -184,7 +195,10 @@ impl Order {
     fn reach(&mut self, session: usize, place: Place) -> bool {
         self.reached[session] = place.max(self.reached[session]);
         let Some(first) = self.late.first(session).filter(|first| first.place <= place) else { return false };
-        self.due.insert(Due::of(session, first));
+        self.due.set(
+            session,
+            Some(i128::from(first.record.header.capture_ns) << u64::BITS | i128::from(first.record.arrival)),
+        );
         true
     }
 
@@ -246,9 +260,9 @@ impl Order {
         let behind = run.filter(|run| self.reach(run.session, run.place(last)));
         // A gap has the time when the wait for its messages ended. So earlier messages of other sessions can follow it.
         if (has_time || behind.is_some())
-            && let Some(due) = self.due.first().filter(|due| due.capture_ns < header.capture_ns)
+            && let Some(due) = self.first_due().filter(|due| due.capture_ns < header.capture_ns)
         {
-            return Some(self.choose_by_time(*due));
+            return Some(self.choose_by_time(due));
         }
 
         let session = behind?.session;
@@ -261,14 +275,9 @@ impl Order {
         if header.kind.is_data() {
             self.time_ns = Some(header.capture_ns);
         }
-        if let Some(run) = run.filter(|_| self.has_place(header)) {
+        if let Some(run) = run.filter(|_| self.scope.has_place(header)) {
             self.reach(run.session, run.place_after(last));
         }
-    }
-
-    /// Whether the record shows how far its stream has come.
-    fn has_place(&self, header: &RecordHeader) -> bool {
-        header.kind.is_data() || (self.scope == Scope::Runs && header.kind == RecordKind::Gap)
     }
 
     /// Chooses after the end of the usual reading.
@@ -278,7 +287,7 @@ impl Order {
                 self.reach(session, Place::END);
             }
         }
-        self.due.first().copied().map_or(Choice::End, |due| Choice::Late(self.choose_by_time(due)))
+        self.first_due().map_or(Choice::End, |due| Choice::Late(self.choose_by_time(due)))
     }
 
     fn choose_by_time(&mut self, due: Due) -> usize {
@@ -286,17 +295,29 @@ impl Order {
         due.session
     }
 
-    fn take(&mut self, session: usize) -> &Message {
-        let message = self.late.take(session).expect("a chosen session has a message");
-        let was_due = self.due.remove(&Due::of(session, &message));
-        debug_assert!(was_due, "no message of the usual reading belongs before it");
-        let run = self.runs.of_stream[message.record.stream].expect("a late message has a run");
-        let header = &message.record.header;
-        if self.has_place(header) {
-            self.reached[session] = run.place_after(header.sequence_last(message.body())).max(self.reached[session]);
+    /// Call [`Order::prepare`] first.
+    fn first_due(&self) -> Option<Due> {
+        let session = self.due.winner()?;
+        let first = self.late.first(session).expect("a due session has a message");
+        Some(Due { capture_ns: first.record.header.capture_ns, session })
+    }
+
+    #[inline]
+    fn take(&mut self, session: usize, with_envelope: bool) -> Enveloped<'_> {
+        let Taken { slice, index, is_continued } = self.late.take(session);
+        let record = slice.record(index);
+        debug_assert!(slice.messages[index].place <= self.reached[session], "no usual message belongs before it");
+
+        let run = self.runs.of_stream[record.stream].as_ref().expect("a late message has a run");
+        if self.scope.has_place(&record.header) {
+            self.reached[session] =
+                run.place_after(record.header.sequence_last(record.body)).max(self.reached[session]);
         }
-        self.unread.push(session);
-        self.current.insert(message)
+        self.within_packet = (is_continued && self.scope == Scope::Messages).then_some(session);
+        if self.within_packet.is_none() {
+            self.unread.push(session);
+        }
+        (QueryResult::Record(record), if with_envelope { slice.envelope(index) } else { None })
     }
 
     /// Damage that only the second reading has met, such as a segment that was deleted between the two.

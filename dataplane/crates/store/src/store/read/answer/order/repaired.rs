@@ -129,13 +129,13 @@ impl RepairedRuns {
 
         let run = self.by_name.get(usual.name).copied();
         self.due = self.order.due_before(run, &usual.header, usual.last);
-        let due = self.due.and_then(|session| self.order.late.first(session));
-        Ok(due.map(|due| (self.name(due.record.stream), FoundRecord { body: due.body(), ..due.record })))
+        let due = self.due.map(|session| self.order.late.first_record(session));
+        Ok(due.map(|due| (self.name(due.stream), due)))
     }
 
     /// The caller has taken the record that is due.
     pub fn pass(&mut self) {
-        self.order.take(self.due.take().expect("a record is due"));
+        self.order.take(self.due.take().expect("a record is due"), false);
     }
 
     /// The caller has taken its own record.

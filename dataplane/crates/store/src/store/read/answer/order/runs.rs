@@ -24,6 +24,13 @@ pub(super) enum Scope {
     Runs,
 }
 
+impl Scope {
+    /// Whether the record shows how far its stream has come.
+    pub fn has_place(self, header: &RecordHeader) -> bool {
+        header.kind.is_data() || (self == Scope::Runs && header.kind == RecordKind::Gap)
+    }
+}
+
 /// The place of a message in its session.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Place {
@@ -200,8 +207,13 @@ impl Runs {
                 continue;
             }
 
-            let border = TimeBorder::find(&mut Part::readers(parts), &extent.run.key, from_ns)?;
-            return Ok(border.map_or(place, |border| place.max(run.place(border.fills_end))));
+            // Events can come before the first message, so only the exact border shows whether the run has begun.
+            let readers = &mut Part::readers(parts);
+            let fills_end = match run.scope {
+                Scope::Messages => TimeBorder::fills_end(readers, &extent.run.key, from_ns)?,
+                Scope::Runs => TimeBorder::find(readers, &extent.run.key, from_ns)?.map(|border| border.fills_end),
+            };
+            return Ok(fills_end.map_or(place, |fills_end| place.max(run.place(fills_end))));
         }
         Ok(place)
     }

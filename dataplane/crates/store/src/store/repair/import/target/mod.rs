@@ -6,6 +6,7 @@
 mod routes;
 mod run_numbers;
 mod running_store;
+pub mod shares;
 mod transfer;
 
 use std::collections::BTreeMap;
@@ -24,13 +25,15 @@ use crate::store::segments::known_runs::KnownFiles;
 use crate::store::segments::lock::lock_directory;
 use crate::store::segments::scan::ScanMode;
 use crate::store::write::resume;
-use crate::store::{Reader, SegmentSummary, StoreError, SyncPolicy, SyncSettings, SyncStore, parts};
+use crate::store::{Codec, Reader, SegmentSummary, StoreError, SyncPolicy, SyncSettings, SyncStore, parts};
 use crate::sys::{clock, file, modes};
 use crate::wire::tri::Format;
 
 /// The directory of the temporary file, inside the store. The next repair deletes what a kill has left.
 const FOLDER_NAME: &str = ".sluice.missing";
 const FILE_NAME: &str = "records.tri";
+/// Blocks of 1 MiB for that file, and for each part.
+const BLOCKS: usize = 8;
 
 /// How a stopped store takes messages below the beginning of a stored run.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -58,16 +61,25 @@ pub struct Target {
     repair: Option<Repair>,
 }
 
+/// The parts that an import compares and writes.
+struct Place {
+    store: PathBuf,
+    parts: Vec<PathBuf>,
+    folder: TemporaryFolder,
+    /// Of the file in it.
+    codec: Codec,
+    /// Keeps a capture from starting in a stopped store.
+    lock: Option<file::Lock>,
+}
+
 /// A store whose records wait in the temporary file.
 struct Waiting {
-    store: PathBuf,
+    place: Place,
     settings: SyncSettings,
     format: Format,
     routes: Routes,
     /// The time before its segments were read.
     opened_ns: i64,
-    /// Keeps a capture from starting in a stopped store.
-    lock: Option<file::Lock>,
     mornings: Mornings,
 }
 
@@ -78,16 +90,35 @@ pub struct Delivered {
     pub lines: Vec<(String, bool)>,
 }
 
-impl Drop for Waiting {
+/// It is deleted with all its files.
+struct TemporaryFolder(PathBuf);
+
+impl TemporaryFolder {
+    fn create(path: PathBuf) -> Result<TemporaryFolder, StoreError> {
+        modes::create_new_folder(&path).map_err(|source| StoreError::io("create", &path, source))?;
+        Ok(TemporaryFolder(path))
+    }
+
+    fn create_in(store: &Path) -> Result<TemporaryFolder, StoreError> {
+        TemporaryFolder::create(store.join(FOLDER_NAME))
+    }
+
+    /// Deletes what a kill has left. The caller has the lock of the repair.
+    fn remove_in(store: &Path) {
+        drop(TemporaryFolder(store.join(FOLDER_NAME)));
+    }
+}
+
+impl Drop for TemporaryFolder {
     fn drop(&mut self) {
-        let _ = fs::remove_dir_all(self.store.join(FOLDER_NAME));
+        let _ = fs::remove_dir_all(&self.0);
     }
 }
 
 /// Whether an error names a file in which records wait before the store gets any of them.
 pub fn is_about_waiting_file(error: &StoreError) -> bool {
     let (StoreError::Io { path, .. } | StoreError::Format { path, .. }) = error else { return false };
-    path.ends_with(inbox::NEW_NAME) || path.parent().is_some_and(|folder| folder.ends_with(FOLDER_NAME))
+    path.ends_with(inbox::NEW_NAME) || path.ancestors().skip(1).any(|folder| folder.ends_with(FOLDER_NAME))
 }
 
 /// The store of which a directory is one part.
@@ -111,13 +142,38 @@ impl Target {
         format: Option<Format>,
         mornings: Mornings,
     ) -> Result<Opened, StoreError> {
+        Target::open_with(path, settings, format, mornings, settings.codec)
+    }
+
+    /// For one batch of a repair. Its temporary file has a limit, and so need not be compressed.
+    pub fn open_for_batch(path: &Path, settings: SyncSettings, mornings: Mornings) -> Result<Opened, StoreError> {
+        Target::open_with(path, settings, None, mornings, Codec::None)
+    }
+
+    /// `codec` is that of the temporary file.
+    fn open_with(
+        path: &Path,
+        settings: SyncSettings,
+        format: Option<Format>,
+        mornings: Mornings,
+        codec: Codec,
+    ) -> Result<Opened, StoreError> {
         let repair = path.is_dir().then(|| Repair::begin(path)).transpose()?;
-        let _ = fs::remove_dir_all(path.join(FOLDER_NAME));
+        TemporaryFolder::remove_in(path);
         let format = format.unwrap_or_else(|| parts::newest_format(path));
         let is_running = repair.as_ref().is_some_and(|repair| !repair.served().is_empty());
         let mut opened = match repair {
             Some(repair) if is_running || parts::has_parts(path) || mornings == Mornings::Fills => {
-                Target::open_waiting(path, settings, format, repair, mornings)?
+                let _owner = act_as_writer_of(path);
+                let lock = (!is_running).then(|| lock_directory(path)).transpose()?;
+                let place = Place {
+                    store: path.into(),
+                    parts: whole_parts(path)?,
+                    folder: TemporaryFolder::create_in(path)?,
+                    codec,
+                    lock,
+                };
+                Target::open_waiting(place, settings, format, repair, mornings)?
             }
             repair => Target::open_directly(path, settings, format, repair)?,
         };
@@ -144,39 +200,32 @@ impl Target {
         Ok(Opened { target: Target { waiting: None, repair }, writer, stored_runs, importer: Importer::new(snapshot) })
     }
 
+    /// The caller acts as the store's writer.
     fn open_waiting(
-        store: &Path,
+        place: Place,
         settings: SyncSettings,
         format: Format,
         repair: Repair,
         mornings: Mornings,
     ) -> Result<Opened, StoreError> {
-        let _owner = act_as_writer_of(store);
-        let lock = repair.served().is_empty().then(|| lock_directory(store)).transpose()?;
-        let (paths, missing) = parts::list(store)?;
-        if let Some(damage) = missing.first() {
-            return Err(StoreError::Unsupported(format!("{damage}: a repair could store its messages twice")));
-        }
         let opened_ns = clock::utc_ns();
         let mut snapshot = Snapshot::default();
         let mut runs = BTreeMap::new();
         let mut routes = Routes::default();
-        for part in paths {
-            let files = files_without_lock(&part)?;
-            resume::add_newest(&mut runs, resume::read(&part, &files, true));
-            snapshot.add(&part, &files);
-            let is_writable = match repair.served() {
-                [] => part != store || !files.others.is_empty(),
-                served => served.contains(&part),
-            };
-            routes.add(part, files, is_writable);
+        for part in &place.parts {
+            let files = files_without_lock(part)?;
+            resume::add_newest(&mut runs, resume::read(part, &files, true));
+            snapshot.add(part, &files);
+            let is_writable = is_writable(&place.store, part, &files, &repair);
+            routes.add(part.clone(), files, is_writable);
         }
-        let waiting = Waiting { store: store.into(), settings, format, routes, opened_ns, lock, mornings };
-        let folder = store.join(FOLDER_NAME);
-        modes::create_new_folder(&folder).map_err(|source| StoreError::io("create", &folder, source))?;
-        let temporary = SyncSettings { sync: SyncPolicy::Never, ..settings };
+
+        let temporary =
+            SyncSettings { sync: SyncPolicy::Never, codec: place.codec, blocks_in_flight: BLOCKS, ..settings };
+        let writer = SyncStore::create(&place.folder.0.join(FILE_NAME), temporary)?;
+        let waiting = Waiting { place, settings, format, routes, opened_ns, mornings };
         Ok(Opened {
-            writer: SyncStore::create(&folder.join(FILE_NAME), temporary)?,
+            writer,
             target: Target { waiting: Some(waiting), repair: Some(repair) },
             stored_runs: StoredRuns::new(runs.into()),
             importer: Some(Box::new(Importer { snapshot, ..Importer::default() })),
@@ -210,9 +259,9 @@ impl Target {
         let admission = match (repair.served(), waiting.mornings) {
             ([], Mornings::OwnRun) => Admission::default(),
             ([], Mornings::Fills) => Admission::of_stopped_store(importer)?,
-            _ => Admission::decide(importer, &waiting.store, waiting.opened_ns)?,
+            _ => Admission::decide(importer, &waiting.place.store, waiting.opened_ns)?,
         };
-        let file = waiting.store.join(FOLDER_NAME).join(FILE_NAME);
+        let file = waiting.place.folder.0.join(FILE_NAME);
         let mut transfer = Transfer::new(waiting, repair, admission, notes);
         if file.exists() {
             transfer.records(&file)?;
@@ -222,6 +271,22 @@ impl Target {
         ended.iter().try_for_each(|(part, import)| transfer.end_import(*part, import))?;
         lines.extend(transfer.lines());
         Ok(Delivered { messages: transfer.close()?, lines })
+    }
+}
+
+/// The paths that can be parts. Fails if one is missing.
+fn whole_parts(store: &Path) -> Result<Vec<PathBuf>, StoreError> {
+    let (paths, missing) = parts::list(store)?;
+    match missing.first() {
+        Some(damage) => Err(StoreError::Unsupported(format!("{damage}: a repair could store its messages twice"))),
+        None => Ok(paths),
+    }
+}
+
+fn is_writable(store: &Path, part: &PathBuf, files: &KnownFiles, repair: &Repair) -> bool {
+    match repair.served() {
+        [] => part != store || !files.others.is_empty(),
+        served => served.contains(part),
     }
 }
 

@@ -4,9 +4,9 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 
-use super::Waiting;
 use super::routes::Route;
 use super::running_store::{Admission, Admitted, Reason};
+use super::{BLOCKS, Waiting};
 use crate::store::coverage::{FileNotes, Import};
 use crate::store::repair::inbox::{InboxFile, Repair, act_as_writer_of};
 use crate::store::{
@@ -20,8 +20,8 @@ use crate::wire::tri::RecordHeader;
 
 /// Stands for the feed in the keys of unplaced packets, because a running feed numbers its own ones.
 const FEED_NAME: &str = "@repair";
-/// Blocks of 1 MiB for each part.
-const BLOCKS: usize = 8;
+/// A new segment has room for so many blocks besides its part's share of the records.
+const SPARE_BLOCKS: u64 = 4;
 
 enum Writer {
     Own(Box<SyncStore>),
@@ -45,6 +45,8 @@ pub(super) struct Transfer<'a> {
     admission: Admission,
     /// By part. Each is opened for its first record.
     writers: BTreeMap<usize, Writer>,
+    /// The bytes that a part gets, if all get the same. One that gets more begins further segments.
+    part_bytes: u64,
     ids: u32,
     free_ids: Vec<StreamId>,
     messages: u64,
@@ -66,6 +68,7 @@ impl<'a> Transfer<'a> {
             repair,
             admission,
             writers: BTreeMap::new(),
+            part_bytes: 0,
             ids: 0,
             free_ids: Vec::new(),
             messages: 0,
@@ -78,6 +81,10 @@ impl<'a> Transfer<'a> {
         reader.selects_both = true;
         let keys = Vec::from_iter(reader.streams().iter().map(|stream| stream.key.clone()));
         let mut streams: Vec<Option<Stream>> = keys.iter().map(|_| None).collect();
+
+        let bytes: u64 = reader.segments().iter().map(|segment| segment.summary.bytes).sum();
+        self.part_bytes = bytes / self.target.routes.writable().count().min(keys.len()).max(1) as u64;
+
         let mut query = reader.query(Select::All);
         while let Some((result, envelope)) = query.step_with_envelope(true)? {
             let found = match result {
@@ -188,12 +195,15 @@ impl<'a> Transfer<'a> {
                 free.insert(Writer::Inbox(Box::new(self.repair.file(path)?)))
             }
             Entry::Vacant(free) => {
-                if *path == self.target.store {
+                if *path == self.target.place.store {
                     // The writer takes this lock itself.
-                    self.target.lock = None;
+                    self.target.place.lock = None;
                 }
                 let _owner = act_as_writer_of(path);
-                let settings = SyncSettings { blocks_in_flight: BLOCKS, ..self.target.settings };
+                let mut settings = SyncSettings { blocks_in_flight: BLOCKS, ..self.target.settings };
+                // A writer reserves the full size of two segments.
+                settings.segment_bytes =
+                    settings.segment_bytes.min(self.part_bytes + SPARE_BLOCKS * settings.block_bytes as u64);
                 free.insert(Writer::Own(Box::new(SyncStore::create_as(path, settings, self.target.format)?)))
             }
         })
@@ -201,7 +211,7 @@ impl<'a> Transfer<'a> {
 
     /// Copies the marks that the store lacks, and the doubts.
     pub fn notes(&mut self, notes: &FileNotes) -> Result<(), StoreError> {
-        let stored: HashMap<String, Marks> = coverage::marks(&self.target.store)?;
+        let stored: HashMap<String, Marks> = coverage::verdict::store_facts::marks_of_parts(&self.target.place.parts);
         for (key, marks) in notes.marks() {
             let (key, share) = self.in_store(&key);
             let marks = match share {

@@ -2,22 +2,24 @@
 
 use crate::store::repair::difference::runs::Times;
 
-/// The longest answer. It waits in `TMPDIR`, so that a slow store does not keep the server waiting.
-pub(super) const ANSWER_BYTES_MAX: u64 = 1 << 30;
-/// The size that the first answer is meant to have.
-const FIRST_BYTES: u64 = ANSWER_BYTES_MAX / 8;
-
 /// The slices of a range of times or numbers. Their length follows the size of the answers, because a feed's rate changes.
 pub(super) struct Slices {
     next: i128,
     last: i128,
     length: i128,
+    /// The longest answer. The first one is meant to have an eighth of it.
+    bytes_max: u64,
 }
 
 impl Slices {
     /// `bytes` is an estimate for the whole range.
-    pub fn new((first, last): (i128, i128), bytes: u64) -> Slices {
-        Slices { next: first, last, length: (last - first) / i128::from(bytes.div_ceil(FIRST_BYTES).max(1)) + 1 }
+    pub fn new((first, last): (i128, i128), bytes: u64, bytes_max: u64) -> Slices {
+        Slices {
+            next: first,
+            last,
+            length: (last - first) / i128::from(bytes.div_ceil(bytes_max / 8).max(1)) + 1,
+            bytes_max,
+        }
     }
 
     pub fn current(&self) -> Option<(i128, i128)> {
@@ -27,9 +29,9 @@ impl Slices {
     /// Goes to the next slice, after an answer of this size.
     pub fn advance(&mut self, bytes: u64) {
         self.next += self.length;
-        if bytes < ANSWER_BYTES_MAX / 8 {
+        if bytes < self.bytes_max / 8 {
             self.length *= 2;
-        } else if bytes > ANSWER_BYTES_MAX / 2 {
+        } else if bytes > self.bytes_max / 2 {
             self.length = (self.length / 2).max(1);
         }
     }
@@ -78,13 +80,13 @@ mod tests {
     #[test]
     fn slices_cover_a_quiet_night_and_a_burst_without_a_hole() {
         let bytes_in = |second| if (30_000..30_600).contains(&second) { 330_000_000 } else { 1_000 };
-        let mut slices = Slices::new((0, 50_000), 200_000_000_000);
+        let mut slices = Slices::new((0, 50_000), 200_000_000_000, 1 << 30);
         let mut next = 0;
         let mut refused = 0;
         while let Some((first, last)) = slices.current() {
             assert_eq!(first, next);
             let bytes = (first..=last).map(bytes_in).sum();
-            if bytes > ANSWER_BYTES_MAX {
+            if bytes > 1 << 30 {
                 assert!(slices.shorten());
                 refused += 1;
             } else {

@@ -1,0 +1,103 @@
+//! The list of a store's segments, kept for many small queries. Listing a store of 50 TB takes a hundred times as long as such a query.
+//!
+//! Each query still sees all that was written before it: a part is listed again when it has changed.
+
+use std::collections::{BTreeSet, HashMap};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use crate::store::read::reader::listed::ListedPart;
+use crate::store::segments::scan::Damage;
+use crate::store::{Reader, StoreError, Wanted, coverage, parts};
+use crate::sys::clock;
+use crate::units::NANOS_PER_SECOND;
+
+/// The list is dropped at this age. That frees an idle server's memory, and finds a change that no time of a file shows.
+const AGE_NS_MAX: i64 = 60 * NANOS_PER_SECOND;
+
+/// Its clones share the list. It keeps no file open, so a deleted segment frees its space.
+#[derive(Clone)]
+#[doc(hidden)]
+pub struct Catalog {
+    store: PathBuf,
+    /// `None` for all parts.
+    only_parts: Option<Vec<PathBuf>>,
+    listed: Arc<Mutex<Listed>>,
+}
+
+#[derive(Default)]
+struct Listed {
+    parts: HashMap<PathBuf, ListedPart>,
+    /// Monotonic.
+    since_ns: i64,
+    /// The result of [`coverage::complete_from`], once it is known. `i64::MIN` if no time is pruned in only some parts.
+    complete_from_ns: Option<i64>,
+}
+
+impl Catalog {
+    /// Reads nothing before the first query.
+    pub fn new(store: &Path) -> Catalog {
+        Catalog { store: store.into(), only_parts: None, listed: Arc::default() }
+    }
+
+    /// For a caller who knows that no other part has its streams.
+    pub fn of_parts(store: &Path, parts: Vec<PathBuf>) -> Catalog {
+        Catalog { only_parts: Some(parts), ..Catalog::new(store) }
+    }
+
+    pub fn store(&self) -> &Path {
+        &self.store
+    }
+
+    /// Frees the list if it is too old. It does not wait for a query.
+    pub fn forget_old(&self) {
+        if let Ok(mut listed) = self.listed.try_lock() {
+            listed.forget_old();
+        }
+    }
+
+    fn listed(&self) -> MutexGuard<'_, Listed> {
+        self.listed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// As [`parts::list`].
+    pub(super) fn parts(&self) -> Result<(Vec<PathBuf>, Vec<Damage>), StoreError> {
+        self.only_parts.clone().map_or_else(|| parts::list(&self.store), |paths| Ok((paths, Vec::new())))
+    }
+
+    /// As [`ListedPart::reader`], with what a part has now.
+    pub(super) fn reader(&self, path: &Path, wanted: &Wanted, keys: &BTreeSet<String>) -> Result<Reader, StoreError> {
+        let mut listed = self.listed();
+        listed.forget_old();
+        if let Some(part) = listed.parts.get_mut(path) {
+            let reader = part.catch_up()?.then(|| part.reader(wanted, keys));
+            if let Some(reader) = reader.filter(|reader| part.has_unchanged_files(reader)) {
+                return Ok(reader);
+            }
+            listed.parts.remove(path);
+            listed.complete_from_ns = None;
+        }
+
+        let part = ListedPart::open(path)?;
+        let reader = part.reader(wanted, keys);
+        listed.parts.insert(path.into(), part);
+        listed.complete_from_ns = None;
+        Ok(reader)
+    }
+
+    /// As [`coverage::pruned_start`], for the parts as the last query has found them.
+    pub(super) fn pruned_start(&self, start_ns: i64) -> Option<Damage> {
+        let find = || coverage::complete_from(&self.store).unwrap_or(i64::MIN);
+        let complete_from_ns = *self.listed().complete_from_ns.get_or_insert_with(find);
+        (start_ns < complete_from_ns).then(|| coverage::pruned_start(&self.store, start_ns))?
+    }
+}
+
+impl Listed {
+    fn forget_old(&mut self) {
+        let now_ns = clock::monotonic_ns();
+        if self.parts.is_empty() || now_ns - self.since_ns > AGE_NS_MAX {
+            *self = Listed { since_ns: now_ns, ..Listed::default() };
+        }
+    }
+}

@@ -1,0 +1,234 @@
+//! Verifies a store: all checksums, the indexes against the records, and the order of arrival.
+
+mod block;
+mod segment;
+
+use std::collections::HashSet;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use self::block::BlockChecker;
+use self::segment::{Checked, Job};
+use crate::store::coverage::ranges::meet;
+use crate::store::read::moved_streams;
+use crate::store::read::reader::Reader;
+use crate::store::segments::copies::SegmentCopy;
+use crate::store::segments::holes::whole_file;
+use crate::store::segments::missing::MissingSegments;
+use crate::store::segments::scan::{Damage, ScanMode};
+use crate::store::threads::map_in_order;
+use crate::store::{Segment, StoreError, Wanted, coverage, parts};
+
+/// The result of a verification.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Verified {
+    /// Segments read.
+    pub segments: u64,
+    /// Blocks without damage.
+    pub blocks: u64,
+    /// Records in them.
+    pub records: u64,
+    /// Messages and raw frames among them.
+    pub data_records: u64,
+    /// Bytes read.
+    pub bytes: u64,
+    /// Missing arrival indexes: records that the writer lost, or that a crash destroyed.
+    pub arrival_holes: u64,
+    /// All damage.
+    pub damage: Vec<Damage>,
+    /// Files without a record, left by a power cut.
+    pub empty: Vec<PathBuf>,
+    /// Files that are copies of other segments. They were left out.
+    pub copies: Vec<SegmentCopy>,
+    /// Segments that are missing in the middle of the store.
+    pub missing: Vec<MissingSegments>,
+    /// Segments that were not read completely, because the caller stopped the check.
+    pub unread_segments: u64,
+}
+
+/// Reads the complete store, with all its parts. Calls `progress` about once for each block, with the bytes read and the total.
+pub fn verify(path: &Path, mut progress: impl FnMut(u64, u64)) -> Result<Verified, StoreError> {
+    verify_while(path, |done, total| {
+        progress(done, total);
+        true
+    })
+}
+
+/// Checks the store until `go_on` returns false. Calls it about once per block with the bytes read and the total.
+///
+/// # Errors
+/// When there is no store, or the host lacks descriptors. A segment that cannot be read is damage, and the others are read.
+pub fn verify_while(path: &Path, mut go_on: impl FnMut(u64, u64) -> bool) -> Result<Verified, StoreError> {
+    let verification = Verification::open(path, None)?;
+    let total = verification.bytes();
+
+    let mut checker = BlockChecker::default();
+    let mut results = Vec::new();
+    let mut done = 0;
+    let mut goes_on = true;
+    for job in verification.jobs() {
+        results.push(goes_on.then(|| {
+            job.run(&mut checker, &mut |bytes| {
+                done += bytes;
+                goes_on = go_on(done, total);
+                goes_on
+            })
+        }));
+    }
+    verification.report(results)
+}
+
+/// `None` for a segment whose check has not begun.
+type JobResult = Option<Result<Checked, StoreError>>;
+
+/// A store whose segments are listed, but not read yet.
+#[doc(hidden)]
+pub struct Verification {
+    readers: Vec<Reader>,
+    /// `None` for the whole store.
+    times: Option<(i64, i64)>,
+    of_store: Vec<Damage>,
+}
+
+impl Verification {
+    /// With `times`, it takes the segments that reach into these capture times, and the damage that can concern them.
+    pub fn open(path: &Path, times: Option<(i64, i64)>) -> Result<Verification, StoreError> {
+        let (paths, mut of_store) = parts::list(path)?;
+        let mut readers = Vec::new();
+        for path in paths {
+            // The footers of all other days would take minutes, so the store's index selects the segments.
+            let opened = match times {
+                Some(_) => Reader::open_part(&path, ScanMode::Index, Some(Wanted { time: times, ..Wanted::default() })),
+                None => Reader::open_segments(&path),
+            };
+            match opened {
+                Err(StoreError::NoStore(_)) => {}
+                reader => readers.push(reader?),
+            }
+        }
+        if readers.is_empty() && of_store.is_empty() {
+            return Err(StoreError::NoStore(path.into()));
+        }
+
+        let doubled = moved_streams::doubled(readers.iter());
+        of_store.extend(doubled.into_iter().map(|key| moved_streams::doubled_damage(path, key)));
+        if let Some(times) = times {
+            of_store.extend(coverage::pruned_start(path, times.0).or_else(|| coverage::not_restored(path, times)));
+        }
+        Ok(Verification { readers, times, of_store })
+    }
+
+    /// The size of the blocks to read.
+    pub fn bytes(&self) -> u64 {
+        self.readers.iter().flat_map(|reader| self.selected(reader)).map(|segment| segment.summary.bytes).sum()
+    }
+
+    /// Calls `go_on` after each block with the bytes so far, until it returns false. The threads do not change the result.
+    pub fn run(&self, threads: usize, go_on: &(dyn Fn(u64) -> bool + Sync)) -> Result<Verified, StoreError> {
+        let done = AtomicU64::new(0);
+        let is_stopped = AtomicBool::new(false);
+        let results = map_in_order(self.jobs(), threads, |checker, job| {
+            if is_stopped.load(Ordering::Relaxed) {
+                return None;
+            }
+            let result = job.run(checker, &mut |bytes| go_on(done.fetch_add(bytes, Ordering::Relaxed) + bytes));
+            is_stopped.fetch_or(result.as_ref().is_ok_and(|checked| checked.is_stopped), Ordering::Relaxed);
+            Some(result)
+        });
+        self.report(results)
+    }
+
+    fn is_asked(&self, times: (i64, i64)) -> bool {
+        self.times.is_none_or(|asked| meet(asked, times))
+    }
+
+    fn selected<'a>(&self, reader: &'a Reader) -> impl Iterator<Item = &'a Segment> {
+        reader
+            .segments()
+            .iter()
+            .filter(|segment| self.times.is_none_or(|(from, to)| segment.summary.meets_time(from, to)))
+    }
+
+    fn jobs(&self) -> Vec<Job<'_>> {
+        let mut jobs = Vec::new();
+        for reader in &self.readers {
+            let mut arrival_min = 0;
+            for segment in self.selected(reader) {
+                jobs.push(Job { segment, is_growing: reader.is_live() && !segment.sealed, arrival_min });
+                if segment.summary.blocks > 0 {
+                    arrival_min = arrival_min.max(segment.summary.arrivals.1.saturating_add(1));
+                }
+            }
+        }
+        jobs
+    }
+
+    /// `results` are in the order of the jobs.
+    fn report(&self, results: Vec<JobResult>) -> Result<Verified, StoreError> {
+        let mut out = Verified { damage: self.of_store.clone(), ..Verified::default() };
+        let mut results = results.into_iter();
+        for reader in &self.readers {
+            self.add_known(reader, &mut out);
+
+            // The number of the last segment with a sound block, and the arrival index behind that.
+            let mut before: Option<(u64, u64)> = None;
+            for (segment, result) in self.selected(reader).zip(&mut results) {
+                if let Some(Ok(Checked { arrivals: Some((first, next)), .. })) = result {
+                    let is_next = |(number, _): &(u64, u64)| self.times.is_none() || number + 1 == segment.info.number;
+                    out.arrival_holes += before.filter(is_next).map_or(0, |(_, next)| first.saturating_sub(next));
+                    before = Some((segment.info.number, next));
+                }
+                out.add_segment(segment, result)?;
+            }
+        }
+        Ok(out)
+    }
+
+    /// Adds what the opening of a part has found.
+    fn add_known(&self, reader: &Reader, out: &mut Verified) {
+        let of_holes = |is_asked| {
+            let holes = reader.holes.iter().filter(move |hole| self.is_asked(hole.extent.times) == is_asked);
+            holes.flat_map(|hole| &hole.damage)
+        };
+        let of_other_times: HashSet<_> = of_holes(false).map(|own| (&own.file, own.offset, &own.what)).collect();
+        let damage = reader.damage().iter().filter(|own| !of_other_times.contains(&(&own.file, own.offset, &own.what)));
+        let coming = reader.coming.iter().filter(|(times, _)| self.is_asked(*times)).map(|(_, damage)| damage);
+        let empty: HashSet<&PathBuf> = reader.empty().iter().collect();
+        out.damage.extend(damage.chain(coming).chain(of_holes(true).filter(|own| empty.contains(&own.file))).cloned());
+
+        out.empty.extend_from_slice(reader.empty());
+        out.copies.extend_from_slice(reader.copies());
+        out.missing.extend(reader.missing().iter().filter(|missing| self.is_asked(missing.times)).cloned());
+    }
+}
+
+impl Verified {
+    fn add_segment(&mut self, Segment { path, summary, .. }: &Segment, result: JobResult) -> Result<(), StoreError> {
+        match result {
+            None => self.unread_segments += 1,
+            Some(Ok(checked)) => {
+                // The check has met the damage of the opening again, and knows more about it.
+                self.damage.retain(|known| known.file != *path || known.bytes == 0 || known.what.contains("footer"));
+                self.damage.extend(checked.damage);
+                self.segments += u64::from(!checked.is_stopped);
+                self.unread_segments += u64::from(checked.is_stopped);
+                self.blocks += checked.blocks;
+                self.records += checked.records;
+                self.data_records += checked.data_records;
+                self.bytes += checked.bytes;
+                self.arrival_holes += checked.arrival_holes;
+            }
+            Some(Err(error)) if error.is_shortage() => return Err(error),
+            // A writer that stops deletes the segment that it has made ahead.
+            Some(Err(error)) if error.is_not_found() && summary.blocks == 0 => {}
+            Some(Err(error)) => {
+                self.segments += 1;
+                self.damage.push(Damage {
+                    records: Some(summary.records),
+                    ..whole_file(path, summary.bytes, error.to_string())
+                });
+            }
+        }
+        Ok(())
+    }
+}
