@@ -20,6 +20,8 @@ mod targets;
 const REPEATS: usize = 7;
 /// Runs of the queries. Each run makes a store of 10 GB.
 const QUERY_REPEATS: usize = 3;
+/// Runs of the night's work. Each takes a minute.
+const NIGHT_REPEATS: usize = 3;
 /// Passes over the day's file in one replay, which takes about a second.
 const REPLAY_LOOPS: &str = "100";
 
@@ -30,7 +32,7 @@ type Part = (&'static str, Option<&'static str>, fn(&mut Run) -> Result<(), Stri
 const READERS: &str = "ring-readers";
 
 /// The parts that start the program without a benchmark file.
-const OF_THE_PROGRAM: [&str; 5] = ["replay", "xdp", "live", "tables", "ledger-pipe"];
+const OF_THE_PROGRAM: [&str; 6] = ["replay", "xdp", "live", "tables", "night", "ledger-pipe"];
 
 const PARTS: &[Part] = &[
     ("packet", Some("packet"), |run| run.criterion("packet", &["wire/udp_fast", "wire/udp_general"])),
@@ -43,6 +45,7 @@ const PARTS: &[Part] = &[
     ("query", Some("query"), |run| run.program("query", &[], QUERY_REPEATS)),
     ("live", None, |run| run.live("tops,burst")),
     ("tables", None, Run::tables),
+    ("night", None, Run::night),
     ("ring", Some("ring"), |run| run.program("ring", &[], 1)),
     ("ring-batches", Some("ring"), |run| run.program("ring", &["batches"], 1)),
     ("ring-idle", Some("ring-idle"), |run| run.program("ring-idle", &[], 1)),
@@ -186,6 +189,11 @@ impl Run {
     fn tables(&mut self) -> Result<(), String> {
         let mut python = live::script("programs/tables.py", &self.sluice);
         self.figures_of(python.args(["convert", "--runs", &REPEATS.to_string()]))
+    }
+
+    fn night(&mut self) -> Result<(), String> {
+        let mut python = live::script("programs/night.py", &self.sluice);
+        (0..NIGHT_REPEATS).try_for_each(|_| self.figures_of(&mut python))
     }
 
     /// Captures TOPS over two tap devices.

@@ -56,6 +56,8 @@ pub fn smoke() -> Result<(), String> {
     shell::output(script("programs/instructions.py", &program).args(["aquis,twse,nse-mtbt", "--without-counting"]))?;
     let inputs = shell::target_folder().join("bench-programs/files-small");
     shell::output(script("programs/files.py", &program).arg("--small").arg(inputs))?;
+    let stores = shell::target_folder().join("bench-programs/night-small");
+    shell::output(script("programs/night.py", &program).arg("--small").arg(stores))?;
     let tools = ["sluice", "floor", "UDP socket, spin", "sluice, default keys"];
     let mut peers = script("peers/live.py", &program);
     peers.args(["live", "delay", "--rounds", "1"]).args(few).args(tools.map(|tool| format!("--tool={tool}")));

@@ -87,6 +87,17 @@ const FIXED_ROWS: &[(&str, &str, &str, Target)] = &[
     ("tables/convert/for each CPU", "store tables, TOPS, for a second of CPU time", "messages/s", Target::None),
     ("tables/convert/all CPUs", "  with all CPUs", "messages/s", Target::None),
     ("tables/convert/memory, 10 million", "  memory for 10 million messages", "MiB", Target::None),
+    ("night/opening/cpu_of_old_segments", "repair of 27 gaps: CPU time for 8,000 older segments", "s", Target::None),
+    ("night/gaps/fetched", "repair of 200 gaps among 42 million messages: fetched", "messages", AtMost(160_000.0)),
+    ("night/gaps/cpu", "  CPU time of both hosts", "ms/gap", Target::None),
+    ("night/verify/cpu", "store verify, 32 parts, CPU", "ns/message", Target::None),
+    ("night/verify/elapsed", "  elapsed", "ns/message", Target::None),
+    ("night/outage/elapsed", "repair of an outage, 32 parts, elapsed", "ns/message", Target::None),
+    ("night/outage/cpu", "  CPU time of the command", "ns/message", Target::None),
+    ("night/outage/server_cpu", "  CPU time of the server", "ns/message", Target::None),
+    ("night/outage/busiest_of_8_threads", "  the busiest of 8 threads, as a part of all", "x", AtMost(0.15)),
+    ("night/outage/export_cpu", "export of 32 parts to a pipe, CPU", "ns/message", Target::None),
+    ("night/outage/repaired_export_of_captured", "  a repaired outage, times a captured one", "x", AtMost(1.3)),
 ];
 
 fn row(name: String, what: String, unit: &'static str, target: Target) -> Row {
