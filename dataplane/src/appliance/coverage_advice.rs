@@ -125,7 +125,7 @@ fn usual_step(cause: Cause, spans: &[&Span], is_day: bool) -> String {
     match cause {
         Cause::Complete => String::new(),
         Cause::Damaged => {
-            "\"sluice store verify\" names the files. Restore lost segments from a copy, or import them again".into()
+            format!("check the disk, and run \"sluice store verify\". {REPAIR}")
         }
         Cause::LostOnThisHost => format!("check the disk's space and speed, or a recorded ring's size. {REPAIR}"),
         Cause::NotRunning => format!("{if_closed}. Otherwise {REPAIR}"),

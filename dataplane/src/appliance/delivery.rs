@@ -1,5 +1,6 @@
 //! The destinations of a store's sealed segments: its `upload`, its `on_seal` command, and its `tables`.
 
+use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
@@ -9,9 +10,12 @@ use crate::config::capture::protocols::all_to_toml;
 use crate::config::capture::tables::folder_name;
 use crate::config::{Config, Finding, Store};
 use crate::disk::location::{Location, LocationError};
+use crate::store::StoreError;
 use crate::store::archive::delivery::{
-    Deliver, Destination, Label, ManifestCopy, Remote, RemoteError, StoreFolder, command_within,
+    Deliver, Destination, Label, ManifestCopy, Patience, Remote, RemoteError, StoreFolder, command_within,
 };
+use crate::store::salvage::{Condition, Salvage, condition_of, is_salvaged, salvage};
+use crate::store::segments::file_list::SEALED_SUFFIX;
 use crate::sys::durable::{self, Durability};
 use crate::sys::process::host;
 use crate::sys::{file, modes};
@@ -149,6 +153,23 @@ impl Upload {
         _ = self.place.directory().map(modes::create_top_folder);
         Ok(())
     }
+
+    /// Whether the destination has the segment with this key.
+    fn has(&self, key: &str) -> Result<bool, RemoteError> {
+        if let Some(path) = self.place.directory().map(|directory| directory.join(key)) {
+            return path.try_exists().map_err(|source| remote_error(LocationError::Io { path, source }));
+        }
+
+        let (folder, name) = key.rsplit_once('/').unwrap_or(("", key));
+        let listed = self.place.list_between(folder, name.trim_end_matches(SEALED_SUFFIX), &format!("{name}~"));
+        Ok(listed.map_err(remote_error)?.iter().any(|(listed, _)| listed == name))
+    }
+
+    /// Sends a segment unless its key exists. This needs no right to list, but takes the memory for the whole file.
+    fn put_new(&self, key: &str, segment: &Path) -> Result<(), String> {
+        let bytes = std::fs::read(segment).map_err(|source| StoreError::io("read", segment, source).to_string())?;
+        self.put(key, bytes, false).map(drop).map_err(|error| error.text)
+    }
 }
 
 fn remote_error(error: LocationError) -> RemoteError {
@@ -189,9 +210,45 @@ fn upload(to: Arc<Upload>, store_folder: Arc<StoreFolder>, part: PathBuf) -> Del
     Box::new(move |segment, patience| {
         let key = store_folder.prefix(&part) + &segment.file_name().unwrap_or_default().to_string_lossy();
         to.prepare_write(&key)?;
-        let sent = to.place.send_file(&key, segment, &|| patience.is_over(), &|| patience.progress());
-        sent.map_err(|error| error.to_string())
+
+        let file = open_tested(segment, patience).map_err(|error| {
+            if !error.is_shortage() && !error.is_not_found() && !patience.is_over() {
+                patience.blame_segment();
+            }
+            error.to_string()
+        })?;
+
+        // After a crash, a segment can come twice. Its first upload can have been before the damage.
+        match is_salvaged(segment).then(|| to.has(&key)) {
+            Some(Ok(true)) => Ok(()),
+            Some(Err(error)) if error.is_denied => to.put_new(&key, segment).inspect_err(|_| patience.blame_segment()),
+            Some(Err(error)) => Err(error.text),
+            Some(Ok(false)) | None => {
+                let sent = to.place.send_opened(&key, file, &|| patience.is_over(), &|| patience.progress());
+                sent.map_err(|error| error.to_string())
+            }
+        }
     })
+}
+
+/// Tests a segment's checksums, and salvages it if they fail. A file that is no segment of this store stays as it is.
+fn open_tested(segment: &Path, patience: &Patience) -> Result<File, StoreError> {
+    let must_stop = &|| patience.is_over();
+    match condition_of(segment, must_stop)? {
+        Condition::Sound => {}
+        // Only `store verify` minds the remains, so they do not hold back the upload.
+        Condition::WithRemains => _ = salvage(segment, must_stop).inspect_err(|error| tracing::warn!("{error}")),
+        Condition::Damaged => match salvage(segment, must_stop)? {
+            Salvage::Done(original) => {
+                patience.note_damage();
+                let remedy = "`sluice store repair` adds its lost messages";
+                tracing::error!("salvaged a damaged segment, and kept it as {}: {remedy}", original.display());
+            }
+            Salvage::Refused(why) => tracing::warn!("{} is uploaded without a test: {why}", segment.display()),
+            Salvage::NotNeeded => {}
+        },
+    }
+    File::open(segment).map_err(|source| StoreError::io("open", segment, source))
 }
 
 /// Why `run` would refuse the values of `upload`, `tables` and `schemas`.

@@ -20,6 +20,7 @@ import table
 from backtests import play_backtests
 from day_questions import Score
 from deliveries import play_deliveries
+from disks import DISK_CASES, play_disk
 from disorder import play_disorder
 from feeds import VARIANTS
 from morning import MORNING_FEEDS, play_mornings
@@ -164,6 +165,7 @@ def _seeds(pool: Executor, arguments: argparse.Namespace) -> bool:
     stories = default_stories(protocols)
     repaired = pool.map(partial(play_story, arguments.keep), stories)
     disorders = pool.map(partial(play_disorder, arguments.keep), protocols)
+    disks = pool.map(partial(play_disk, arguments.keep), DISK_CASES if is_default else ())
     failed = []
     for seed, events, faults in zip(seeds, days, results, strict=True):
         if faults:
@@ -184,6 +186,7 @@ def _seeds(pool: Executor, arguments: argparse.Namespace) -> bool:
         _jobs("--backtests", protocols, backtests),
         _jobs("--backtests", stories, repaired),
         _jobs("--disorder", protocols, disorders),
+        _jobs("--disks", [*DISK_CASES], disks),
     )
     return all(parts) and not failed
 
@@ -220,6 +223,7 @@ def _passes() -> bool:
         help="only read repaired stores: of some protocols as in the default run, or in the stories like '*:noon:*'",
     )
     only.add_argument("--disorder", nargs="*", metavar="PROTOCOL", help="only bring packets of one line late or twice")
+    only.add_argument("--disks", nargs="*", metavar="CASE", help="only let the nightly job heal a failing disk")
     arguments = seeded.parse(parser, _event)
     with ProcessPoolExecutor(arguments.jobs) as pool:
         if plays := arguments.venues:
@@ -234,6 +238,7 @@ def _passes() -> bool:
             ("--mornings", arguments.mornings, play_mornings, MORNING_FEEDS),
             ("--deliveries", arguments.deliveries, play_deliveries, table.protocols()),
             ("--disorder", arguments.disorder, play_disorder, table.protocols()),
+            ("--disks", arguments.disks, play_disk, [*DISK_CASES]),
         ):
             if named is not None:
                 return _jobs(flag, named or default, pool.map(partial(job, arguments.keep), named or default))

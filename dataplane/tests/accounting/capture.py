@@ -48,6 +48,7 @@ class Settings:
     zstd: int = 0
     store_format: int = 2
     copy_frames: int = 64
+    record: str = "merged"
 
     def toml(self) -> str:
         """Write the configuration. Its memory is small, and its time limits suit a busy host."""
@@ -81,6 +82,7 @@ class Settings:
             name="feed",
             protocol=self.protocol,
             store="main",
+            record=self.record,
             window=1024,
             link=1024,
             fingerprints=65536,

@@ -2,6 +2,7 @@
 
 import re
 import signal
+from bisect import insort
 from collections import deque
 from collections.abc import Iterable
 from pathlib import Path
@@ -57,14 +58,18 @@ class FastCapture:
         threads = Path(f"/proc/{self._capture.process.pid}/task").iterdir()
         self._core = next(thread for thread in threads if _name(thread) == "sluice-c0")
 
-    def stop(self, how: signal.Signals = signal.SIGTERM) -> None:
+    def stop(self, how: signal.Signals = signal.SIGTERM, codes: tuple[int, ...] = (0,)) -> None:
         """Stop the process. It misses all packets until its next start."""
         assert self._capture
-        self._capture.end(how, (0 if how is signal.SIGTERM else -how,))
+        self._capture.end(how, codes if how is signal.SIGTERM else (-how,))
         self._capture = None
 
-    def play_until(self, end_ns: int) -> None:
-        """Send each packet before this time in its own minute, and wait until the capture has written them."""
+    def add(self, packet: Packet) -> None:
+        """Let one more packet come, behind the others of its minute."""
+        insort(self._coming, packet, key=lambda own: own.minute_ns)
+
+    def send_until(self, end_ns: int) -> None:
+        """Send each packet before this time in its own minute."""
         while self._coming and self._coming[0].minute_ns < end_ns:
             minute_ns = self._coming[0].minute_ns
             packets = []
@@ -74,6 +79,10 @@ class FastCapture:
             self._deliver(packets)
             assert self._clock.now_ns() < minute_ns + MINUTE, "this host is too busy to send a packet in its minute"
         self._move_to(end_ns)
+
+    def play_until(self, end_ns: int) -> None:
+        """Send the packets before this time, and wait until the capture has written them."""
+        self.send_until(end_ns)
         if self._capture:
             wait("the capture has written all", self._capture.has_written_all)
             for _ in range(MANIFEST_SAVES):

@@ -11,7 +11,7 @@ import signal
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
-from itertools import cycle, product
+from itertools import cycle, groupby, product
 from pathlib import Path
 from random import Random
 from typing import NamedTuple
@@ -23,6 +23,7 @@ from deliveries import LABEL
 from exchange import group
 from fast_capture import FastCapture, fast_settings
 from feeds import FEEDS
+from harm import blocks_within
 from host import Host
 from moved_clock import MovedClock
 from readers import CODES
@@ -55,6 +56,8 @@ LOSSES = {
     "day": Loss("00:00", "23:59", "11:00"),
     "crash": Loss("10:30", "13:00", "11:00"),
 }
+# The store gets all packets, and its disk then loses the blocks of this time.
+DAMAGE = {f"damaged-{name}": LOSSES[name] for name in ("morning", "noon", "evening", "day")}
 # "imported" repairs with `feed arbitrate --out`, which stores a morning as the releases up to 0.6.0 did.
 # "live" captures through AF_XDP, repairs that running store, and also asks the restored upload.
 WAYS = "stopped", "imported", "running", "parts", "live"
@@ -85,6 +88,8 @@ def default_stories(protocols: Sequence[str]) -> list[Story]:
         if protocol in protocols:
             stories.append(Story(protocol, loss, way, 1 if at % 2 and loss != "day" else 3))
 
+    for protocol, loss, way in zip(KINDS_OF_NUMBERING, DAMAGE, ("running", "live", "parts", "stopped"), strict=True):
+        stories += [Story(protocol, loss, way, 3)] * (protocol in protocols)
     if "moldudp64" in protocols:
         stories += Story(SAME_NAME, "day", "running", 3), Story("moldudp64", "morning", "imported", 1)
         stories.append(Story("moldudp64", "noon", "whole", 1))
@@ -99,6 +104,8 @@ def all_stories() -> list[Story]:
     """Give the default stories, and each combination for each kind of numbering."""
     stories = default_stories(list(VENUES))
     stories += (Story(*own) for own in product(KINDS_OF_NUMBERING, LOSSES, WAYS, (1, 3)))
+    stories += (Story(*own, 3) for own in product(KINDS_OF_NUMBERING, DAMAGE, WAYS) if "imported" not in own)
+    stories += (Story(protocol, "damaged-day", "running", 3) for protocol in VENUES)
     stories += (Story(protocol, "noon", "whole", days) for protocol in KINDS_OF_NUMBERING for days in (1, 3))
     stories += (Story(SAME_NAME, loss, way, 3) for loss in LOSSES for way in ("running", "live"))
     stories += (Story(TABLES, loss, way, 2) for loss in same_tables.LOSSES for way in WAYS[:3])
@@ -123,12 +130,13 @@ class Site:
         self._sent = traffic(feed, self._days, [0] * len(CHANNELS))
         if story.protocol == SAME_NAME:
             self._sent = [replace(own, payload=b"%010d" % own.channel + own.payload[10:]) for own in self._sent]
-        begin_ns, end_ns, self._inside_ns = (feed.at(TUESDAY, clock) for clock in LOSSES[story.loss])
+        begin_ns, end_ns, self._inside_ns = (feed.at(TUESDAY, clock) for clock in (LOSSES | DAMAGE)[story.loss])
         self._outage = range(begin_ns, end_ns)
         self._kept = [packet for packet in self._sent if not self._is_lost(packet)]
 
     def play(self) -> Iterator[Breach]:
         """Make both stores, repair, and ask."""
+        (self._host.folder / "hours.toml").write_text(section("[feed.hours]", **self._feed.hours()._asdict()))
         self._import(WHOLE, self._sent)
         if self._story.way == "live":
             yield from self._play_live()
@@ -147,12 +155,22 @@ class Site:
         if self._story.way == "imported":
             self._import(STORE, self._sent)
         else:
-            self._host.run("store", "repair", STORE, WHOLE)
+            self._repair()
         yield from self._ask(STORE)
+
+    def _repair(self) -> None:
+        if self._story.loss not in DAMAGE:
+            self._host.run("store", "repair", STORE, WHOLE)
+            return
+
+        for block in blocks_within(self._host.folder / STORE, self._outage):
+            block.erase()
+        flags = "--day", self._feed.date(TUESDAY), "--hours", "hours.toml", "--check"
+        self._host.run("store", "repair", STORE, WHOLE, *flags)
 
     def _is_lost(self, packet: Packet) -> bool:
         is_hit = packet.channel != HEALTHY or self._story.loss == "crash"
-        return is_hit and packet.minute_ns in self._outage and self._story.way != "whole"
+        return is_hit and packet.minute_ns in self._outage and self._story.way != "whole" and self._story.loss in LOSSES
 
     def _import(self, store: str, packets: Sequence[Packet]) -> None:
         (self._host.folder / "in.pcap").write_bytes(capture_file(packets))
@@ -171,6 +189,9 @@ class Site:
         if self._story.loss == "crash":
             self._import(STORE, [packet for packet in self._kept if packet.minute_ns < self._outage.start])
             self._import(STORE, [packet for packet in self._kept if packet.minute_ns >= self._outage.start])
+        elif self._story.loss in DAMAGE:
+            for _, packets in groupby(self._kept, lambda packet: packet.minute_ns in self._outage):
+                self._import(STORE, list(packets))
         else:
             self._import(STORE, self._kept)
 
@@ -185,7 +206,7 @@ class Site:
             capture.start()
 
         capture.play_until(self._night_ns)
-        host.run("store", "repair", STORE, WHOLE)
+        self._repair()
         yield from self._ask(STORE)
         if self._story.loss == "crash":
             yield from self._asker(STORE).cursor_ahead("ahead.cursor", seen)
@@ -242,7 +263,6 @@ class Site:
         for ns in inside_ns, self._feed.at(self._days[-1], "14:00"):
             yield from asker.from_time(ns, dt.datetime.fromtimestamp(ns // SECOND, dt.UTC).isoformat())
 
-        (self._host.folder / "hours.toml").write_text(section("[feed.hours]", **self._feed.hours()._asdict()))
         yield from asker.by_day(TUESDAY, "--day", str(self._feed.date(TUESDAY)), "--hours", "hours.toml")
 
         if self._story.days == 1 or self._feed.venue.continues:

@@ -8,6 +8,7 @@ from capture import STORE
 from day import Day
 from events import Action, loss_on_both_sides
 from exchange import SIDES, Cause, Message, Packet
+from harm import blocks_within
 from imports import capture_file
 from sandbox import WAIT_SECONDS_MAX, ProgramError, wait
 
@@ -30,6 +31,7 @@ class _Repair:
         if random.random() < 0.4:
             day.host.run("feed", "arbitrate", *source, "--out", name)
             source = [name]
+        self.source = source[0]
         self.command = "feed", "arbitrate", *source, "--out", STORE
 
     def has_ended(self) -> None:
@@ -128,10 +130,39 @@ def killed_repair(day: Day, random: Random) -> None:
     repair.has_ended()
 
 
+def damaged_block(day: Day, random: Random) -> None:
+    """Damage a sealed block, and let the nightly job find it: in the stopped store, or in the running one."""
+    burst_ns = time.time_ns()
+    day.burst()
+    day.stop()
+    repair = _Repair(day, random, [])
+    # An import takes the channels of which earlier events have left nothing. The job must then bring only the block.
+    day.host.run(*repair.command)
+    repair.has_ended()
+    day.stop()
+
+    first_ns = min(packet.time_ns for packet in day.sent)
+    times = range(burst_ns if Cause.PRUNED in day.exchange.harm else first_ns, time.time_ns())
+    block = random.choice([own for own in blocks_within(day.host.folder / STORE, times) if own.path.suffix == ".tri"])
+    random.choice((block.erase, lambda: block.flip_bit(0)))()
+    # No repair brings the refused packets of that block.
+    day.unplaced.clear()
+    for message in day.exchange.messages:
+        message.repaired |= Cause.DAMAGED
+
+    if day.settings.uploads or random.random() < 0.5:
+        day.running()
+    flags = "--protocol", day.exchange.protocol.name, "--time", f"{first_ns}..", "--check"
+    if b"salvaged" not in day.host.run("store", "repair", STORE, repair.source, *flags, codes=(0, 1, 3)).stdout:
+        raise ProgramError("the job does not find a damaged block")
+
+
 def _files(day: Day, pattern: str) -> set[Path]:
     """Give these files of all parts."""
     store = day.host.folder / STORE
     return {*store.glob(pattern), *store.glob(f"part-*/{pattern}")}
 
 
-REPAIRS: dict[str, Action] = {action.__name__: action for action in (running_repair, stopped_repair, killed_repair)}
+REPAIRS: dict[str, Action] = {
+    action.__name__: action for action in (running_repair, stopped_repair, killed_repair, damaged_block)
+}

@@ -53,6 +53,7 @@ THEMES = (
     ("killed_repair", "running_repair"),
     ("stopped_repair", "zeroed_segment", "restore"),
     ("loss_on_both_sides", "retention", "new_disk"),
+    ("damaged_block",),
 )
 # The weeks of the first seeds.
 WEEKS = (

@@ -19,6 +19,7 @@ const LAYERS: &[&str] = &[
     "repair",
     "write",
     "archive",
+    "salvage",
     "read",
     "prune",
     "coverage",

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::capture::groups::{ChannelState, GroupWatch};
 use crate::capture::plan::channels::{AllChannels, ListedChannel};
-use crate::config::{Config, Feed};
+use crate::config::{Config, Feed, Record};
 use crate::store::coverage::{Expected, Notes, Watched};
 use crate::store::plan::StoreView;
 use crate::store::streams::groups::SideGroups;
@@ -23,6 +23,10 @@ impl ChannelWatch {
     pub fn new(config: &Config, channels: &AllChannels, stores: &[Arc<StoreView>]) -> ChannelWatch {
         let of_feed = |feed: &Feed| {
             let parts: Vec<_> = stores.iter().filter(|part| Some(part.name()) == feed.store.as_deref()).collect();
+            if feed.record != Record::Merged {
+                parts.iter().for_each(|part| part.notes.stores_raw_frames(&feed.name, feed.record != Record::Raw));
+            }
+
             let stored = |listed: &ListedChannel| {
                 let name = SideGroups(listed.groups).to_string();
                 let notes = parts.get(listed.part)?.notes.clone();

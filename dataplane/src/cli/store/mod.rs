@@ -15,6 +15,7 @@ use crate::store::{Answer, MissingSegments, Reader, SegmentCopy, has_parts};
 use crate::units::counted;
 
 mod coverage;
+mod damaged_segments;
 pub mod export;
 pub mod info;
 pub(super) mod interrupt;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use indicatif::HumanBytes;
 
 use super::coverage::print;
-use super::{failure, threads};
+use super::{damaged_segments, failure, threads};
 use crate::appliance::coverage_summary::Summary;
 use crate::cli::feed::arbitrate::{ending, import_day};
 use crate::cli::question::{QuestionArgs, exit_of};
@@ -23,6 +23,8 @@ use crate::offline::repair::writer::Added;
 use crate::offline::shown::time_text;
 use crate::store::StoreError;
 use crate::store::coverage::{self, Cause, Question, Report};
+use crate::store::repair::import::target::remove_leftovers;
+use crate::sys::process::stop;
 use crate::units::counted;
 use crate::values::day::Day;
 use crate::values::path_argument;
@@ -38,6 +40,8 @@ const THREADS_MAX: usize = 8;
 /// With a SOURCE, the command adds the messages and marks that the store lacks, also while its capture runs. It adds only to the
 /// store's own channels. --day and --time limit what it adds, and --day last also repairs the seven days
 /// before. It stores no message twice, and you can repeat it after any failure.
+///
+/// With --check and --day or --time, it then tests the sealed segments of that time. It salvages each damaged one, and repairs again.
 ///
 /// Without a SOURCE, it rebuilds a broken manifest from the segments. Stop the store's writer first.
 ///
@@ -56,6 +60,9 @@ pub struct Args {
     /// Report the verdict in the exit code: 0 if the store is complete, 1 if it is incomplete, 3 if sluice cannot prove either.
     #[arg(long)]
     check: bool,
+    /// Do not test the checksums of the judged time. The verdict then cannot see a damaged block.
+    #[arg(long, requires = "source")]
+    no_verify: bool,
     /// Send the token in FILE (its first line) as Authorization: Bearer.
     #[arg(long, value_name = "FILE", value_parser = path_argument(), requires = "source")]
     token_file: Option<PathBuf>,
@@ -66,7 +73,7 @@ pub struct Args {
     /// a store or a server.
     #[arg(long, value_name = "NAME", default_value = "auto", value_parser = protocol::argument)]
     protocol: Transport,
-    /// Threads that repair the parts of a store [default: one for each CPU, at most 8].
+    /// Threads that repair the parts of a store, and test its segments [default: one for each CPU, at most 8].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1024), requires = "source")]
     threads: Option<u16>,
     /// Keep what interrupted imports have stored, and stop reporting these imports as unfinished.
@@ -94,6 +101,9 @@ pub(super) fn run(args: &Args) -> Outcome {
     arbitrate::check_target(&args.path, "STORE")?;
     let question = args.question.question();
     let repaired = match &args.source {
+        Some(source) if args.check && !args.no_verify && (question.day.is_some() || question.times.is_some()) => {
+            add_and_test(args, source, &question)
+        }
         Some(source) => add_missing(args, source, &question),
         None => Ok(rebuild_manifest(args)?),
     };
@@ -142,6 +152,24 @@ fn rebuild_manifest(args: &Args) -> Outcome {
     print(&lines)
 }
 
+/// The nightly job. The known losses come first, because the test can take hours.
+fn add_and_test(args: &Args, source: &str, question: &Question) -> Outcome {
+    let mut repaired = add_missing(args, source, question);
+    // Without the other host, the verdict must still learn of damage.
+    if stop::asked() || matches!(repaired, Err(Failure { exit: Exit::Usage, .. })) {
+        return repaired;
+    }
+
+    let tested = damaged_segments::salvage_all(&args.path, question, threads(args.threads, THREADS_MAX));
+    if tested.as_ref().is_ok_and(|tested| tested.has_salvaged) && !stop::asked() {
+        repaired = add_missing(args, source, question);
+    }
+
+    let Some(failure) = tested.map_or_else(Some, |tested| tested.failure) else { return repaired };
+    repaired.err().inspect(|other| warn(&other.message));
+    Err(failure)
+}
+
 fn add_missing(args: &Args, source: &str, question: &Question) -> Outcome {
     crate::offline::listen_for_stop()?;
     if Path::new(source).canonicalize().is_ok_and(|source| args.path.canonicalize().is_ok_and(|own| own == source)) {
@@ -159,6 +187,7 @@ fn add_missing(args: &Args, source: &str, question: &Question) -> Outcome {
         return import_day(Path::new(source), &args.path, 0, None, false);
     }
 
+    remove_leftovers(&args.path);
     let mut stored = 0;
     add_difference(args, source, question, &verdict, &mut stored).or_else(|error| {
         ending::of_error(match error {

@@ -1,6 +1,6 @@
 //! `sluice store verify`: checks every checksum and the order of a store.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde_json::json;
 
@@ -8,10 +8,14 @@ use super::{Interrupt, failure, judge_store, missing_text, progress_bar, threads
 use crate::cli::question::DayArgs;
 use crate::cli::{Exit, Failure, Outcome};
 use crate::metrics::fields::counted;
+use crate::offline::shown::time_text;
 use crate::store::coverage::Cause;
 use crate::store::read::verify::Verification;
+use crate::store::repair::import::target::store_around;
 use crate::store::scan::{Damage, ScanMode};
-use crate::store::{Selection, WholeStore};
+use crate::store::segments::file_list::RESTORED_NAME;
+use crate::store::{Selection, WholeStore, archive};
+use crate::units::quoted;
 use crate::values::{TimeRange, path_argument, time_range};
 
 /// So many threads check several GB each second, which few disks can deliver.
@@ -46,6 +50,18 @@ pub struct Flags {
 /// Whether the records were never in a file.
 fn is_of_whole_files(damage: &Damage) -> bool {
     Cause::LostOnThisHost.explains(damage) || Cause::ImportNotEnded.explains(damage)
+}
+
+/// `None` for a single file, an archive and a restored copy, which take no repair.
+fn repair_command(path: &Path, (from_ns, to_ns): (i64, i64)) -> Option<String> {
+    let store = store_around(path).unwrap_or(path.into());
+    let command = format!(
+        "sluice store repair {} SOURCE --time {}..{} --check  # salvage the segments, and add the lost messages from another copy",
+        quoted(&store.to_string_lossy()),
+        time_text(from_ns),
+        time_text(to_ns)
+    );
+    (store.is_dir() && !archive::is_upload(&store) && !store.join(RESTORED_NAME).exists()).then_some(command)
 }
 
 pub fn run(args: Args) -> Outcome {
@@ -140,6 +156,9 @@ pub(super) fn run_flags(flags: Flags) -> Outcome {
         eprintln!("sluice: {}", missing_text(missing));
     }
     let exit = judge_store(&found.damage, &found.missing, !args.json);
+    if let Some(times) = verification.times_of(&found.damage).filter(|_| !args.json) {
+        repair_command(&args.path, times).inspect(|command| eprintln!("next: {command}"));
+    }
     if found.unread_segments > 0 {
         let message = format!("interrupted: {} not read to the end", counted(found.unread_segments, "segment"));
         return Err(Failure { message, exit: Exit::Damage });

@@ -1,5 +1,6 @@
 //! Merges the two lines of a feed from captures or stores, and stores the result if asked. Begin with [`run`].
 
+pub(super) mod doubts;
 mod equal_packets;
 pub mod error;
 pub mod for_gaps;
@@ -17,6 +18,7 @@ mod timed;
 use std::fs::Metadata;
 use std::path::Path;
 
+use self::doubts::Doubt;
 use self::error::MergeError;
 use self::layout::Layout;
 use self::merge::{Found, Input, Merge};
@@ -115,6 +117,10 @@ fn merge_inputs(
     // The inputs are opened first, so that a wrong one leaves no store behind.
     let mut import = ImportInputs::default();
     stores.iter().flatten().flat_map(|store| store.answer.readers()).for_each(|part| import.add_store(part));
+    let mut doubts = Vec::new();
+    for (files, _) in paths.iter().zip(&stores).filter(|(_, store)| store.is_some() && out.is_some()) {
+        doubts.extend(Doubt::of_store(Path::new(&files[0])).map_err(MergeError::Store)?);
+    }
     let mut inputs = open_inputs(settings, &mut stores, &layout)?;
     let files = paths
         .iter()
@@ -124,6 +130,7 @@ fn merge_inputs(
     let mut output =
         open_output(out, settings.zstd, settings.format, input_bytes, Mornings::OwnRun).map_err(MergeError::Store)?;
     begin_import(settings, &mut inputs, &mut import, &mut output).map_err(MergeError::Store)?;
+    doubts.into_iter().for_each(|doubt| output.add_doubt(doubt));
 
     let mut arbiter = settings.arbiter();
     arbiter.continue_after(output.stored_runs.clone(), Feed::resume_max_default().nanos());

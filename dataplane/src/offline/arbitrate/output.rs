@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::path::Path;
 
+use super::doubts::{Doubt, Doubts};
 use super::equal_packets::EqualPackets;
 use super::error::MergeError;
 use crate::appliance::import_inputs::ImportInputs;
@@ -60,6 +61,7 @@ pub struct Output {
     /// The key of each open stream, if there is no comparison.
     keys: HashMap<StreamId, String>,
     groups: SideGroups,
+    doubts: Doubts,
     /// The first record of a stream, and its body. It waits for the next record, whose time can be earlier.
     begin: Option<(RecordMeta, String)>,
     /// The record flag for the clock of the current messages.
@@ -138,6 +140,7 @@ pub fn output_of(opened: Option<Opened>) -> Output {
         has_unknown_ends: false,
         keys: HashMap::new(),
         groups: SideGroups::default(),
+        doubts: Doubts::default(),
         begin: None,
         clock_flag: 0,
         unplaced_next: [0; UNPLACED_STREAMS],
@@ -170,6 +173,14 @@ impl Output {
         self.append(meta, body);
     }
 
+    /// The store gets this doubt of an input with the first message of its time. A new store takes all messages.
+    pub fn add_doubt(&mut self, doubt: Doubt) {
+        match (&mut self.store, &self.importer) {
+            (Some(store), None) => store.notes().kept_damaged(doubt.packets, doubt.times),
+            _ => self.doubts.add(doubt),
+        }
+    }
+
     /// Sets the capture time of the next record that has none of its own, such as a gap.
     pub fn set_time(&mut self, capture_ns: i64) {
         self.packet_ns = capture_ns;
@@ -198,7 +209,8 @@ impl Output {
 
     /// Writes the records that the comparison has placed. With `flush`, it places all.
     fn write_compared(&mut self, flush: bool) {
-        let Output { store: Some(store), importer: Some(importer), error, appended, has_unknown_ends, .. } = self
+        let Output { store: Some(store), importer: Some(importer), error, appended, has_unknown_ends, doubts, .. } =
+            self
         else {
             return;
         };
@@ -212,6 +224,9 @@ impl Output {
                 Step::Record(meta, body, envelope) if error.is_none() => {
                     if last_packet.changes(meta, envelope) {
                         store.set_envelope(envelope);
+                    }
+                    if !doubts.is_empty() && meta.kind == RecordKind::Message {
+                        doubts.note(meta.capture_ns, store.notes());
                     }
                     *appended += u64::from(meta.kind == RecordKind::Message);
                     *error = store.append(meta, body).err();

@@ -146,16 +146,34 @@ impl<'a> Comparison<'a> {
         added.findings.append(&mut findings);
 
         let access = if wanted.is_whole { Access::Everything } else { Access::ByTime };
-        let workers = Workers { store: self.store, limit: self.days.limit, access, threads };
+        let doubts =
+            Vec::from_iter(self.offer.doubts.iter().copied().filter(|doubt| !wanted.is_whole || !doubt.is_of_unplaced));
+        let workers = Workers { store: self.store, limit: self.days.limit, access, threads, doubts: &doubts };
         let result = workers.run(rounds, &mut self.source, added);
         added.sum_up();
         result?;
 
-        let laps = Vec::from_iter(days::laps(&verdict).filter(|&lap| self.is_source_complete(lap, &own)));
+        let mut laps = Vec::from_iter(days::laps(&verdict).filter(|&lap| self.is_source_complete(lap, &own)));
+        if !verdict.unnamed.is_empty() {
+            laps.extend(self.refilled_unnamed(question, &wanted)?);
+        }
         if laps.is_empty() || added.findings.iter().any(|finding| finding.fault) {
             return Ok(());
         }
         writer::end_laps(&laps, self.store, added)
+    }
+
+    /// The times of the unnamed losses in which the source is complete, and has no message that the store still lacks.
+    fn refilled_unnamed(&self, question: &Question, wanted: &Wanted<'_>) -> Result<Vec<Times>, Failure> {
+        let mut unnamed = coverage::answer(self.store, question).map_err(failure)?.unnamed;
+        let own = coverage::read(self.store, self.offered).map_err(failure)?;
+
+        unnamed.retain(|&times| {
+            let wanted = Wanted { times, verdict: &Report::default(), first_day_ns: None, ..*wanted };
+            self.is_source_complete(times, &own)
+                && Plan::new(&wanted, &own, &self.paired.pairs, &self.offer).adds_nothing()
+        });
+        Ok(unnamed)
     }
 
     /// Whether the source has all messages of all the store's channels in a time.
@@ -164,8 +182,13 @@ impl<'a> Comparison<'a> {
         let times = moved(times, self.offset_ns);
         let is_proved =
             |pair: &Pair| pair.offered.unproved.iter().all(|&time| common(widened(time, -1), times).is_none());
-        self.offered_times().is_some_and(|offered| common(offered, times) == Some(times))
-            && own.channels.iter().all(|channel| pairs.iter().any(|pair| pair.has(channel)))
+
+        // A verdict for a time also judges the hours before the first message and behind the last.
+        let judged = self.offered.and_then(|asked| common(asked, self.offer.proved.unwrap_or(asked)));
+        let judged = judged.into_iter().chain(self.offered_times()).reduce(hull);
+        let mut of_feeds = own.channels.iter().filter(|channel| !channel.channel.starts_with("raw/"));
+        judged.is_some_and(|judged| common(judged, times) == Some(times))
+            && of_feeds.all(|channel| pairs.iter().any(|pair| pair.has(channel)))
             && pairs.iter().all(is_proved)
     }
 }

@@ -61,7 +61,7 @@ impl Days {
             compared = hull(compared, of_day);
             if Some(of_day.1) > first_day_ns.max(kept_from_ns) {
                 times = hull(times, uncut_times(question, &verdict));
-                compared = with_losses(compared, &verdict);
+                compared = with_losses(with_laps(compared, &verdict), &verdict);
                 earlier.push((date, of_day));
             }
         }
@@ -92,9 +92,9 @@ pub(super) fn laps(verdict: &Report) -> impl Iterator<Item = Times> {
     verdict.all_spans().filter(|span| span.is_lap()).map(|span| (span.from_ns, span.to_ns))
 }
 
-/// A lap is repaired only as a whole.
+/// A lap is repaired only as a whole, as is each other loss that names no messages.
 fn with_laps(times: Times, verdict: &Report) -> Times {
-    laps(verdict).fold(times, hull)
+    laps(verdict).chain(verdict.unnamed.iter().copied()).fold(times, hull)
 }
 
 fn with_losses(times: Times, verdict: &Report) -> Times {

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use serde::Deserialize;
 
+use crate::offline::arbitrate::doubts::Doubt;
 use crate::offline::marks::RunMarks;
 use crate::store::coverage::addresses;
 use crate::store::repair::difference::runs::{Numbers, Runs, Stretch, Times, hull};
@@ -18,6 +19,9 @@ pub(super) struct Offer {
     pub marks: Option<HashMap<String, Marks>>,
     /// By stream key: the lowest and the highest number in the run's gaps.
     pub gaps: HashMap<String, Numbers>,
+    pub doubts: Vec<Doubt>,
+    /// The time that its verdict has judged, if that is less than the asked one.
+    pub proved: Option<Times>,
     /// One query can name several runs. Version 0.6.0 and earlier ones would refuse that.
     #[cfg_attr(not(feature = "object-store"), allow(dead_code, reason = "only a server gets queries"))]
     pub takes_runs: bool,
@@ -38,6 +42,7 @@ pub(super) struct OfferedChannel {
 #[derive(Deserialize)]
 struct Coverage {
     channels: Vec<CoveredChannel>,
+    proved_ns: Option<Times>,
     #[serde(default)]
     spans: Vec<CoveredSpan>,
     marks: Option<HashMap<String, RunMarks>>,
@@ -61,6 +66,8 @@ struct CoveredSpan {
     stream: Option<String>,
     first: Option<u64>,
     last: Option<u64>,
+    #[serde(default)]
+    detail: String,
 }
 
 impl CoveredSpan {
@@ -77,9 +84,12 @@ pub(super) fn shares_group(a: &str, b: &str) -> bool {
 
 impl Offer {
     pub fn parse(coverage: &[u8]) -> serde_json::Result<Offer> {
-        let Coverage { channels, spans: of_store, marks, idle, takes_runs } = serde_json::from_slice(coverage)?;
+        let Coverage { channels, proved_ns: proved, spans: of_store, marks, idle, takes_runs } =
+            serde_json::from_slice(coverage)?;
         let marks = marks.map(|all| all.into_iter().map(|(key, marks)| (key, marks.marks())).collect());
-        let mut offer = Offer { marks, takes_runs, ..Offer::default() };
+        let doubts =
+            of_store.iter().filter_map(|span| Doubt::of_span(&span.detail, (span.from_ns, span.to_ns))).collect();
+        let mut offer = Offer { marks, doubts, proved, takes_runs, ..Offer::default() };
 
         for CoveredChannel { groups, spans } in channels {
             let gaps = spans.iter().filter(|span| matches!(&*span.cause, "lost_on_all_sides" | "not_running"));

@@ -190,6 +190,12 @@ impl<'a> Plan<'a> {
         // Heartbeats come last, because they can belong to a run that the repair adds.
         Plan { rounds: rounds(fetches).into_iter().chain(rounds(idle)).collect(), findings }
     }
+
+    /// Whether the store has each wanted message of the source.
+    pub fn adds_nothing(&self) -> bool {
+        let mut windows = self.rounds.iter().flatten().flat_map(|fetch| &fetch.windows);
+        windows.all(|window| window.missing.is_empty()) && self.findings.iter().all(|finding| !finding.fault)
+    }
 }
 
 /// One import gives each stored run to only one of its runs. So two fetches of a session share a round only across a clear restart.

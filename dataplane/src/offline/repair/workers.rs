@@ -13,6 +13,7 @@ use super::plan::Fetch;
 use super::sample::{Clock, SAMPLED_MAX};
 use super::source::{Access, Source};
 use super::writer::{self, Added, Destination};
+use crate::offline::arbitrate::doubts::Doubt;
 use crate::offline::arbitrate::error::MergeError;
 use crate::offline::finding::Finding;
 use crate::store::read::catalog::Catalog;
@@ -32,6 +33,7 @@ pub(super) struct Workers<'a> {
     pub limit: Limit,
     pub access: Access,
     pub threads: usize,
+    pub doubts: &'a [Doubt],
 }
 
 impl Workers<'_> {
@@ -41,7 +43,11 @@ impl Workers<'_> {
             return Ok(());
         }
         let bar = source.progress_bar(messages_of(&rounds));
-        let whole = Destination { is_compressed: parts::is_compressed(self.store), ..Destination::whole(self.store) };
+        let whole = Destination {
+            is_compressed: parts::is_compressed(self.store),
+            doubts: self.doubts,
+            ..Destination::whole(self.store)
+        };
 
         // A source that is read through from its beginning would be read once for each share.
         let (channels, owners) = channels_of(&rounds);

@@ -3,6 +3,8 @@
 #[cfg(feature = "object-store")]
 mod night;
 #[cfg(feature = "object-store")]
+mod salvage;
+#[cfg(feature = "object-store")]
 mod sources;
 
 use std::io::{Read, Write};

@@ -45,7 +45,7 @@ impl Source {
         for reader in &mut self.parts.readers {
             let mut query = reader.query(Select::Arrival { first: u64::MAX, last: u64::MAX });
             while let Some(QueryResult::Damage(damage)) = query.step()? {
-                self.damage.extend((damage.records != Some(0)).then_some(*damage));
+                self.damage.extend((damage.records != Some(0) && !damage.is_of_raw_frames()).then_some(*damage));
             }
         }
         Ok(())

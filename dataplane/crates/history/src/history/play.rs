@@ -321,6 +321,7 @@ impl Player<'_> {
             }
             let found = match result {
                 QueryResult::Record(found) => found,
+                QueryResult::Damage(damage) if damage.is_of_raw_frames() => continue,
                 QueryResult::Damage(damage) => {
                     self.note_damage(*damage, &by_key, &mut holes);
                     continue;

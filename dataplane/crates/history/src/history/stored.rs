@@ -238,6 +238,7 @@ impl StoredRecords {
                     break;
                 }
                 QueryResult::Damage(damage) if is_live && is_unsealed(&damage) => {}
+                QueryResult::Damage(damage) if damage.is_of_raw_frames() => {}
                 QueryResult::Damage(damage) => before.push(damage),
             }
         }
@@ -443,6 +444,7 @@ impl StoredRecords {
                         return Ok(false);
                     }
                 }
+                Some(QueryResult::Damage(damage)) if damage.is_of_raw_frames() => {}
                 Some(QueryResult::Damage(damage)) => {
                     if is_new(&damage, &self.reported) {
                         self.batch.push_back(Entry::Damage(damage));

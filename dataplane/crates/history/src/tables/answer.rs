@@ -158,6 +158,7 @@ impl TableAnswer {
         while self.records < last && self.rows_left > 0 {
             let (found, head) = match self.answer.step_with_envelope(!self.layout.header_fields.is_empty())? {
                 Some((QueryResult::Record(found), envelope)) => (found, envelope.map_or(&[][..], |it| it.head)),
+                Some((QueryResult::Damage(damage), _)) if damage.is_of_raw_frames() => continue,
                 Some((QueryResult::Damage(damage), _)) => {
                     self.damage = Some(damage);
                     break;

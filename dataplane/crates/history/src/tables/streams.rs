@@ -45,7 +45,9 @@ impl Lookup {
         while let Some(result) = answer.step()? {
             match result {
                 QueryResult::Record(found) if each(&streams, &found)?.is_break() => break,
-                QueryResult::Damage(damage) if damage.records != Some(0) => _ = first.get_or_insert(*damage),
+                QueryResult::Damage(damage) if damage.records != Some(0) && !damage.is_of_raw_frames() => {
+                    _ = first.get_or_insert(*damage)
+                }
                 _ => {}
             }
         }

@@ -8,6 +8,7 @@
 //! | `repair` | adds the messages that a store lacks, from captures or from another store |
 //! | `write` | creates and seals the segments, and carries out the writes |
 //! | `archive` | uploads sealed segments, judges an upload, and restores it |
+//! | `salvage` | replaces a damaged segment with a copy of its readable chunks |
 //! | `read` | answers queries, verifies and exports |
 //! | `prune` | deletes segments on a user's request |
 //! | `coverage` | keeps the manifest, and gives the verdict |
@@ -34,6 +35,9 @@ pub mod read;
 #[doc(hidden)]
 pub mod repair;
 pub mod retention;
+#[cfg(feature = "capture")]
+#[doc(hidden)]
+pub mod salvage;
 pub mod segments;
 #[doc(hidden)]
 pub mod streams;

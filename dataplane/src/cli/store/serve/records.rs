@@ -166,9 +166,10 @@ impl Served {
         let permit = self.permit()?;
         let mut selected = Selected::open(&self.catalog, asked, &self.schemas).map_err(refusal)?;
         let is_empty = !selected.reads_earlier_records() && selected.answer().is_at_end().map_err(refusal)?;
+        let is_table = matches!(selected, Selected::Table(..));
         let answer = selected.answer();
         answer.set_next_step(NEXT_STEP);
-        let note = match answer.known_damage().first() {
+        let note = match answer.known_damage().iter().find(|damage| !is_table || !damage.is_of_raw_frames()) {
             // With a limit, the answer can end before the damage.
             Some(damage) if !asked.partial && asked.limit.is_none() => return Err(incomplete(damage)),
             _ if asked.is_minimal => None,

@@ -90,6 +90,7 @@ impl<'a> Records<'a> {
                         state.time_ns = self.answer.time_reached().unwrap_or(state.time_ns);
                     }
                 }
+                Ok(Some((QueryResult::Damage(damage), _))) if damage.is_of_raw_frames() => {}
                 Ok(Some((QueryResult::Damage(damage), _))) => state.note_damage(damage.to_string()),
                 Ok(None) => self.has_ended = true,
                 Err(error) => {

@@ -87,7 +87,7 @@ impl Store {
         while let Some((result, envelope)) = self.answer.step_with_envelope(true).map_err(failure)? {
             let FoundRecord { stream, arrival, header, body, .. } = match result {
                 QueryResult::Record(found) => found,
-                QueryResult::Damage(damage) if is_everything => {
+                QueryResult::Damage(damage) if is_everything && !damage.is_of_raw_frames() => {
                     take(Item::Unreadable(damage.to_string()))?;
                     continue;
                 }

@@ -8,12 +8,14 @@ use crate::appliance::import_inputs::ImportInputs;
 use crate::config::Feed;
 use crate::feed::arbiter::unplaced::Unplaced;
 use crate::feed::arbiter::{STREAMS_MAX_FILES, Sink};
+use crate::offline::arbitrate::doubts::Doubt;
 use crate::offline::arbitrate::error::MergeError;
 use crate::offline::arbitrate::output::{LastPacket, Output, output_of, store_settings};
 use crate::offline::finding::Finding;
 use crate::offline::repair::edges::Checked;
 use crate::store::RecordMeta;
 use crate::store::coverage::Notes;
+use crate::store::repair::difference::runs::hull;
 use crate::store::repair::import::RunEnd;
 use crate::store::repair::import::target::{Mornings, Target};
 use crate::store::streams::groups::SideGroups;
@@ -67,6 +69,15 @@ impl Batch {
     pub fn must_end(&self) -> bool {
         let is_full = self.bytes >= self.bytes_max || self.runs >= RUNS_MAX;
         (is_full && self.output.is_waiting()) || self.free_streams.is_empty() || self.output.error.is_some()
+    }
+
+    /// `offsets` tell how far the source's clock is ahead, for each run.
+    pub fn add_doubts(&mut self, doubts: &[Doubt], offsets: impl Iterator<Item = i64>) {
+        let (least_ns, most_ns) = offsets.map(|ns| (ns, ns)).reduce(hull).unwrap_or_default();
+        for doubt in doubts {
+            let times = (doubt.times.0.saturating_sub(most_ns), doubt.times.1.saturating_sub(least_ns));
+            self.output.add_doubt(Doubt { times, ..*doubt });
+        }
     }
 
     pub fn notes(&mut self) -> &Notes {

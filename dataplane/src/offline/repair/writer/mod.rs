@@ -17,6 +17,7 @@ use self::run::RunWriter;
 use super::edges::Checked;
 use super::source::{Access, Item, Request, Source};
 use crate::appliance::import_inputs::ImportInputs;
+use crate::offline::arbitrate::doubts::Doubt;
 use crate::offline::arbitrate::error::MergeError;
 use crate::offline::finding::Finding;
 use crate::store::repair::difference::runs::{Times, count};
@@ -71,11 +72,13 @@ pub(super) struct Destination<'a> {
     /// So many share the room for temporary files.
     pub threads: usize,
     pub is_compressed: bool,
+    /// Those of the source, by its clock.
+    pub doubts: &'a [Doubt],
 }
 
 impl Destination<'_> {
     pub fn whole(store: &Path) -> Destination<'_> {
-        Destination { store, share: None, threads: 1, is_compressed: false }
+        Destination { store, share: None, threads: 1, is_compressed: false, doubts: &[] }
     }
 }
 
@@ -119,7 +122,7 @@ pub(super) fn write(
     stored.and(read)
 }
 
-/// Notes in the store that all messages which a recorder has missed in these times are there now.
+/// Notes in the store that all messages of these times are there now.
 pub(super) fn end_laps(laps: &[Times], store: &Path, added: &mut Added) -> Result<(), MergeError> {
     let mut batch = Batch::open(Destination::whole(store), 0, Mornings::OwnRun)?;
     laps.iter().for_each(|&times| batch.notes().lap_repaired(times));
@@ -224,6 +227,12 @@ impl<'a> Writer<'a> {
         let mornings = if has_morning { Mornings::Fills } else { Mornings::OwnRun };
         let mut batch = Batch::open(self.destination, self.planned_messages.saturating_mul(MESSAGE_BYTES), mornings)?;
         batch.output.has_unknown_ends = self.runs.iter().any(|run| run.checked.fetch.marks.is_none());
+
+        let clocks = self.runs.iter().flat_map(|run| {
+            let edges = run.checked.fetch.windows.iter().map(|window| window.numbers.0);
+            edges.chain([0, u64::MAX]).map(|number| run.checked.offset_ns(number))
+        });
+        batch.add_doubts(self.destination.doubts, clocks);
         self.batch = Some(batch);
         Ok(())
     }

@@ -288,7 +288,7 @@ fn ten_times_the_waiting_segments_take_ten_times_as_long() {
         (2..=count)
             .for_each(|number| fs::write(store.join(format!("{number:010}-00000000.tri")), &segment).expect("room"));
         let begun = clock::monotonic_ns();
-        assert_eq!(run(folder, 0).0["handed_segments"], count);
+        assert_eq!(run(folder, 0).0["handed_segments"], count - 1);
         (clock::monotonic_ns() - begun) as f64 / 1e9
     });
     println!("1,000 and 10,000 waiting segments: {seconds:.2?} s");

@@ -148,7 +148,11 @@ impl BookAnswer {
             }
         }
         // It can hide a whole session.
-        asked.known_damage().into_iter().for_each(|damage| book.note(damage));
+        asked
+            .known_damage()
+            .into_iter()
+            .filter(|damage| !damage.is_of_raw_frames())
+            .for_each(|damage| book.note(damage));
         match &book.left_out {
             Some(key) if book.sessions.is_empty() => {
                 let is_iex = BuiltIn::of(key) == Some(BuiltIn::Iex);

@@ -93,6 +93,7 @@ impl Conversion<'_> {
             (Arc::new(layout), Naming::new(self.lake, self.box_name, answer, self.name.is_some(), self.force)?);
         let mut notes = Notes::new(self.lake, self.box_name);
         let mut result = Converted { damage: answer.known_damage(), warnings, ..Converted::default() };
+        result.damage.retain(|damage| !damage.is_of_raw_frames());
         let (mut jobs, mut records) = (Vec::new(), 0);
         for (reader, segment) in
             answer.readers().flat_map(|reader| reader.segments().iter().map(move |segment| (reader, segment)))

@@ -21,6 +21,8 @@ pub use manifest::file_notes::FileNotes;
 pub(super) use manifest::maintenance::note_pruned;
 pub use manifest::maintenance::repair;
 pub use manifest::notes::{FileProgress, Notes};
+#[doc(hidden)]
+pub use report::{CAN_DIFFER, CHECKSUM_DAMAGE};
 pub use report::{Cause, Channel, DayRange, Report, Span, State};
 pub use time_range::ALL_TIMES;
 pub use verdict::query_warnings::{Warnings, pruned_start, verdict_command, warnings};

@@ -8,6 +8,9 @@ use crate::values::day::Day;
 
 /// The detail of a span whose records `ring record` has missed.
 pub(super) const LAP_DETAIL: &str = "the recorder missed records of its ring";
+/// The words around the number of packets in the details of a doubt. Repairs of other hosts read them.
+pub const CHECKSUM_DAMAGE: &str = "a checksum shows damage in";
+pub const CAN_DIFFER: &str = "can differ from the stored messages";
 
 /// What a store has and what it lacks.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]
@@ -30,6 +33,10 @@ pub struct Report {
     /// The earliest time with a packet or a running capture, also outside the asked time.
     #[serde(skip)]
     pub known_from_ns: i64,
+    /// The times of the losses that name no messages. A repair ends one if it takes all of that time from a complete source.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub unnamed: Vec<(i64, i64)>,
     /// False for [`State::NotProved`], and if records can be missing behind the last one.
     pub end_proved: bool,
     /// Lines for the user that do not change the verdict.

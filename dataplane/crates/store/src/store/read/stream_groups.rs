@@ -15,6 +15,7 @@ pub fn of_streams(reader: &mut Reader) -> Vec<SideGroups> {
     each_beginning(reader, |stream, _, found| groups[stream].complete(found));
     for (stream, groups) in reader.streams().iter().zip(&mut groups) {
         groups.complete(kept.get(&stream.key).copied().unwrap_or_default());
+        groups.complete(reader.lost_streams.get(&stream.key).map(|lost| lost.groups).unwrap_or_default());
     }
     groups
 }

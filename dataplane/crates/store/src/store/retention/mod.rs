@@ -20,6 +20,7 @@ use self::oldest::Oldest;
 use self::shared::{Others, Share};
 use self::waiting::{Guard, Urgency};
 use crate::store::StoreError;
+use crate::store::segments::originals::remove_beside;
 // Paths of earlier releases.
 #[doc(hidden)]
 pub use self::{RetentionRun as Sweep, RetentionTask as Sweeper};
@@ -300,8 +301,19 @@ impl RetentionTask {
     }
 }
 
-/// Deletes a segment. Returns false if another process has deleted it before.
+/// Deletes a segment and its damaged originals. Returns false if another process has deleted it before.
 pub(super) fn remove(path: &Path) -> Result<bool, StoreError> {
+    remove_beside(path);
+    let is_removed = remove_file(path)?;
+
+    // A salvage that began meanwhile can have put its copy in place.
+    if remove_beside(path) {
+        remove_file(path)?;
+    }
+    Ok(is_removed)
+}
+
+fn remove_file(path: &Path) -> Result<bool, StoreError> {
     match fs::remove_file(path) {
         Err(source) if source.kind() == std::io::ErrorKind::NotFound => Ok(false),
         removed => removed.map(|()| true).map_err(|source| StoreError::io("delete", path, source)),

@@ -3,6 +3,7 @@
 //! Begin with `file_list`, which names the files, and [`scan`], which reads the structure of one. A writer ends a segment with `seal`,
 //! or with `recover` after a crash.
 
+pub(crate) mod bad_sectors;
 pub(crate) mod codec;
 #[doc(hidden)]
 pub mod copies;
@@ -15,6 +16,7 @@ pub(super) mod known_runs;
 pub(super) mod lock;
 #[doc(hidden)]
 pub mod missing;
+pub(crate) mod originals;
 pub(crate) mod owner;
 pub(crate) mod prefetch;
 pub(crate) mod recover;

@@ -41,6 +41,14 @@ pub fn recover(path: &Path) -> Result<(PathBuf, u64, Vec<Damage>), StoreError> {
         StoreError::io("rename", path, io::Error::new(io::ErrorKind::InvalidInput, "its name is not UTF-8"))
     })?;
     let sealed = PathBuf::from(text.strip_suffix(".partial").unwrap_or(text));
+    if sealed != path && sealed.exists() {
+        return Err(StoreError::Unsupported(format!(
+            "{text} is an earlier state of a sealed segment, as rsync without --delete leaves it: \
+             delete the .partial file if `sluice store verify {}` passes",
+            sealed.display()
+        )));
+    }
+
     let torn = scanned.damage.iter().map(|damage| damage.offset + damage.bytes).max().unwrap_or(0);
     // The footer must not overwrite a damaged block: a user may still want its bytes.
     let end = scanned.end.max(pad(torn as usize) as u64);

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use crate::store::error::{STREAMS_SHOWN, StoreError};
 use crate::store::is_header;
+use crate::store::segments::bad_sectors::{Read, describe, read_around};
 use crate::store::segments::prefetch::{Prefetch, ReadAhead};
 use crate::store::segments::written::{end_of_data, is_written_to_end, is_zero};
 use crate::sys::file::{next_data, read_at, read_soon, set_read_ahead};
@@ -124,12 +125,16 @@ pub fn read_footer(file: &File, path: &Path, info: &SegmentInfo) -> Result<Optio
 }
 
 /// The footer at the end of a file, and its offset.
-fn find_footer(file: &File, path: &Path, info: &SegmentInfo) -> Result<Option<(SegmentIndex, u64)>, StoreError> {
+pub(crate) fn find_footer(
+    file: &File,
+    path: &Path,
+    info: &SegmentInfo,
+) -> Result<Option<(SegmentIndex, u64)>, StoreError> {
     let io = |source| StoreError::io("read", path, source);
     let bytes = file.metadata().map_err(io)?.len();
     let Some(at) = bytes.checked_sub(TRAILER_BYTES as u64) else { return Ok(None) };
     let mut tail = [0; TRAILER_BYTES];
-    let have = read_at(file, &mut tail, at).map_err(io)?;
+    let have = read_around(file, &mut tail, at).map_err(io)?.bytes;
     let trailer = match Trailer::parse(&tail[..have]) {
         Ok(trailer) if trailer.uuid == info.uuid => trailer,
         _ => return Ok(None),
@@ -139,7 +144,7 @@ fn find_footer(file: &File, path: &Path, info: &SegmentInfo) -> Result<Option<(S
         return Ok(None);
     }
     let mut footer = vec![0; length as usize];
-    let have = read_at(file, &mut footer, trailer.footer_offset).map_err(io)?;
+    let have = read_around(file, &mut footer, trailer.footer_offset).map_err(io)?.bytes;
     match SegmentIndex::parse_footer(&footer[..have]) {
         Ok((header, index)) if header.uuid == info.uuid && stands_before(&index, trailer.footer_offset) => {
             Ok(Some((index, trailer.footer_offset)))
@@ -239,6 +244,7 @@ impl Scan {
             records: Vec::new(),
             data_end,
             next_head: None,
+            last_read: Read::default(),
         };
         let mut at = self.resume;
         loop {
@@ -323,7 +329,7 @@ pub fn block_damage(path: &Path, offset: u64, header: &BlockHeader, index: &Bloc
         file: path.into(),
         offset,
         bytes: header.padded_bytes() as u64,
-        what: error.to_string(),
+        what: describe(error),
         records: Some(records.into()),
         lost,
     }
@@ -359,12 +365,15 @@ struct Walk<'a> {
     data_end: u64,
     /// The header after the last block. It was read together with the block's index, because a disk needs the same time for both.
     next_head: Option<(u64, [u8; HEADER_BYTES])>,
+    last_read: Read,
 }
 
 impl Walk<'_> {
     fn read(&mut self, at: u64, bytes: usize) -> Result<usize, StoreError> {
         self.bytes.resize(bytes, 0);
-        read_at(self.file, &mut self.bytes, at).map_err(|source| StoreError::io("read", self.path, source))
+        let read = read_around(self.file, &mut self.bytes, at);
+        self.last_read = read.map_err(|source| StoreError::io("read", self.path, source))?;
+        Ok(self.last_read.bytes)
     }
 
     /// Reads the block at `at`. If there is none, a hole begins there, unless one is already open.
@@ -416,11 +425,11 @@ impl Walk<'_> {
         }
 
         self.records.resize(header.records_bytes as usize, 0);
-        let read = read_at(self.file, &mut self.records, at + HEADER_BYTES as u64);
-        let have = read.map_err(|source| StoreError::io("read", self.path, source))?;
-        Ok(match check(&header, &index, &self.records[..have]) {
+        let read = read_around(self.file, &mut self.records, at + HEADER_BYTES as u64);
+        let read = read.map_err(|source| StoreError::io("read", self.path, source))?;
+        Ok(match check(&header, &index, &self.records[..read.bytes]) {
             ControlFlow::Continue(Ok(())) => Step::Block(header, index),
-            ControlFlow::Continue(Err(error)) => Step::Torn(header, index, error),
+            ControlFlow::Continue(Err(error)) => Step::Torn(header, index, read.cause_of(error)),
             ControlFlow::Break(()) => Step::Stop,
         })
     }
@@ -452,7 +461,7 @@ impl Walk<'_> {
     }
 
     fn nothing(&mut self, at: u64, reason: BlockError, dirty: bool) -> Step {
-        let hole = self.hole.get_or_insert(Hole { begin: at, dirty_end: at, reason });
+        let hole = self.hole.get_or_insert(Hole { begin: at, dirty_end: at, reason: self.last_read.cause_of(reason) });
         if dirty {
             hole.dirty_end = at + SECTOR_BYTES as u64;
         }
@@ -528,9 +537,9 @@ impl Walk<'_> {
             }
         }
         let what = if hole.dirty_end > hole.begin {
-            format!("missing data before a readable block ({})", hole.reason)
+            format!("missing data before a readable block ({})", describe(hole.reason))
         } else {
-            "missing data before a readable block (never written)".to_string()
+            "missing data before a readable block (never written, or zeroed)".to_string()
         };
         scan.damage.push(Damage {
             file: self.path.into(),
@@ -558,7 +567,7 @@ impl Walk<'_> {
             file: self.path.into(),
             offset: hole.begin,
             bytes: hole.dirty_end - hole.begin,
-            what: format!("incomplete last record ({})", hole.reason),
+            what: format!("incomplete last record ({})", describe(hole.reason)),
             records: None,
             lost: lost.collect(),
         });
@@ -619,19 +628,19 @@ pub fn read_block(
     uuid: &[u8; 16],
 ) -> io::Result<Result<(BlockHeader, BlockIndex), BlockError>> {
     let mut head = [0; HEADER_BYTES];
-    let have = read_at(file, &mut head, entry.offset)?;
-    let header = match BlockHeader::parse(&head[..have]) {
+    let read = read_around(file, &mut head, entry.offset)?;
+    let header = match BlockHeader::parse(&head[..read.bytes]) {
         Ok(header) => header,
-        Err(error) => return Ok(Err(error)),
+        Err(error) => return Ok(Err(read.cause_of(error))),
     };
     if header.uuid != *uuid || BlockEntry::of(&header, entry.offset) != *entry {
         return Ok(Err(BlockError::Index("block and footer do not match")));
     }
     let mut index = vec![0; header.index_bytes as usize];
     let at = entry.offset + (HEADER_BYTES + header.records_bytes as usize) as u64;
-    let have = read_at(file, &mut index, at)?;
-    if let Err(error) = BlockHeader::check(&head, &index[..have]) {
-        return Ok(Err(error));
+    let read = read_around(file, &mut index, at)?;
+    if let Err(error) = BlockHeader::check(&head, &index[..read.bytes]) {
+        return Ok(Err(read.cause_of(error)));
     }
-    Ok(BlockIndex::parse(&header, &index[..have]).map(|index| (header, index)))
+    Ok(BlockIndex::parse(&header, &index[..read.bytes]).map(|index| (header, index)))
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use crate::store::StoreError;
 use crate::store::segments::file_list::SegmentFile;
+use crate::store::segments::originals::originals;
 use crate::store::segments::scan::{Damage, Scan, ScanMode, read_footer, read_info, scan};
 use crate::store::segments::summary::SegmentSummary;
 use crate::sys::clock;
@@ -17,6 +18,7 @@ use crate::wire::tri::{BlockError, BlockHeader, BlockKind, HEADER_BYTES, RangeCl
 /// A reader waits about half a second for descriptors or memory.
 const SHORTAGE_TRIES: u32 = 50;
 const SHORTAGE_PAUSE: Duration = Duration::from_millis(10);
+const REPLACED: BlockError = BlockError::Index("the file was replaced by another segment");
 
 /// A segment of an open store.
 #[derive(Debug)]
@@ -36,14 +38,16 @@ pub struct Segment {
 }
 
 impl Segment {
-    pub(crate) fn new(path: &Path, info: SegmentInfo, summary: SegmentSummary, sealed: bool) -> Segment {
-        let index = LazyIndex { path: path.into(), uuid: info.uuid, loaded: OnceLock::new() };
+    /// `sealed_bytes` is the size of a sealed file.
+    pub(crate) fn new(path: &Path, info: SegmentInfo, summary: SegmentSummary, sealed_bytes: Option<u64>) -> Segment {
+        let sealed = sealed_bytes.is_some();
+        let index = LazyIndex { path: path.into(), uuid: info.uuid, sealed_bytes, loaded: OnceLock::new() };
         Segment { path: path.into(), info, summary, index, sealed, scan: None, to_stream: Vec::new() }
     }
 
     /// The same segment for another reader. It has an index only if no footer has that.
     pub(crate) fn copy(&self) -> Segment {
-        let mut copy = Segment::new(&self.path, self.info, self.summary.clone(), self.sealed);
+        let mut copy = Segment::new(&self.path, self.info, self.summary.clone(), self.index.sealed_bytes);
         if self.scan.is_some() {
             copy.index.set(SegmentIndex::clone(&self.index));
         }
@@ -71,7 +75,7 @@ impl Segment {
 
     /// Opens its file. The writer may have given it the final name meanwhile.
     pub(crate) fn open(&self) -> Result<File, StoreError> {
-        match open(&self.path) {
+        match self.index.open_file() {
             Err(error) if error.is_not_found() && !self.sealed => open(&self.path.with_extension("")),
             opened => opened,
         }
@@ -89,6 +93,7 @@ impl Segment {
 pub struct LazyIndex {
     path: PathBuf,
     uuid: [u8; 16],
+    pub(crate) sealed_bytes: Option<u64>,
     loaded: OnceLock<LoadedIndex>,
 }
 
@@ -121,10 +126,10 @@ impl LazyIndex {
             return Ok(loaded);
         }
         let path = &self.path;
-        let file = open(path)?;
+        let file = self.open_file()?;
         let info = read_info(&file, path)?;
         if info.uuid != self.uuid {
-            return Err(StoreError::format(path, 0, BlockError::Index("the file was replaced by another segment")));
+            return Err(StoreError::format(path, 0, REPLACED));
         }
         let loaded = match read_footer(&file, path, &info)? {
             Some(index) => LoadedIndex::new(index, None),
@@ -135,6 +140,24 @@ impl LazyIndex {
             }
         };
         Ok(self.loaded.get_or_init(|| loaded))
+    }
+
+    /// After a salvage, a reader keeps to the original until its next refresh. It does not know yet what the copy lacks.
+    fn open_file(&self) -> Result<File, StoreError> {
+        let is_listed = |file: &File| file.metadata().is_ok_and(|metadata| Some(metadata.len()) == self.sealed_bytes);
+        let file = open(&self.path)?;
+        if self.sealed_bytes.is_none() || is_listed(&file) {
+            return Ok(file);
+        }
+
+        if let Some(original) = originals(&self.path).filter_map(|path| open(&path).ok()).find(is_listed) {
+            return Ok(original);
+        }
+        // A cut file has no footer, so the reader notices its loss.
+        match read_footer(&file, &self.path, &read_info(&file, &self.path)?)? {
+            Some(_) => Err(StoreError::format(&self.path, 0, REPLACED)),
+            None => Ok(file),
+        }
     }
 
     pub(crate) fn is_loaded(&self) -> bool {

@@ -19,13 +19,17 @@ pub(in crate::store) const FILE_BYTES_MAX: u64 = 512 << 16;
 /// The channels in the store's file, oldest first. The records replace a line that cannot be read.
 ///
 /// # Errors
-/// The file exists, and cannot be read.
+/// The file exists, and cannot be read for another reason than a bad sector.
 pub fn recorded(store: &Path) -> Result<Vec<KnownChannel>, StoreError> {
     let path = store.join(FILE_NAME);
     let bytes = match file::read_small(&path, FILE_BYTES_MAX) {
         Err(SmallFileError::Read(error))
             if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) =>
         {
+            Vec::new()
+        }
+        Err(SmallFileError::Read(error)) if error.raw_os_error() == Some(libc::EIO) => {
+            crate::log::warn!("cannot read {}: {error}; the channels are taken from the segments", path.display());
             Vec::new()
         }
         read => read.map_err(|source| StoreError::io("read", &path, io::Error::other(source)))?,

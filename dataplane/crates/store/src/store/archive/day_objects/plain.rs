@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use super::update::entry_of_copy;
 use crate::store::StoreError;
 use crate::store::coverage::manifest::file::{self, Manifest, ManifestState, SegmentEnd};
 use crate::store::coverage::manifest::spans::{self, Spans, Subject};
@@ -33,6 +34,11 @@ pub(crate) fn plain_copy(directory: &Path, is_delivered: &dyn Fn(&str) -> bool) 
         false => has_all || subject.edge.number <= newest.number,
     };
     spans.copy(&mut bytes, is_copied).map_err(io)?;
+    for subject in
+        spans.heads.all.iter().map(|head| &head.subject).filter(|subject| subject.is_segment() && is_copied(subject))
+    {
+        bytes.extend(entry_of_copy(directory, subject).into_iter().flat_map(|copy| copy.subject.entry(&copy.facts)));
+    }
     let durable_next = newest.arrival_next;
     let mut copy =
         Manifest { is_open: false, newest, pruned: SegmentEnd::default(), durable_next, archive: None, ..*own };

@@ -14,12 +14,13 @@ const HOUR_NS: i64 = DAY_NS / 24;
 const DATES_MAX: i64 = 400;
 
 /// The topic of a fact without a date of its own.
-#[derive(PartialEq, Eq, Hash)]
+#[derive(Clone, PartialEq, Eq, Hash)]
 enum Topic {
     Rules(String),
     Groups(String),
     ChannelConfig(String, i64),
     Hours(u64),
+    RawFrames(String, bool),
 }
 
 fn topic_of(fact: &Fact<'_>) -> Option<Topic> {
@@ -28,6 +29,7 @@ fn topic_of(fact: &Fact<'_>) -> Option<Topic> {
         (line, Evidence::Groups) => Some(Topic::Groups(line.rsplit_once('\t')?.0.into())),
         (groups, Evidence::ChannelConfig(_, from_ns)) => Some(Topic::ChannelConfig(groups.into(), from_ns)),
         (_, Evidence::Hours(id)) => Some(Topic::Hours(id)),
+        (feed, Evidence::RawFrames { has_messages, .. }) => Some(Topic::RawFrames(feed.into(), has_messages)),
         _ => None,
     }
 }
@@ -55,15 +57,16 @@ impl Sorting {
         self.undated.extend(facts.iter().filter_map(|fact| Some((topic_of(fact)?, fact.owned()))));
     }
 
-    /// Takes the entry of a segment, or one with losses.
-    pub(super) fn add_entry(&mut self, entry: &Entry) {
+    /// Takes the entry of a segment, or one with losses. That of its salvaged `copy` goes to the same dates.
+    pub(super) fn add_entry(&mut self, entry: &Entry, copy: Option<&Entry>) {
         let dates = entry.facts.iter().flat_map(|fact| match fact.kind {
             // A repair can put records of an old date beside those of today.
             Kind::Records => vec![date_of(fact.times.0), date_of(fact.times.1)],
             _ => limited_dates(fact.times),
         });
         for date in BTreeSet::from_iter(dates) {
-            self.days.entry(date).or_default().add(entry.clone());
+            let day = self.days.entry(date).or_default();
+            [entry].into_iter().chain(copy).for_each(|entry| _ = day.add(entry.clone()));
         }
     }
 
@@ -103,8 +106,10 @@ impl Sorting {
     }
 
     pub(super) fn finish(mut self) -> BTreeMap<i64, DayObject> {
+        let raw_feeds =
+            Vec::from_iter(self.undated.keys().filter(|topic| matches!(topic, Topic::RawFrames(..))).cloned());
         for day in self.days.values_mut() {
-            let mut topics = Vec::new();
+            let mut topics = raw_feeds.clone();
             let mut streams = BTreeSet::new();
             for fact in day.facts() {
                 match fact.kind {

@@ -14,9 +14,10 @@ use crate::store::coverage::manifest::evidence::Evidence;
 use crate::store::coverage::manifest::fact::{Fact, Kind};
 use crate::store::coverage::manifest::file::{self, Manifest, ManifestState, SegmentEnd};
 use crate::store::coverage::manifest::segment_facts;
-use crate::store::coverage::manifest::spans::{self, Entry, Spans};
+use crate::store::coverage::manifest::spans::{self, Entry, Spans, Subject};
 use crate::store::retention::delivered::name;
 use crate::store::segments::file_list::{SEALED_SUFFIX, has_writer_name, number_in, segment_paths};
+use crate::store::segments::originals::is_salvaged;
 use crate::store::streams::groups;
 
 /// The entries of so many uploaded segments are compared again. A crash can leave a segment that is sealed after newer ones.
@@ -54,6 +55,8 @@ pub(crate) struct Updater {
 struct Entries {
     /// By segment number.
     segments: BTreeMap<u64, Entry>,
+    /// Those of the salvaged copies that have just been sent.
+    copies: BTreeMap<u64, Entry>,
     of_writers: Vec<Entry>,
     /// The newest segment before the first one that waits.
     newest: SegmentEnd,
@@ -178,6 +181,16 @@ impl Updater {
     }
 }
 
+/// The facts of a segment that was salvaged after its seal. The verdict of an archive reads no segment, so it needs them.
+pub(super) fn entry_of_copy(directory: &Path, original: &Subject) -> Option<Entry> {
+    let path = Some(directory.join(original.edge.file_name())).filter(|path| is_salvaged(path))?;
+    let content = segment_facts::read(&File::open(&path).ok()?, &path, true, false).ok()?;
+
+    let subject = Subject { file_bytes: content.subject.file_bytes, ..*original };
+    (content.damage.is_none() && subject.file_bytes != original.file_bytes)
+        .then_some(Entry { subject, facts: content.facts })
+}
+
 /// Such a loss waits for the segments before it. Otherwise their messages would count as lost too.
 fn is_loss_of_stream(fact: &Fact<'_>) -> bool {
     fact.is_loss() && !fact.key.is_empty()
@@ -208,7 +221,13 @@ impl Entries {
     fn read(directory: &Path, own: &Manifest, from: u64, newest: SegmentEnd) -> Result<Entries, String> {
         let spans = Spans::of(directory, own);
         let spans = spans.map_err(|error| format!("{}: {error}", directory.join(spans::NAME).display()))?;
-        let mut entries = Entries { segments: BTreeMap::new(), of_writers: Vec::new(), newest, oldest: None };
+        let mut entries = Entries {
+            segments: BTreeMap::new(),
+            copies: BTreeMap::new(),
+            of_writers: Vec::new(),
+            newest,
+            oldest: None,
+        };
         let mut bytes = Vec::new();
         for head in spans.heads.all.iter().filter(|head| !head.subject.is_segment() || head.subject.edge.number >= from)
         {
@@ -239,6 +258,9 @@ impl Entries {
             if !is_delivered(name(&path)) {
                 self.segments.split_off(&number);
                 break;
+            }
+            if let Some(copy) = self.segments.get(&number).and_then(|entry| entry_of_copy(directory, &entry.subject)) {
+                self.copies.insert(number, copy);
             }
             let read = || segment_facts::read(&File::open(&path).ok()?, &path, true, false).ok();
             if !self.segments.contains_key(&number)
@@ -276,13 +298,14 @@ impl Entries {
 
     /// Gives the facts from a segment number on. The losses of streams end with the number `reached`.
     fn sort_into(&self, sorting: &mut Sorting, from: u64, reached: u64) {
-        self.segments.range(from..).for_each(|(_, entry)| sorting.add_entry(entry));
+        self.segments.range(from..).for_each(|(number, entry)| sorting.add_entry(entry, self.copies.get(number)));
         self.of_writers.iter().for_each(|entry| sorting.learn(&entry.facts));
         for Entry { subject, facts } in self.of_writers.iter().filter(|entry| entry.subject.edge.number >= from) {
             facts.iter().filter(|fact| !fact.is_loss()).for_each(|fact| sorting.add_note(fact));
             let is_due =
                 |fact: &&Fact<'_>| fact.is_loss() && (subject.edge.number <= reached || !is_loss_of_stream(fact));
-            sorting.add_entry(&Entry { subject: *subject, facts: facts.iter().filter(is_due).cloned().collect() });
+            sorting
+                .add_entry(&Entry { subject: *subject, facts: facts.iter().filter(is_due).cloned().collect() }, None);
         }
     }
 }

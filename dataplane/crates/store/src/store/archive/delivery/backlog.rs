@@ -35,6 +35,8 @@ pub(super) enum Next {
 pub(super) enum Outcome {
     Delivered,
     Failed(String),
+    /// Only this segment has failed. It is tried again after the next scan, and the later ones go first.
+    SetAside(String),
     /// The destination has only what could be read. That is a loss, but the later segments must not wait for it.
     Damaged,
     /// The segment was deleted.
@@ -74,6 +76,12 @@ struct Waiting {
     bytes: u64,
 }
 
+#[derive(Debug)]
+struct SetAside {
+    error: String,
+    is_due: bool,
+}
+
 /// One destination.
 #[derive(Debug)]
 struct DestinationQueue {
@@ -83,6 +91,8 @@ struct DestinationQueue {
     patience: Arc<Patience>,
     todo: BTreeSet<String>,
     todo_bytes: u64,
+    /// Those of them that later ones pass, by name.
+    set_aside: BTreeMap<String, SetAside>,
     /// The start of the present try, and [`State::added`] at that time.
     running: Option<(i64, u64)>,
     error: Option<String>,
@@ -99,7 +109,15 @@ struct DestinationQueue {
 
 impl DestinationQueue {
     fn error(&self) -> Option<&String> {
-        self.error.as_ref().filter(|_| !self.todo.is_empty() && !self.patience.has_progress.load(Relaxed))
+        let of_destination =
+            self.error.as_ref().filter(|_| !self.todo.is_empty() && !self.patience.has_progress.load(Relaxed));
+        of_destination.or(self.set_aside.values().next().map(|segment| &segment.error))
+    }
+
+    fn next_segment(&self) -> Option<String> {
+        let is_due = |name: &&String| self.set_aside[*name].is_due;
+        let ordinary = self.todo.iter().find(|name| !self.set_aside.contains_key(*name));
+        ordinary.or_else(|| self.set_aside.keys().find(is_due)).cloned()
     }
 
     /// Sets the end of the present try.
@@ -158,6 +176,7 @@ impl State {
     /// Takes a segment from one destination's list. False if it was not there.
     fn take(&mut self, index: usize, name: &str) -> bool {
         let queue = &mut self.queues[index];
+        queue.set_aside.remove(name);
         let was_there = queue.todo.remove(name);
         if was_there {
             queue.todo_bytes -= self.waiting[name].bytes;
@@ -196,6 +215,7 @@ impl Backlog {
             patience: Arc::default(),
             todo: BTreeSet::new(),
             todo_bytes: 0,
+            set_aside: BTreeMap::new(),
             running: None,
             error: None,
             facts_error: None,
@@ -265,16 +285,17 @@ impl Backlog {
             let is_over = stop.is_some_and(|stop| now >= stop.until_ns || queue.failures >= stop.tries);
             if now >= queue.scan_at && !is_over {
                 queue.scan_at = now + SCAN_NS;
+                queue.set_aside.values_mut().for_each(|segment| segment.is_due = true);
                 return Next::Scan;
             }
-            let until = match queue.todo.first() {
+            let until = match queue.next_segment() {
                 first if is_over || (first.is_none() && stop.is_some()) => {
                     return Next::End { waiting: queue.todo.len() };
                 }
                 Some(first) if now >= queue.retry.at_ns => {
                     queue.running = Some((now, added));
                     queue.limit(stop, now);
-                    return Next::Segment(first.clone());
+                    return Next::Segment(first);
                 }
                 Some(_) => queue.retry.at_ns.min(queue.scan_at),
                 None => queue.scan_at,
@@ -296,6 +317,7 @@ impl Backlog {
                 Outcome::Delivered => self.delivered(state, index, name, true),
                 Outcome::Damaged => self.delivered(state, index, name, false),
                 Outcome::Failed(error) => self.failed(state, index, name, error),
+                Outcome::SetAside(error) => self.set_aside(queue, name, error),
                 Outcome::Gone => self.forget(state, name, self.settings.is_watched),
             }
         });
@@ -343,6 +365,25 @@ impl Backlog {
         queue.retry.failed(clock::monotonic_ns());
         if state.stop.is_some() {
             queue.failures = if queue.patience.is_over() { u32::MAX } else { queue.failures + 1 };
+        }
+    }
+
+    fn set_aside(&self, queue: &mut DestinationQueue, name: &str, error: String) {
+        if queue.set_aside.get(name).is_none_or(|known| known.error != error) {
+            let (store, destination) = (self.store.as_str(), queue.label.kind.as_str());
+            crate::log::error!(
+                store,
+                destination,
+                segment = name,
+                "not delivered, and later segments go first: {error}"
+            );
+        }
+        queue.failed += 1;
+        self.counts.failed.fetch_add(1, Relaxed);
+
+        // Retention can have deleted it during the try.
+        if queue.todo.contains(name) {
+            queue.set_aside.insert(name.into(), SetAside { error, is_due: false });
         }
     }
 

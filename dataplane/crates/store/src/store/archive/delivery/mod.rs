@@ -64,11 +64,18 @@ pub struct Patience {
     has_progress: AtomicBool,
     /// This try has delivered all that it can, but the segment is damaged.
     met_damage: AtomicBool,
+    /// This try has failed because of the segment, and not of the destination.
+    is_segment_at_fault: AtomicBool,
 }
 
 impl Default for Patience {
     fn default() -> Patience {
-        Patience { until_ns: AtomicI64::new(i64::MAX), has_progress: false.into(), met_damage: false.into() }
+        Patience {
+            until_ns: AtomicI64::new(i64::MAX),
+            has_progress: false.into(),
+            met_damage: false.into(),
+            is_segment_at_fault: false.into(),
+        }
     }
 }
 
@@ -87,6 +94,20 @@ impl Patience {
     #[doc(hidden)]
     pub fn progress(&self) {
         self.has_progress.store(true, Ordering::Relaxed);
+    }
+
+    /// Reports that the destination gets only the readable part of the segment.
+    #[cfg(feature = "cli")]
+    #[doc(hidden)]
+    pub fn note_damage(&self) {
+        self.met_damage.store(true, Ordering::Relaxed);
+    }
+
+    /// Lets the later segments pass this one, if the try fails.
+    #[cfg(feature = "cli")]
+    #[doc(hidden)]
+    pub fn blame_segment(&self) {
+        self.is_segment_at_fault.store(true, Ordering::Relaxed);
     }
 }
 
@@ -325,8 +346,11 @@ impl DeliveryThread {
             return Outcome::Gone;
         }
         let patience = self.backlog.patience(self.index);
-        if let Err(error) = self.send(Some(name)) {
-            return Outcome::Failed(error);
+        patience.is_segment_at_fault.store(false, Ordering::Relaxed);
+        match self.send(Some(name)) {
+            Err(error) if patience.is_segment_at_fault.load(Ordering::Relaxed) => return Outcome::SetAside(error),
+            Err(error) => return Outcome::Failed(error),
+            Ok(()) => {}
         }
         self.journal().note(self.index, name);
         let (store, destination) = (self.backlog.store.as_str(), self.label.kind.as_str());

@@ -137,7 +137,8 @@ fn describe(spans: &Spans, is_asked: &dyn Fn((i64, i64)) -> bool) -> BTreeMap<Na
             is_wanted: facts.iter().any(|fact| is_asked(fact.times)),
             fills: facts.iter().filter(|fact| fact.kind == Kind::Filled).map(Fact::owned).collect(),
         };
-        described.insert(head.subject.edge.name(), segment);
+        // A second entry is that of a salvaged copy, which has only a part of the time.
+        described.entry(head.subject.edge.name()).or_insert(segment);
     }
     // A fill can have a later capture time than its gap.
     let is_needed = |fill: &Fact<'_>| sequences.get(&*fill.key).is_some_and(|&asked| meet(asked, fill.numbers));

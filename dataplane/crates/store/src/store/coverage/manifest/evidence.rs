@@ -35,8 +35,13 @@ pub(crate) enum Evidence {
     Groups,
     /// In an upload: the object of this date was missing or damaged. No key.
     Forgotten(i64),
-    /// A repair has added all that a recorder missed between two times. No key.
+    /// A repair has added all messages between two times. That ends a recorder's lap, and other losses that name no numbers. No key.
     LapRepaired((i64, i64)),
+    /// The key is a feed whose capture stores raw frames.
+    RawFrames {
+        has_messages: bool,
+        from_ns: i64,
+    },
 }
 
 impl Evidence {
@@ -58,6 +63,7 @@ impl Evidence {
             Evidence::Forgotten(date) => (9, (0, 0), times_of(date)),
             Evidence::GapEdge(point) => (10, (point.next, 0), (point.at_ns, point.at_ns)),
             Evidence::LapRepaired(times) => (11, (0, 0), times),
+            Evidence::RawFrames { has_messages, from_ns } => (12, (has_messages.into(), 0), (from_ns, from_ns)),
         };
         Fact { reason, ..Fact::new(Kind::Filled, &format!("\t{key}"), numbers, times) }
     }
@@ -85,6 +91,7 @@ impl Evidence {
             9 => Evidence::Forgotten(date_of(fact.times.0)),
             10 => Evidence::GapEdge(point),
             11 => Evidence::LapRepaired(fact.times),
+            12 => Evidence::RawFrames { has_messages: first == 1, from_ns: fact.times.0 },
             _ => return None,
         };
         Some((key, evidence))

@@ -75,12 +75,6 @@ impl<'a> Fact<'a> {
         matches!(self.kind, Kind::Lost | Kind::Vanished)
     }
 
-    /// Whether it is a recorder's note of a lap, and lies within these times.
-    pub(crate) fn is_lap_within(&self, (from_ns, to_ns): (i64, i64)) -> bool {
-        let is_lap = self.kind == Kind::Lost && self.reason == LAPPED && self.key.is_empty();
-        is_lap && from_ns <= self.times.0 && self.times.1 <= to_ns
-    }
-
     /// Whether a later state of it can have a later end.
     pub(crate) fn can_grow(&self) -> bool {
         matches!(self.kind, Kind::Watched | Kind::Silent)

@@ -41,6 +41,7 @@ pub(super) struct PendingNotes {
     configs: BTreeMap<String, ChannelConfig>,
     /// As JSON, by their ids.
     hours: BTreeMap<u64, String>,
+    raw_feeds: Vec<Fact<'static>>,
     pub(crate) marks: OpenMarks,
     pub(crate) closed: Vec<Fact<'static>>,
     pub(crate) sealed: Vec<(PathBuf, Option<SegmentEnd>)>,
@@ -56,7 +57,8 @@ impl PendingNotes {
         let configs = self.channels.iter().filter_map(|(groups, period)| {
             Some(Evidence::ChannelConfig(*self.configs.get(groups)?, period.begin_ns()).fact(groups))
         });
-        configs.chain(self.hours.iter().map(|(&id, text)| Evidence::Hours(id).fact(text))).chain(self.marks.open())
+        let hours = self.hours.iter().map(|(&id, text)| Evidence::Hours(id).fact(text));
+        configs.chain(hours).chain(self.raw_feeds.iter().cloned()).chain(self.marks.open())
     }
 }
 
@@ -113,6 +115,12 @@ impl Notes {
         pending.configs.insert(groups.into(), ChannelConfig { hours_id, timeout_ns, is_quiet });
     }
 
+    /// Tells that a live feed stores its raw frames, with or without its messages.
+    #[doc(hidden)]
+    pub fn stores_raw_frames(&self, feed: &str, has_messages: bool) {
+        lock(&self.pending).raw_feeds.push(Evidence::RawFrames { has_messages, from_ns: clock::utc_ns() }.fact(feed));
+    }
+
     /// Adds marks of a stream. Without a call, the stream counts as one of a release that has kept no marks.
     pub fn mark(&self, stream_key: &str, mut marks: Marks) {
         let mut pending = lock(&self.pending);
@@ -145,7 +153,7 @@ impl Notes {
         lock(&self.pending).closed.push(Fact { reason: LAPPED, ..Fact::new(Kind::Lost, "", (0, 0), times) });
     }
 
-    /// Ends the notes of [`Notes::lapped`] that lie within these times, both included.
+    /// Ends the notes of [`Notes::lapped`] that lie within these times, both included, or one of a report's `unnamed` losses.
     ///
     /// Flush the repaired records first: the manifest's thread can write this fact at any moment.
     #[doc(hidden)]

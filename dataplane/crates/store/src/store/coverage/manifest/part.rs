@@ -228,6 +228,10 @@ impl Part {
         for head in spans.iter().flat_map(|spans| &spans.heads.all) {
             entries.entry(head.subject.edge.name()).or_default().push(head);
         }
+        // An archive can describe a salvaged copy and its original. The original's facts must come first, to name the loss.
+        for (name, heads) in entries.iter_mut().filter(|(_, heads)| heads.len() > 1) {
+            heads.sort_by_key(|head| self.files.get(name).is_some_and(|file| file.bytes == head.subject.file_bytes));
+        }
         // A writer can have added entries since the directory was read.
         let newest = self.files.keys().next_back().copied().max(self.found.whole().map(|known| known.newest.name()));
         let names: BTreeSet<&Name> = entries.keys().chain(self.files.keys()).collect();

@@ -90,7 +90,7 @@ pub(crate) fn read(file: &File, path: &Path, is_sealed: bool, is_growing: bool) 
 }
 
 /// Whether a stream has the packets that differed from their copies.
-fn has_differing(key: &str) -> bool {
+pub(crate) fn has_differing(key: &str) -> bool {
     crate::store::is_unplaced(key) && key.ends_with("/differs")
 }
 

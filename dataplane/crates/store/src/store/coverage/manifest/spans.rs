@@ -216,7 +216,7 @@ impl Spans {
             }
         }
         let mut seen = HashSet::new();
-        all.heads.all.retain(|head| seen.insert((head.subject.edge.number, head.subject.edge.tag, head.checksum)));
+        all.heads.all.retain(|head| seen.insert((head.subject.edge.name(), head.subject.file_bytes, head.checksum)));
         Ok(all)
     }
 

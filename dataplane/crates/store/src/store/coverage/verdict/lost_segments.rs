@@ -1,15 +1,23 @@
-//! Tells a start or an import how far the streams had come in segments that are deleted or damaged now.
+//! Tells a start, an import or a reader how far the streams had come in segments that are deleted or damaged now.
 
-use std::collections::{BTreeSet, HashMap};
-use std::path::Path;
+use std::collections::BTreeMap;
+#[cfg(feature = "capture")]
+use std::{collections::BTreeSet, path::Path};
 
 use crate::store::StoreError;
 use crate::store::coverage::manifest::fact::{Fact, Kind};
-use crate::store::coverage::manifest::part::{Part, Source, info_of};
-use crate::store::coverage::manifest::spans::{Spans, Subject};
+use crate::store::coverage::manifest::part::{Part, Source};
+#[cfg(feature = "capture")]
+use crate::store::coverage::manifest::{
+    part::info_of,
+    spans::{Spans, Subject},
+};
+use crate::store::coverage::ranges::around;
+use crate::store::streams::groups::SideGroups;
 
 /// Gives the key, the last sequence and the last time of each range that absent segments had, the oldest first.
 /// It reads the newest `segments_max` of them. `present` has the arrival index behind each readable segment.
+#[cfg(feature = "capture")]
 pub(crate) fn each_absent(
     part: &Path,
     present: &BTreeSet<u64>,
@@ -34,21 +42,59 @@ pub(crate) fn each_absent(
     }
 }
 
-/// Adds the lowest number that each stream had in a damaged or missing segment of a part. Pruned segments do not count.
-pub(crate) fn add_lowest_lost(part: &Path, lowest: &mut HashMap<String, u64>) -> Result<(), StoreError> {
-    let part = Part::open(part)?;
-    // A file of zeros can have kept its size and its date. Retention can have taken a file since the listing.
-    let is_unreadable = |number: u64| {
-        let mut files = part.files.range((number, 0)..=(number, u32::MAX));
-        files.all(|(_, file)| info_of(&file.path).is_none() && file.path.symlink_metadata().is_ok())
-    };
+/// What a stream had in damaged or missing segments. Pruned segments do not count.
+#[derive(Clone, Copy)]
+pub(crate) struct LostStream {
+    /// Around its messages there.
+    pub numbers: (u64, u64),
+    pub times: (i64, i64),
+    /// If it began there.
+    pub groups: SideGroups,
+}
+
+/// By stream key.
+pub(crate) type LostStreams = BTreeMap<String, LostStream>;
+
+/// `is_unreadable` names further segments by their numbers.
+pub(crate) fn add_lost_streams(
+    part: &Part,
+    is_unreadable: impl Fn(u64) -> bool,
+    all: &mut LostStreams,
+) -> Result<(), StoreError> {
     let take = |source, facts: &[Fact<'_>]| {
-        if source == Source::Gone || matches!(source, Source::Segment { number, .. } if is_unreadable(number)) {
-            for fact in facts.iter().filter(|fact| matches!(fact.kind, Kind::Stored | Kind::Filled)) {
-                let known = lowest.entry(fact.key.to_string()).or_insert(u64::MAX);
-                *known = fact.numbers.0.min(*known);
+        if source != Source::Gone && !matches!(source, Source::Segment { number, .. } if is_unreadable(number)) {
+            return;
+        }
+
+        for fact in facts.iter().filter(|fact| matches!(fact.kind, Kind::Stored | Kind::Filled)) {
+            let first = LostStream { numbers: fact.numbers, times: fact.times, groups: SideGroups::default() };
+            let lost = all.entry(fact.key.to_string()).or_insert(first);
+            lost.numbers = around(lost.numbers, fact.numbers);
+            lost.times = around(lost.times, fact.times);
+        }
+        for (key, groups) in
+            facts.iter().filter(|fact| fact.kind == Kind::Groups).filter_map(|fact| fact.key.rsplit_once('\t'))
+        {
+            if let Some((lost, groups)) = all.get_mut(key).zip(SideGroups::parse(groups)) {
+                lost.groups.complete(groups);
             }
         }
     };
     part.each(|_| false, take).map(drop)
+}
+
+/// As [`add_lost_streams`], and opens each segment: a file of zeros can have kept its size and its date.
+#[cfg(feature = "capture")]
+pub(crate) fn read_lost_streams(parts: &[std::path::PathBuf]) -> Result<LostStreams, StoreError> {
+    let mut all = LostStreams::new();
+    for path in parts {
+        let part = Part::open(path)?;
+        // Retention can have taken a file since the listing.
+        let is_unreadable = |number: u64| {
+            let mut files = part.files.range((number, 0)..=(number, u32::MAX));
+            files.all(|(_, file)| info_of(&file.path).is_none() && file.path.symlink_metadata().is_ok())
+        };
+        add_lost_streams(&part, is_unreadable, &mut all)?;
+    }
+    Ok(all)
 }

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use super::frames::RawFeeds;
 use crate::store::coverage::manifest::evidence::Evidence;
 use crate::store::coverage::manifest::fact::{Fact, Kind, LAPPED};
 use crate::store::coverage::manifest::file::ManifestState;
@@ -17,7 +18,7 @@ use crate::store::parts::number_of;
 use crate::store::segments::holes::{Position, times_between, whole_file};
 use crate::store::segments::scan::{Damage, LostSequences};
 use crate::store::streams::number_set::NumberSet;
-use crate::store::{LostCause, SegmentSummary, StoreError};
+use crate::store::{LostCause, RAW_PREFIX, SegmentSummary, StoreError};
 use crate::values::day::instant;
 use crate::wire::tri::RangeClass;
 
@@ -47,7 +48,7 @@ pub(crate) enum Certainty {
     Coming,
 }
 
-/// Records that a part should have. With [`Cause::Complete`], an import has stored their messages again.
+/// Records that a part should have. With [`Cause::Complete`], no message is missing, and the facts name the lost frames.
 #[derive(Clone, Debug)]
 pub(crate) struct MissingRecords {
     pub(crate) cause: Cause,
@@ -60,6 +61,8 @@ pub(crate) struct MissingRecords {
     pub(crate) records: Option<u64>,
     pub(crate) certainty: Certainty,
     pub(crate) facts: Vec<Fact<'static>>,
+    /// As in the report.
+    pub(crate) unnamed: Vec<(i64, i64)>,
 }
 
 /// Absent arrival indexes.
@@ -156,6 +159,7 @@ impl Part {
             records: None,
             certainty: Certainty::Unknown,
             facts,
+            unnamed: Vec::new(),
         };
         let (jumps, manifest, mut all_missing) = (self.jumps(&present), self.found.whole(), Vec::new());
         let has_losses = manifest.is_some_and(|known| known.losses_to >= self.floor || known.losses().next().is_some());
@@ -165,12 +169,12 @@ impl Part {
             let mut absent = Absent::default();
             let is_needed = |number| near.contains(&number) || filling.contains(&number);
             let faults = self.each(is_needed, |source, facts| absent.take(source, facts))?;
-            absent.forget_repaired_laps();
+            absent.forget_repaired();
             let mut behind = absent.losses.split_off(&end);
             for jump in jumps.iter().rev() {
                 // The record of a loss comes behind its jump.
                 let losses = absent.losses.split_off(&(jump.arrivals.0 + 1)).into_values().flatten().collect();
-                all_missing.extend(self.explain(jump, losses, &absent, &faults, &last));
+                all_missing.extend(self.explain(jump, losses, &absent, &faults, filling, &last));
             }
             absent.losses.append(&mut behind);
             all_missing.reverse();
@@ -227,8 +231,11 @@ impl Part {
                 let is_pending = self.is_live && !(is_sealed && range.is_sealed) && next >= durable;
                 jumps.push(Jump { arrivals: (next, range.arrivals.0), before, after: Some(*range), is_pending });
             }
+            // The verdict divides a segment at a step of the clock, and a reader does not. Both must find the same time.
+            let continues = next == Some(range.arrivals.0) && before.0 == range.at.0;
+            before = (range.at.0, if continues { before.1.max(range.times.1) } else { range.times.1 });
             next = next.max(Some(range.arrivals.1.saturating_add(1)));
-            (before, is_sealed) = ((range.at.0, range.times.1), range.is_sealed);
+            is_sealed = range.is_sealed;
         }
         let short = next.filter(|&next| next < durable);
         jumps.extend(short.map(|next| Jump { arrivals: (next, durable), before, after: None, is_pending: false }));
@@ -246,6 +253,7 @@ impl Part {
         losses: Vec<Fact<'static>>,
         absent: &Absent,
         faults: &Faults,
+        filling: &BTreeSet<u64>,
         last: &MissingRecords,
     ) -> Vec<MissingRecords> {
         let ((first, next), (before, from_ns)) = (jump.arrivals, jump.before);
@@ -260,7 +268,9 @@ impl Part {
             .filter(|&number| !self.has_number(number) && !self.leaves_out((number, number)));
         let gone = absent.gone.range(..next).rev().map(|(_, facts)| facts);
         let gone: Vec<_> = gone.take_while(|facts| facts[0].numbers.1 >= first).collect();
-        let damage = match (numbers.next(), numbers.next_back(), faults.segments.range(before..=after).next()) {
+        let fault = faults.segments.range(before..=after).next();
+        let has_sound_files = fault.is_none() && numbers.clone().next().is_none();
+        let damage = match (numbers.next(), numbers.next_back(), fault) {
             (Some(one), None, _) => Some(format!("segment {one} is missing")),
             (Some(one), Some(other), _) => Some(format!("segments {one} to {other} are missing")),
             (None, _, Some((_, damage))) => Some(damage.clone()),
@@ -271,7 +281,7 @@ impl Part {
         let lost = absent.lost(losses, missing.clone());
         match damage {
             Some(damage) => missing.detail = damage,
-            None if is_explained => return Vec::from_iter(lost),
+            None if is_explained => return lost,
             None => {
                 (missing.cause, missing.detail) =
                     (Cause::LostOnThisHost, "records were dropped, or lost in a crash".into())
@@ -283,16 +293,43 @@ impl Part {
             missing.certainty = Certainty::Named;
         }
         let had: Vec<_> = gone.into_iter().flat_map(|facts| &facts[1..]).cloned().collect();
-        let has_messages =
-            |facts: &[Fact<'_>]| facts.iter().any(|fact| matches!(fact.kind, Kind::Stored | Kind::Filled));
-        let can_heal = missing.certainty == Certainty::Named && has_messages(&had);
+        let is_data = |fact: &Fact<'_>| matches!(fact.kind, Kind::Stored | Kind::Filled);
+        let is_accounted_for = if missing.certainty == Certainty::Named {
+            // The facts name no unplaced packets, and a lost segment can have had only those.
+            has_sound_files || had.iter().any(is_data)
+        } else {
+            missing.unnamed.extend(self.times_to_repair(jump, absent, filling).filter(|_| fault.is_none()));
+            missing.unnamed.iter().any(|times| absent.has_repaired_jump(times.0, jump))
+        };
+
         missing.facts = absent.still(had);
-        if can_heal && !has_messages(&missing.facts) {
+        if is_accounted_for && missing.facts.iter().all(|fact| !is_data(fact) || absent.raw_feeds.only_warns(&fact.key))
+        {
             missing.cause = Cause::Complete;
+            missing.facts.retain(is_data);
         } else if missing.facts.iter().any(|fact| absent.reused.contains(&*fact.key)) {
             missing.certainty = Certainty::Skipped;
         }
         lost.into_iter().chain([missing]).collect()
+    }
+
+    /// The capture times that the records of a jump can have had, apart from late fills, whose gaps show again.
+    /// `None` if nothing limits these times, or if no repair could bring such records.
+    fn times_to_repair(&self, jump: &Jump, absent: &Absent, filling: &BTreeSet<u64>) -> Option<(i64, i64)> {
+        let (before, from_ns) = jump.before;
+        let to_ns = match jump.after {
+            Some(after) if after.at.0 == before && from_ns <= after.times.0 && !filling.contains(&before) => {
+                after.times.0
+            }
+            Some(after) if after.at.0 == before => after.times.1,
+            // A repair can have written the next segment, with earlier times. Imports can come in any order.
+            Some(after) => {
+                let sealed_ns = self.files.range((after.at.0, 0)..).next()?.1.modified_ns;
+                sealed_ns.min(absent.watched?.1).max(after.times.1)
+            }
+            None => absent.watched?.1,
+        };
+        absent.repairable((from_ns, to_ns))
     }
 }
 
@@ -309,22 +346,37 @@ struct Absent {
     had: HashMap<String, Fact<'static>>,
     /// The streams that got these sequences at another time: a new run has taken the key.
     reused: BTreeSet<String>,
-    /// The times within which a repair has ended the laps of a recorder.
-    repaired_laps: Vec<(i64, i64)>,
+    /// The times of which a repair has taken all messages from a complete source.
+    repaired: Vec<(i64, i64)>,
+    /// Around the times of all live captures.
+    watched: Option<(i64, i64)>,
+    raw_feeds: RawFeeds,
+    raw_streams: BTreeSet<String>,
+}
+
+/// The times that another capture can have for the same messages.
+pub(crate) fn near((from_ns, to_ns): (i64, i64)) -> (i64, i64) {
+    (from_ns.saturating_sub(SAME_TIME_NS), to_ns.saturating_add(SAME_TIME_NS))
 }
 
 pub(crate) fn is_other_run(had: &Fact<'_>, new: &Fact<'_>) -> bool {
-    let near = (had.times.0.saturating_sub(SAME_TIME_NS), had.times.1.saturating_add(SAME_TIME_NS));
-    meet(had.numbers, new.numbers) && !meet(near, new.times)
+    meet(had.numbers, new.numbers) && !meet(near(had.times), new.times)
 }
 
 impl Absent {
     fn take(&mut self, source: Source, facts: &[Fact<'_>]) {
         let mut arrival = if let Source::Writer { arrival_next } = source { arrival_next } else { 0 };
         for fact in facts {
-            if let Some((_, Evidence::LapRepaired(times))) = Evidence::parse(fact) {
-                self.repaired_laps.push(times);
-                continue;
+            match Evidence::parse(fact) {
+                Some((_, Evidence::LapRepaired(times))) => self.repaired.push(times),
+                Some((feed, Evidence::RawFrames { has_messages, .. })) => self.raw_feeds.add(feed, has_messages),
+                None if fact.kind == Kind::Watched => {
+                    self.watched = Some(self.watched.into_iter().fold(fact.times, around))
+                }
+                None if fact.kind == Kind::Stored && fact.key.starts_with(RAW_PREFIX) => {
+                    _ = self.raw_streams.insert(fact.key.to_string())
+                }
+                _ => {}
             }
 
             let list = match (source, fact.kind) {
@@ -356,11 +408,26 @@ impl Absent {
         }
     }
 
-    /// A lap names no numbers, so no fill can end it.
-    fn forget_repaired_laps(&mut self) {
-        for losses in self.losses.values_mut() {
-            losses.retain(|loss| !self.repaired_laps.iter().any(|&times| loss.is_lap_within(times)));
+    /// The time that a repair must take to end a loss without numbers. No repair brings the frames of a feed that stores only these.
+    fn repairable(&self, (from_ns, to_ns): (i64, i64)) -> Option<(i64, i64)> {
+        let from_ns = if from_ns == i64::MIN { self.watched?.0 } else { from_ns };
+        self.raw_streams.iter().all(|key| self.raw_feeds.only_warns(key)).then_some((from_ns, to_ns.max(from_ns)))
+    }
+
+    /// A loss without a key names no numbers, so no fill can end it.
+    fn forget_repaired(&mut self) {
+        let mut losses = std::mem::take(&mut self.losses);
+        let is_repaired = |times: (i64, i64)| self.repaired.iter().any(|&repaired| around(repaired, times) == repaired);
+        for losses in losses.values_mut() {
+            losses
+                .retain(|loss| !loss.key.is_empty() || !is_repaired(self.repairable(loss.times).unwrap_or(ALL_TIMES)));
         }
+        self.losses = losses;
+    }
+
+    /// The end of a jump's time moves as the store grows. So its repair is recognised by the beginning.
+    fn has_repaired_jump(&self, from_ns: i64, jump: &Jump) -> bool {
+        self.repaired.iter().any(|times| times.0 == from_ns && jump.after.is_none_or(|after| after.times.0 <= times.1))
     }
 
     /// The numbers that nothing has filled, each once.
@@ -382,12 +449,19 @@ impl Absent {
     }
 
     /// Describes the records that these losses have dropped and no repair has restored. `missing` gives their position in the part.
-    fn lost(&self, mut losses: Vec<Fact<'static>>, missing: MissingRecords) -> Option<MissingRecords> {
+    fn lost(&self, mut losses: Vec<Fact<'static>>, missing: MissingRecords) -> Vec<MissingRecords> {
         // Headers go and come back with their messages.
         if losses.iter().any(|fact| is_numbered(&fact.key)) {
             losses.retain(|fact| !crate::store::is_header(&fact.key));
         }
-        let facts = self.still(losses);
+
+        let (frames, others) = self.still(losses).into_iter().partition(|fact| self.raw_feeds.only_warns(&fact.key));
+        let frames =
+            self.describe(frames, missing.clone()).map(|lost| MissingRecords { cause: Cause::Complete, ..lost });
+        frames.into_iter().chain(self.describe(others, missing)).collect()
+    }
+
+    fn describe(&self, facts: Vec<Fact<'static>>, missing: MissingRecords) -> Option<MissingRecords> {
         let times = facts.iter().map(|fact| fact.times).reduce(around)?;
         let reasons: BTreeSet<&str> = facts.iter().map(|fact| reason_text(fact.reason)).collect();
         let (cause, detail) = match facts.iter().any(|fact| fact.kind == Kind::Vanished) {
@@ -396,6 +470,8 @@ impl Absent {
         };
         let certainty =
             if facts.iter().any(|fact| fact.key.is_empty()) { Certainty::Unknown } else { Certainty::Named };
-        Some(MissingRecords { cause, detail, times, certainty, facts, ..missing })
+        let unnamed = facts.iter().filter(|fact| fact.key.is_empty() && fact.reason != LAPPED);
+        let unnamed = unnamed.filter_map(|fact| self.repairable(fact.times)).collect();
+        Some(MissingRecords { cause, detail, times, certainty, facts, unnamed, ..missing })
     }
 }

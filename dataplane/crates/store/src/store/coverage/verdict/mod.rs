@@ -3,7 +3,7 @@
 //! Begin with [`store_facts`], which reads each part and calls the judge. [`missing`] finds the records that a part should have, and
 //! [`stream_spans`] gives each sequence number one state. [`query_warnings`] turns the verdict into the warnings of a query.
 
-#[cfg(feature = "capture")]
+pub(crate) mod frames;
 pub(crate) mod lost_segments;
 pub(crate) mod missing;
 pub(super) mod query_warnings;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 
+use super::frames::RawFeeds;
 use super::missing::{Certainty, MissingRecords, RecordRange, reason_text};
 use super::stream_spans::Stream;
 use crate::metrics::refused::Refused;
@@ -16,13 +17,13 @@ use crate::store::coverage::manifest::part::{Part, Source};
 use crate::store::coverage::manifest::restored_times::RestoredTimes;
 use crate::store::coverage::manifest::segment_facts::is_numbered;
 use crate::store::coverage::manifest::spans::Spans;
-use crate::store::coverage::ranges::{around, has_pause, meet, uncovered};
-use crate::store::coverage::report::{Cause, DayRange, Report, Span, State};
+use crate::store::coverage::ranges::{around, count, has_pause, meet, uncovered};
+use crate::store::coverage::report::{CAN_DIFFER, CHECKSUM_DAMAGE, Cause, DayRange, Report, Span, State};
 use crate::store::coverage::time_range::{ALL_TIMES, TimeRange};
 use crate::store::parts;
 use crate::store::segments::segment::read_summary;
 use crate::store::streams::groups;
-use crate::store::{StoreError, parse_key};
+use crate::store::{RAW_PREFIX, StoreError, UNPLACED_PREFIX, parse_key};
 use crate::sys::clock;
 use crate::units::counted;
 use crate::values::day::instant;
@@ -42,6 +43,8 @@ struct StoreFacts {
     streams: HashMap<String, Stream>,
     /// The facts of the writers.
     notes: Vec<Fact<'static>>,
+    /// Those of them that are from damaged segments of the present part.
+    gone_notes: Vec<Fact<'static>>,
     /// By [`Fact::identity`]: the newest state of each such fact of the present part. An upload repeats a fact on each date.
     repeated: BTreeMap<Vec<u8>, Fact<'static>>,
     /// The times of the records that are there.
@@ -52,6 +55,11 @@ struct StoreFacts {
     open_ends: Vec<(Option<i64>, String)>,
     /// Retention goes by the order of the imports, so an older day can still be there. These are the times of such days.
     kept_imports: Vec<(i64, i64)>,
+    raw_feeds: RawFeeds,
+    /// The lost frames that give only a warning.
+    lost_frames: Vec<Fact<'static>>,
+    /// As in the report, each behind the times of its span.
+    unnamed: Vec<(TimeRange, (i64, i64))>,
 }
 
 /// What a store has and lacks, in all its sessions or between two capture times.
@@ -218,7 +226,8 @@ impl StoreFacts {
 
     fn into_report(mut self, mut judge: Judge<'_>) -> Report {
         self.add_asked(judge.asked(), &mut judge.facts);
-        let mut report = judge.report();
+        let unnamed = self.unnamed.iter().filter(|(span, _)| span.touches(judge.asked())).map(|&(_, times)| times);
+        let mut report = Report { unnamed: unnamed.collect(), ..judge.report() };
         report.warnings.extend(self.unreadable_hours);
         report.warnings.extend(self.warnings);
         report.warnings.extend(silence_warnings(&report, &self.notes));
@@ -247,10 +256,11 @@ impl StoreFacts {
                 }
             }
             Evidence::Forgotten(date) => self.facts.spans.push(lost_span(date)),
-            // The missing records of its part leave these laps out.
+            // The missing records of its part leave these losses out.
             Evidence::LapRepaired(_) => {}
+            Evidence::RawFrames { has_messages, .. } => self.raw_feeds.add(key, has_messages),
             Evidence::Damaged(packets, times) => {
-                let detail = format!("a checksum shows damage in {}", counted(packets, "kept packet"));
+                let detail = format!("{CHECKSUM_DAMAGE} {}", counted(packets, "kept packet"));
                 self.facts.spans.push(Span::during(Cause::NotProved, times, detail));
             }
         }
@@ -288,12 +298,23 @@ impl StoreFacts {
                 stream.run.groups.push((fact.times.0, groups.into()));
                 stream.bases.push(fact.numbers.0);
             }
+            // A salvaged copy repeats the notes of its original.
+            (Kind::Unplaced, Source::Gone) => {
+                self.gone_notes.push(fact.owned());
+                self.notes.push(fact.owned());
+            }
+            (Kind::Unplaced, _)
+                if self
+                    .gone_notes
+                    .iter()
+                    .any(|gone| gone.reason == fact.reason && around(gone.times, fact.times) == gone.times) => {}
             (Kind::Unplaced, _) => self.notes.push(fact.owned()),
             _ => {}
         }
     }
 
     fn add_part(&mut self, part: &Part, notes: &FileNotes) -> Result<(), StoreError> {
+        self.gone_notes.clear();
         let (mut present, mut filling) = (Vec::new(), BTreeSet::new());
         let mut take = |source, facts: &[Fact<'_>]| {
             facts.iter().for_each(|fact| self.add_fact(source, fact, &mut present));
@@ -320,22 +341,22 @@ impl StoreFacts {
         self.facts.kept_from =
             self.facts.kept_from.max(part.kept_from(present.first().map(|first| (first.arrivals.0, first.times.0))));
         let all_missing = part.missing_records(present.clone(), &filling)?;
-        let told: BTreeSet<&String> = all_missing
-            .iter()
-            .filter(|missing| missing.cause != Cause::Complete)
-            .map(|missing| &missing.detail)
-            .collect();
-        for (&number, damage) in faults.segments.iter().filter(|(_, damage)| !told.contains(damage)) {
+        // A damaged file gets its own span only if no jump shows its loss.
+        let is_told = |number: u64, damage: &String| {
+            all_missing.iter().any(|missing| {
+                let before = present[..present.partition_point(|range| range.arrivals.0 < missing.arrivals.0)].last();
+                let is_inside = before.is_none_or(|before| before.at.0 < number) && number < missing.at.0;
+                missing.detail == *damage || (missing.cause == Cause::Complete && missing.is_of_files() && is_inside)
+            })
+        };
+        for (&number, damage) in faults.segments.iter().filter(|(number, damage)| !is_told(**number, damage)) {
             let before = present[..present.partition_point(|range| range.at.0 < number)].last();
             let after = present.get(present.partition_point(|range| range.at.0 <= number));
             let from = before.filter(|_| number != u64::MAX).map_or(i64::MIN, |before| before.times.1);
             let to = after.map_or(i64::MAX, |after| after.times.0);
             self.facts.spans.push(Span::during(Cause::Damaged, (from.min(to), from.max(to)), damage.clone()));
         }
-        all_missing
-            .into_iter()
-            .filter(|missing| missing.cause != Cause::Complete)
-            .for_each(|missing| self.add_missing(missing));
+        all_missing.into_iter().for_each(|missing| self.add_missing(missing));
         let path = part.path.display();
         if faults.has_bad_spans {
             let command = part.repair_command();
@@ -357,6 +378,11 @@ impl StoreFacts {
     }
 
     fn add_missing(&mut self, missing: MissingRecords) {
+        if missing.cause == Cause::Complete {
+            return self.lost_frames.extend(missing.facts);
+        }
+
+        self.unnamed.extend(missing.unnamed.iter().map(|&times| (missing.times.into(), times)));
         for fact in missing.facts.iter().filter(|fact| matches!(fact.kind, Kind::Stored | Kind::Filled)) {
             self.claim(missing.cause, fact, &missing.detail);
         }
@@ -393,6 +419,9 @@ impl StoreFacts {
             stream.forget_lone_fills(self.facts.kept_from.unwrap_or(i64::MIN));
             let bases = BTreeSet::from_iter(stream.bases.clone());
             let mut spans = stream.spans(&key, |times, next| self.explain(&key, times, next));
+            if self.raw_feeds.only_warns(&key) {
+                spans.retain(|span| span.cause == Cause::Complete);
+            }
             spans.shrink_to_fit();
             for gap in spans.iter_mut().filter(|span| span.cause == Cause::LostOnAllSides) {
                 if gap.first.is_some_and(|first| bases.contains(&first)) && has_pause(idle, gap.times().into()) {
@@ -424,6 +453,15 @@ impl StoreFacts {
             let packets = counted(packets, "unplaced packet");
             self.warnings.push(format!("{packets} can have more messages: see `sluice store query --unplaced`"));
         }
+
+        // Each jump of a salvaged segment names all that the segment has lost.
+        let frames = self.lost_frames.iter().filter(|lost| asked.touches(lost.times.into()));
+        let frames = BTreeSet::from_iter(frames.map(|lost| (&lost.key, lost.numbers, lost.times)));
+        for (prefix, name) in [(RAW_PREFIX, "raw frame"), (UNPLACED_PREFIX, "unplaced packet")] {
+            let own = frames.iter().filter(|(key, ..)| key.starts_with(prefix)).map(|&(_, numbers, _)| count(numbers));
+            let line = |lost| format!("this host has lost {}, which no repair brings back", counted(lost, name));
+            self.warnings.extend(own.reduce(u64::saturating_add).map(line));
+        }
     }
 
     fn add_notes(&mut self, kept_from: i64) {
@@ -444,8 +482,7 @@ impl StoreFacts {
                     self.facts.silences.push((groups, Span::during(Cause::Silent, times.into(), silent_text(note))))
                 }
                 Kind::Unplaced if note.reason != MISFIT => {
-                    let detail =
-                        format!("{} can differ from the stored messages", counted(note.numbers.0, "unplaced packet"));
+                    let detail = format!("{} {CAN_DIFFER}", counted(note.numbers.0, "unplaced packet"));
                     self.facts.spans.push(Span::during(Cause::NotProved, note.times, detail));
                 }
                 _ => {}

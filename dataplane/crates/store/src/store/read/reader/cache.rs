@@ -35,6 +35,12 @@ impl BlockCache {
         }
     }
 
+    pub fn clear(&mut self) {
+        self.indexes.clear();
+        self.index_bytes = 0;
+        self.forget_unpacked();
+    }
+
     pub fn index(&self, name: BlockName) -> Option<CheckedBlock> {
         self.indexes.get(&name).cloned()
     }
@@ -44,8 +50,7 @@ impl BlockCache {
         let lists_bytes = size_of_val(&chunks[..]) + size_of_val(&ranges[..]) + size_of_val(&streams[..]);
         let bytes = size_of_val(&block) + lists_bytes + streams.iter().map(|(_, key)| key.len()).sum::<usize>();
         if self.index_bytes + bytes > self.index_bytes_max {
-            self.indexes.clear();
-            self.index_bytes = 0;
+            self.clear();
         }
 
         let block = Arc::new(block);

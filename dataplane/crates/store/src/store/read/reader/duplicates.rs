@@ -2,14 +2,18 @@
 //!
 //! A host can lose a segment after its upload. A repair then stores its messages again, and these are uploaded too.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use crate::store::StoreError;
 use crate::store::coverage::manifest::fact::{Fact, Kind};
 use crate::store::coverage::manifest::part::{Part, Source};
-use crate::store::coverage::ranges::around;
+use crate::store::coverage::ranges::{around, meet};
 use crate::store::coverage::verdict::missing::is_other_run;
+use crate::store::segments::scan::{read_footer, read_info};
+use crate::store::segments::segment::open;
 use crate::store::streams::number_set::NumberSet;
+use crate::wire::tri::{RangeClass, SegmentIndex, StampSource};
 
 /// The second copies in one part, by the last arrival index of their range of records.
 #[derive(Clone, Default)]
@@ -39,7 +43,11 @@ impl Duplicates {
                 if let Source::Segment { number, .. } = source
                     && part.has_number(number)
                 {
-                    duplicates.add_segment(facts, imported.contains(&number), &mut streams);
+                    let footer = LazyCell::new(|| footer_of(part, number));
+                    let is_imported = |fact: &Fact<'_>| {
+                        imported.contains(&number) || footer.as_ref().is_some_and(|index| is_of_repair(index, fact))
+                    };
+                    duplicates.add_segment(facts, is_imported, &mut streams);
                 }
             };
             part.each(|_| false, take)?;
@@ -47,7 +55,12 @@ impl Duplicates {
         Ok(duplicates)
     }
 
-    fn add_segment(&mut self, facts: &[Fact<'_>], is_imported: bool, streams: &mut HashMap<String, SeenMessages>) {
+    fn add_segment(
+        &mut self,
+        facts: &[Fact<'_>],
+        is_imported: impl Fn(&Fact<'_>) -> bool,
+        streams: &mut HashMap<String, SeenMessages>,
+    ) {
         let has_messages = |fact: &Fact<'_>| matches!(fact.kind, Kind::Stored | Kind::Filled);
         let mut arrivals = (0, 0);
         for fact in facts {
@@ -58,9 +71,9 @@ impl Duplicates {
             let mut new = NumberSet::default();
             earlier.numbers.absent(fact.numbers).into_iter().for_each(|numbers| new.add(numbers));
             // The host counts a lost segment as repaired by the same signs.
-            let is_repair = fact.kind == Kind::Filled || (is_imported && !is_other_run(&earlier.extent, fact));
+            let may_be_repair = !is_other_run(&earlier.extent, fact);
             for numbers in new.absent(fact.numbers) {
-                if is_repair {
+                if fact.kind == Kind::Filled || (may_be_repair && is_imported(fact)) {
                     let duplicate = self.0.entry(arrivals.1).or_default();
                     duplicate.arrival_first = arrivals.0;
                     duplicate.numbers.entry(fact.key.to_string()).or_default().add(numbers);
@@ -90,4 +103,20 @@ impl Duplicates {
         let duplicate = self.0.range(arrival..).next().filter(|(_, duplicate)| duplicate.arrival_first <= arrival);
         duplicate.and_then(|(_, duplicate)| duplicate.numbers.get(key)).is_some_and(|numbers| numbers.has(number))
     }
+}
+
+fn footer_of(part: &Part, number: u64) -> Option<SegmentIndex> {
+    let path = &part.files.range((number, 0)..).next()?.1.path;
+    let file = open(path).ok()?;
+    read_footer(&file, path, &read_info(&file, path).ok()?).ok()?
+}
+
+/// Whether a repair has put these messages into a live segment. A run's lost end comes in this way, and not as late fills.
+fn is_of_repair(index: &SegmentIndex, fact: &Fact<'_>) -> bool {
+    let data = index
+        .ranges
+        .iter()
+        .filter(|range| range.class == RangeClass::Data && meet((range.min, range.max), fact.numbers));
+    let mut own = data.filter(|range| index.streams[range.stream as usize] == fact.key);
+    own.all(|range| index.blocks[range.block as usize].stamp_source == StampSource::File)
 }

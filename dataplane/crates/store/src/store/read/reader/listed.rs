@@ -99,6 +99,7 @@ impl ListedPart {
             coming: all.coming.clone(),
             holes: all.holes.clone(),
             duplicates: all.duplicates.clone(),
+            lost_streams: all.lost_streams.clone(),
             wanted: Some(wanted.clone()),
             ..Reader::unread(&all.path, all.single, all.readers)
         };

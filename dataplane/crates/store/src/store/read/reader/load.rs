@@ -123,18 +123,25 @@ impl Reader {
     /// Reads the structure of a file; `None` for a sealed one that has only a header.
     fn read_segment(&mut self, listed: &SegmentFile, known: Option<Segment>) -> Result<Option<Segment>, StoreError> {
         let path = &listed.path;
-        if let Some(mut segment) = known {
+        if let Some(mut segment) = known
+            && (self.single || segment.index.sealed_bytes.is_none_or(|bytes| bytes == listed.bytes))
+        {
             segment.go_on(self.depth, self.live)?;
             return Ok(Some(segment));
         }
+
+        // The file can be the salvaged copy of a known segment, with other blocks at the same offsets.
+        self.blocks.clear();
         if let Some(entry) = self.index.take(listed) {
-            return Ok(Some(Segment::new(path, entry.info, entry.summary, true)));
+            return Ok(Some(Segment::new(path, entry.info, entry.summary, Some(listed.bytes))));
         }
         let file = open(path)?;
         let info = read_info(&file, path)?;
+        let metadata = file.metadata().map_err(|source| StoreError::io("stat", path, source))?;
+        let sealed_bytes = listed.sealed.then_some(metadata.len());
         let footer = if listed.sealed { read_footer(&file, path, &info)? } else { None };
         if let Some(index) = footer {
-            let mut segment = Segment::new(path, info, SegmentSummary::of(&index), true);
+            let mut segment = Segment::new(path, info, SegmentSummary::of(&index), sealed_bytes);
             if self.segments.len() < self.indexes_max() && self.may_need(&segment) {
                 segment.index.set(index);
             }
@@ -148,7 +155,7 @@ impl Reader {
             let damage = missing_footer(&file, path, &mut scanned);
             scanned.damage.push(damage);
         }
-        let mut segment = Segment::new(path, info, SegmentSummary::of(&scanned.index), listed.sealed);
+        let mut segment = Segment::new(path, info, SegmentSummary::of(&scanned.index), sealed_bytes);
         segment.index.set(std::mem::take(&mut scanned.index));
         segment.scan = Some(scanned);
         Ok(Some(segment))

@@ -3,18 +3,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Reader;
-use crate::store::StoreError;
 use crate::store::coverage::Cause;
-use crate::store::coverage::manifest::part::Part;
+use crate::store::coverage::manifest::part::{Part, name_of};
 use crate::store::coverage::manifest::segment_facts::{follows, pieces};
-use crate::store::coverage::ranges::meet;
-use crate::store::coverage::verdict::missing::{Certainty, RecordRange};
+use crate::store::coverage::ranges::{count, meet};
+use crate::store::coverage::verdict::frames::ONLY_FRAMES;
+use crate::store::coverage::verdict::lost_segments::add_lost_streams;
+use crate::store::coverage::verdict::missing::{Certainty, MissingRecords, RecordRange};
 use crate::store::read::reader::duplicates::Duplicates;
-use crate::store::segments::file_list::SegmentFile;
-use crate::store::segments::holes::{Extent, Hole};
+use crate::store::segments::file_list::{EMPTY_SUFFIX, SegmentFile};
+use crate::store::segments::holes::{Extent, Hole, whole_file};
 use crate::store::segments::missing::MissingFinder;
+use crate::store::segments::scan::{Damage, LostSequences};
 use crate::store::segments::segment::Segment;
 use crate::store::segments::summary::SegmentSummary;
+use crate::store::{RAW_PREFIX, StoreError, UNPLACED_PREFIX};
 use crate::wire::tri::{RangeClass, SegmentIndex, StampSource};
 
 /// The records of the segments that were read so far.
@@ -70,11 +73,20 @@ impl Reader {
         let skipped = self.holes.extract_if(.., |hole| hole.damage.is_empty());
         let skipped: BTreeMap<u64, Extent> = skipped.map(|hole| (hole.extent.arrivals.1, hole.extent)).collect();
         let part = Part::new(&self.path, self.live, self.manifest.clone(), files);
-        let has_repair = !present.filling.is_empty() || !present.imported.is_empty();
-        self.duplicates = if has_repair { Duplicates::of(&part, &present.imported)? } else { Duplicates::default() };
-        let (mut all_missing, mut healed) = (part.missing_records(present.ranges, &present.filling)?, BTreeSet::new());
-        healed
-            .extend(all_missing.extract_if(.., |missing| missing.cause == Cause::Complete).map(|missing| missing.at.0));
+        self.duplicates = Duplicates::of(&part, &present.imported)?;
+        let mut all_missing = part.missing_records(present.ranges, &present.filling)?;
+        self.lost_streams.clear();
+        if all_missing.iter().any(MissingRecords::is_of_files) {
+            add_lost_streams(&part, |_| false, &mut self.lost_streams)?;
+        }
+
+        let refilled = Vec::from_iter(all_missing.extract_if(.., |missing| missing.cause == Cause::Complete));
+        let of_frames = Vec::from_iter(refilled.iter().flat_map(|missing| frame_holes(missing, &part, &skipped)));
+        let jumps = Vec::from_iter(refilled.into_iter().filter(MissingRecords::is_of_files));
+        self.forget_refilled(&jumps, &all_missing);
+
+        let mut healed = BTreeSet::from_iter(jumps.iter().map(|missing| missing.at.0));
+        all_missing.iter().filter(|missing| missing.is_of_files()).for_each(|missing| _ = healed.remove(&missing.at.0));
         let left_out = self.missing.iter().filter(|missing| part.leaves_out((missing.first, missing.last)));
         healed.extend(left_out.map(|missing| missing.last.saturating_add(1)));
         self.missing.retain(|missing| !healed.contains(&missing.last.saturating_add(1)));
@@ -116,6 +128,51 @@ impl Reader {
             self.damage.push(damage.clone());
             self.holes.push(Hole { at: missing.at, extent, damage: vec![damage] });
         }
+        self.holes.extend(of_frames);
         Ok(())
     }
+
+    /// Drops the holes of damaged files whose messages are all stored again. `store verify` still names such a file.
+    fn forget_refilled(&mut self, refilled: &[MissingRecords], others: &[MissingRecords]) {
+        let is_refilled = |hole: &mut Hole| {
+            let is_same = |missing: &MissingRecords| missing.arrivals == hole.extent.arrivals;
+            let is_of_own_file = |damage: &Damage| name_of(&damage.file).is_some();
+            refilled.iter().any(is_same) && !others.iter().any(is_same) && hole.damage.iter().all(is_of_own_file)
+        };
+
+        // A writer has renamed these files, and only their names had shown the loss.
+        for damage in self.holes.extract_if(.., is_refilled).flat_map(|hole| hole.damage) {
+            self.damage
+                .retain(|known| known.file != damage.file || !known.file.to_string_lossy().ends_with(EMPTY_SUFFIX));
+        }
+    }
+
+    /// False if a hole had only frames that a query of all streams leaves out.
+    pub(in crate::store) fn returns_records_of(&self, hole: &Hole) -> bool {
+        !hole.damage.iter().all(|damage| damage.what.ends_with(ONLY_FRAMES))
+            || hole.extent.sequences.iter().any(|lost| self.selects_key(&lost.stream))
+    }
+}
+
+/// The holes that stay where the messages are stored again: one of raw frames, and one of unplaced packets.
+fn frame_holes(missing: &MissingRecords, part: &Part, skipped: &BTreeMap<u64, Extent>) -> Vec<Hole> {
+    let named = missing.damage(part).lost;
+    // The facts of a segment do not name its unplaced packets, but their streams skip numbers.
+    let skipped =
+        skipped.get(&missing.arrivals.1).filter(|_| missing.is_of_files()).map_or(&[][..], |own| &own.sequences);
+
+    let hole = |prefix: &str| {
+        let among = |all: &[LostSequences]| {
+            Vec::from_iter(all.iter().filter(|lost| lost.stream.starts_with(prefix) && lost.last.is_some()).cloned())
+        };
+        let sequences = [among(&named), among(skipped)].into_iter().find(|lost| !lost.is_empty())?;
+        let records =
+            sequences.iter().filter_map(|lost| Some(count((lost.first, lost.last?)))).reduce(u64::saturating_add);
+
+        let what = format!("{}: {}; {ONLY_FRAMES}", Cause::LostOnThisHost.text(), missing.detail);
+        let damage = Damage { records, lost: sequences.clone(), ..whole_file(&part.path, 0, what) };
+        let extent = Extent { arrivals: missing.arrivals, times: missing.times, sequences, has_others: false };
+        Some(Hole { at: missing.at, extent, damage: vec![damage] })
+    };
+    [RAW_PREFIX, UNPLACED_PREFIX].into_iter().filter_map(hole).collect()
 }

@@ -4,18 +4,20 @@ mod cache;
 pub(super) mod duplicates;
 pub(super) mod listed;
 pub(super) mod watermark;
-use std::collections::{HashMap, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use self::cache::{BlockCache, CheckedBlock};
 use self::duplicates::Duplicates;
 use crate::store::coverage::manifest::file::ManifestState;
+use crate::store::coverage::verdict::lost_segments::LostStreams;
 use crate::store::segments::copies::SegmentCopy;
 use crate::store::segments::file_list::{self, PARTIAL_SUFFIX, SEALED_SUFFIX, SegmentFile};
 use crate::store::segments::holes::Hole;
 use crate::store::segments::index_file::IndexedSegments;
 use crate::store::segments::missing::MissingSegments;
+use crate::store::segments::originals::salvaged_in;
 use crate::store::segments::scan::{Damage, ScanMode, read_block};
 use crate::store::segments::segment::{LoadedIndex, Segment, retry_on_shortage};
 pub use crate::store::segments::stream_totals::StreamInfo;
@@ -84,6 +86,7 @@ pub struct Reader {
     /// In the order of the store.
     pub(crate) holes: Vec<Hole>,
     pub(crate) duplicates: Duplicates,
+    pub(super) lost_streams: LostStreams,
     /// The number of segments at the beginning that are sealed, and whose arrival indexes rise.
     pub(crate) ordered: usize,
     wanted: Option<Wanted>,
@@ -189,6 +192,7 @@ impl Reader {
             coming: None,
             holes: Vec::new(),
             duplicates: Duplicates::default(),
+            lost_streams: LostStreams::new(),
             ordered: 0,
             wanted: None,
             selects_both: false,
@@ -292,7 +296,9 @@ impl Reader {
 
     fn list(&self) -> Result<Vec<SegmentFile>, StoreError> {
         if !self.single {
-            let sealed = self.files.iter().filter(|file| file.sealed);
+            // Only a salvage changes a sealed file.
+            let salvaged = if self.files.is_empty() { HashSet::new() } else { salvaged_in(&self.path) };
+            let sealed = self.files.iter().filter(|file| file.sealed && !salvaged.contains(&file.path));
             return file_list::list_again(&self.path, sealed.map(|file| (file.path.clone(), file.clone())).collect());
         }
         let text = self.path.to_string_lossy();
@@ -405,8 +411,13 @@ impl Reader {
     /// Whether queries of all streams return the records of a stream: usually unplaced packets or the others, not both.
     #[inline]
     pub(crate) fn is_selected(&self, stream: usize) -> bool {
+        self.selects_key(&self.streams[stream].key)
+    }
+
+    #[inline]
+    fn selects_key(&self, key: &str) -> bool {
         let asked = self.wanted.as_ref().and_then(|wanted| wanted.stream.as_deref()).is_some_and(is_unplaced);
-        self.selects_both || is_unplaced(&self.streams[stream].key) == asked
+        self.selects_both || is_unplaced(key) == asked
     }
 
     /// The stream with this key, or the only one whose key contains the text. Unplaced packets need a text that begins with `unplaced/`.

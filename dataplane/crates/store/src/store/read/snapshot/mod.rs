@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 
 use self::blocks::{Blocks, Entry, FrameName, TimedBlock, has_frames};
-use crate::store::coverage::verdict::lost_segments::add_lowest_lost;
+use crate::store::coverage::manifest::part::Part;
+use crate::store::coverage::verdict::lost_segments::{LostStream, LostStreams, add_lost_streams, read_lost_streams};
 use crate::store::segments::known_runs::KnownFiles;
 use crate::store::{NO_TIME, RecordKind, SegmentSummary, StampSource, StoreError, StreamTotals, parse_key, stream_key};
 use crate::units::NANOS_PER_SECOND;
@@ -80,8 +81,11 @@ pub(crate) struct Snapshot {
     /// How often the import has brought each stored frame: the newest frames, and those before.
     seen_frames: [HashMap<FrameName, usize>; 2],
     parts: Vec<PathBuf>,
-    /// The lowest number of each stream in damaged or missing segments. It is read at the first need.
-    lowest_lost: Option<HashMap<String, u64>>,
+    /// They are read at the first need.
+    lost: Option<LostStreams>,
+    /// The same for all segments that the manifest describes, because it cannot see a damaged block.
+    described: Option<LostStreams>,
+    vanished: BTreeSet<RunName>,
 }
 
 impl Snapshot {
@@ -206,12 +210,22 @@ impl Snapshot {
 
     /// The lowest number that the run had in a damaged or missing segment.
     pub(crate) fn lowest_lost(&mut self, name: RunName) -> Result<Option<u64>, StoreError> {
-        if self.lowest_lost.is_none() {
-            let mut lowest = HashMap::new();
-            self.parts.iter().try_for_each(|part| add_lowest_lost(part, &mut lowest))?;
-            self.lowest_lost = Some(lowest);
+        let lost = self.lost.take().map_or_else(|| read_lost_streams(&self.parts), Ok)?;
+        Ok(self.lost.insert(lost).get(&stream_key(&name.0, name.1)).map(|lost| lost.numbers.0))
+    }
+
+    /// The runs of a session that have had messages, and have no readable one. Load the extents of their time first.
+    pub(crate) fn vanished_runs(&mut self, session: SessionKey) -> Result<Vec<(u32, LostStream)>, StoreError> {
+        if self.described.is_none() {
+            let mut all = LostStreams::new();
+            self.parts.iter().try_for_each(|part| add_lost_streams(&Part::open(part)?, |_| true, &mut all))?;
+            let names = all.keys().filter_map(|key| parse_key(key));
+            self.vanished.extend(names.filter(|name| !self.runs.get(name).is_some_and(Run::has_messages)));
+            self.described = Some(all);
         }
-        Ok(self.lowest_lost.as_ref().and_then(|lowest| lowest.get(&stream_key(&name.0, name.1)).copied()))
+
+        let described = |&(_, run): &RunName| Some((run, *self.described.as_ref()?.get(&stream_key(&session, run))?));
+        Ok(self.vanished.range((session, 0)..=(session, u32::MAX)).filter_map(described).collect())
     }
 
     /// `None` if the store has no readable record of the run.
@@ -223,7 +237,12 @@ impl Snapshot {
             self.by_time[0].extend([first, last].map(|end| (name.0, end.capture_ns, name.1)));
             self.by_time[1].extend([first, last].map(|end| (name.0, end.send_ns, name.1)));
         }
-        Ok(run.extent.flatten())
+
+        let extent = run.extent.flatten();
+        if extent.is_none_or(|extent| extent.first.kind != RecordKind::Message) && run.has_messages() {
+            self.vanished.insert(name);
+        }
+        Ok(extent)
     }
 
     /// The stored message with this number. `page` must be used for this run only.
@@ -291,6 +310,11 @@ impl Snapshot {
 }
 
 impl Run {
+    /// By the indexes of its segments.
+    fn has_messages(&self) -> bool {
+        self.totals.iter().any(|(_, totals)| messages(totals).next().is_some())
+    }
+
     /// The entries of the segments whose messages reach into `first..=last`.
     fn entries(&self, blocks: &mut Blocks, (first, last): (u64, u64)) -> Result<Vec<Entry>, StoreError> {
         let (mut found, mut read) = (Vec::new(), None);

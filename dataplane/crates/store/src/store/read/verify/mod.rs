@@ -9,10 +9,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use self::block::BlockChecker;
 use self::segment::{Checked, Job};
-use crate::store::coverage::ranges::meet;
+use crate::store::coverage::Cause;
+use crate::store::coverage::manifest::spans::Spans;
+use crate::store::coverage::ranges::{around, meet};
 use crate::store::read::moved_streams;
 use crate::store::read::reader::Reader;
 use crate::store::segments::copies::SegmentCopy;
+use crate::store::segments::file_list::read_metadata;
 use crate::store::segments::holes::whole_file;
 use crate::store::segments::missing::MissingSegments;
 use crate::store::segments::scan::{Damage, ScanMode};
@@ -138,6 +141,48 @@ impl Verification {
         self.report(results)
     }
 
+    /// Tests only the sealed segments, and on the disk itself. Returns the first damage of each one that fails twice.
+    pub fn damaged_segments(
+        &self,
+        threads: usize,
+        go_on: &(dyn Fn(u64) -> bool + Sync),
+    ) -> Result<Vec<Damage>, StoreError> {
+        let done = AtomicU64::new(0);
+        let go_on = |bytes| go_on(done.fetch_add(bytes, Ordering::Relaxed) + bytes);
+        let sealed = self.jobs().into_iter().filter(|job| job.segment.sealed).collect();
+        let results =
+            map_in_order(sealed, threads, |checker, job: Job<'_>| match job.damage_on_disk(checker, &go_on)? {
+                Some(_) => job.damage_on_disk(checker, &|_| go_on(0)),
+                None => Ok(None),
+            });
+
+        let mut known = Verified::default();
+        self.readers.iter().for_each(|reader| self.add_known(reader, &mut known));
+        let mut all: Vec<Damage> = results.into_iter().filter_map(Result::transpose).collect::<Result<_, _>>()?;
+        all.extend(known.damage);
+        all.extend(known.empty.iter().map(|path| whole_file(path, 0, "the segment is empty".into())));
+
+        let mut seen = HashSet::new();
+        all.retain(|damage| is_sealed_file(&damage.file) && seen.insert(damage.file.clone()));
+        Ok(all)
+    }
+
+    /// Around the capture times of the sealed segments with this damage, and of the records that are known to be absent.
+    pub fn times_of(&self, damage: &[Damage]) -> Option<(i64, i64)> {
+        let files: HashSet<&PathBuf> =
+            damage.iter().map(|damage| &damage.file).filter(|file| is_sealed_file(file)).collect();
+        let segments = self.readers.iter().flat_map(Reader::segments).filter(|segment| files.contains(&segment.path));
+
+        // The manifest also knows the times of the blocks that are gone.
+        let sealed = self.readers.iter().flat_map(|reader| times_at_seal(reader.path(), &files));
+        let holes =
+            self.readers.iter().flat_map(|reader| &reader.holes).filter(|hole| self.is_asked(hole.extent.times));
+        let absent =
+            holes.filter(|hole| hole.damage.iter().any(|own| Cause::Damaged.explains(own) && own.records.is_some()));
+        let absent = absent.map(|hole| hole.extent.times).filter(|times| times.0 != i64::MIN && times.1 != i64::MAX);
+        segments.filter_map(|segment| segment.summary.times()).chain(sealed).chain(absent).reduce(around)
+    }
+
     fn is_asked(&self, times: (i64, i64)) -> bool {
         self.times.is_none_or(|asked| meet(asked, times))
     }
@@ -200,6 +245,17 @@ impl Verification {
         out.copies.extend_from_slice(reader.copies());
         out.missing.extend(reader.missing().iter().filter(|missing| self.is_asked(missing.times)).cloned());
     }
+}
+
+fn is_sealed_file(path: &Path) -> bool {
+    read_metadata(path).is_some_and(|file| file.sealed)
+}
+
+fn times_at_seal(part: &Path, files: &HashSet<&PathBuf>) -> Option<(i64, i64)> {
+    let spans = files.iter().any(|file| file.parent() == Some(part)).then(|| Spans::open(part))?.ok()?;
+    let mut bytes = Vec::new();
+    let heads = spans.heads.all.iter().filter(|head| files.contains(&part.join(head.subject.edge.file_name())));
+    heads.filter_map(|head| spans.facts(head, &mut bytes)?.iter().map(|fact| fact.times).reduce(around)).reduce(around)
 }
 
 impl Verified {

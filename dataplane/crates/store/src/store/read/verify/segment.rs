@@ -3,8 +3,10 @@
 use std::ops::ControlFlow;
 
 use super::block::BlockChecker;
+use crate::store::segments::holes::whole_file;
 use crate::store::segments::scan::{Damage, Scan, scan_checking};
 use crate::store::{Segment, StoreError};
+use crate::sys::file::drop_cache;
 use crate::wire::tri::{BlockEntry, SegmentIndex};
 
 /// A segment that waits for its check.
@@ -55,6 +57,29 @@ impl Job<'_> {
         }
         scan.index.blocks.iter().for_each(|entry| self.check_order(entry, &mut checked));
         Ok(checked)
+    }
+
+    /// The first damage, read past the page cache. A segment that retention has deleted has none.
+    pub fn damage_on_disk(
+        &self,
+        checker: &mut BlockChecker,
+        mut go_on: &dyn Fn(u64) -> bool,
+    ) -> Result<Option<Damage>, StoreError> {
+        let path = &self.segment.path;
+        let interrupted = || StoreError::io("test", path, std::io::ErrorKind::Interrupted.into());
+        if !go_on(0) {
+            return Err(interrupted());
+        }
+
+        _ = self.segment.open().map(drop_cache);
+        match self.run(checker, &mut go_on) {
+            Ok(checked) if checked.is_stopped => Err(interrupted()),
+            Ok(checked) => Ok(checked.damage.into_iter().next()),
+            Err(error) if error.is_shortage() => Err(error),
+            Err(error) if error.is_not_found() => Ok(None),
+            Err(StoreError::Format { source, .. }) => Ok(Some(whole_file(path, 0, source.to_string()))),
+            Err(error) => Ok(Some(whole_file(path, 0, error.to_string()))),
+        }
     }
 
     /// Each block in the footer must be there, unless the scan has already reported its damage. A block that only the scan finds is no

@@ -99,6 +99,12 @@ pub(super) struct Context<'a> {
 }
 
 impl Piece {
+    /// A run whose messages the store has had and lost.
+    pub fn vanished(run: u32, (base, last): (u64, u64)) -> Piece {
+        let next = last.saturating_add(1);
+        Piece { run, base, next, kept: base, stored: base..next, ..Piece::default() }
+    }
+
     pub fn stored(run: u32, &Extent { base, next, kept, .. }: &Extent, has_same_clock: bool, is_mixed: bool) -> Piece {
         Piece {
             run,

@@ -371,7 +371,8 @@ impl Importer {
         for (run, records) in of_runs {
             let next_base = next_bases.get(&run).copied();
             let (run, session) = &mut self.runs[run];
-            if self.sessions[*session].newest.is_some() {
+            // Damage can have taken all records of a session. If it has a name, its run gets the same key anyway.
+            if self.sessions[*session].newest.is_some() || !run.session.protocol.names_session() {
                 run.note_end(&records, next_base);
                 run.find_pieces(&records, &mut self.sessions[*session], &mut self.snapshot, &mut self.summary)?;
             }

@@ -2,14 +2,19 @@
 //!
 //! Equal messages alone are no proof, because the loops of a snapshot channel can all be equal.
 
+use std::collections::BTreeSet;
+
 use super::deduplication::{Piece, Session, SourceRun};
 use super::{Held, RecordKind, RecordMeta, RunEnd, StoreError, Summary};
+use crate::store::coverage::verdict::lost_segments::LostStream;
 use crate::store::read::snapshot::blocks::{is_far, since};
 use crate::store::read::snapshot::{Extent, NEAR_NS, Page, Snapshot};
 use crate::store::{NO_TIME, stream_key};
 
 /// The comparison with a run of another time ends when so many more messages differ than are equal.
 const DIFFERENCES_MAX: u64 = 64;
+/// The clocks of two captures differ by less: if both have UTC, and if one has TAI.
+const CLOCKS_APART_NS: (u64, u64) = (1_000_000_000, 60_000_000_000);
 
 /// A stored run, compared with the messages that wait.
 struct Compared {
@@ -83,9 +88,45 @@ impl SourceRun {
                 self.add_piece(found, session);
             }
         }
+        self.find_vanished(&messages, session, snapshot)?;
         if self.pieces.iter().all(|piece| piece.base > first.sequence) {
             let last_sent = if self.is_joined() { snapshot.last_sent(self.session)? } else { None };
             self.find_room(&all, &first, last_sent, session, snapshot);
+        }
+        Ok(())
+    }
+
+    /// Adds the runs that had some of these numbers at their time, and have lost all their messages to damage.
+    /// Under a new name the messages would never end that loss, and an archive would have them twice.
+    fn find_vanished(
+        &mut self,
+        messages: &[&Held],
+        session: &mut Session,
+        snapshot: &mut Snapshot,
+    ) -> Result<(), StoreError> {
+        let is_placed = |held: &&Held| self.pieces.iter().any(|piece| piece.stored.contains(&held.meta.sequence));
+        if messages.iter().all(is_placed) {
+            return Ok(());
+        }
+
+        let distance_ns = |&LostStream { numbers, times, .. }: &LostStream| {
+            let own = messages.iter().find(|held| (numbers.0..=numbers.1).contains(&held.meta.sequence))?.meta;
+            let lost_ns = if own.sequence == numbers.0 { times.0 } else { own.capture_ns.min(times.1).max(times.0) };
+            // Two runs of one sender follow each other, so their equal numbers are about one run apart.
+            let allowed_ns = (times.1.abs_diff(times.0) / 2).clamp(CLOCKS_APART_NS.0, CLOCKS_APART_NS.1);
+            Some(lost_ns.abs_diff(own.capture_ns)).filter(|&ns| ns <= allowed_ns)
+        };
+        let free = snapshot.vanished_runs(self.session)?.into_iter().filter(|(run, _)| !session.matched.contains(run));
+        let nearest_first =
+            BTreeSet::from_iter(free.filter_map(|(run, lost)| Some((distance_ns(&lost)?, run, lost.numbers))));
+
+        for (_, run, (first, last)) in nearest_first {
+            if self.pieces.iter().all(|piece| piece.run != run && (piece.next <= first || last < piece.base)) {
+                session.matched.insert(run);
+                session.newest = session.newest.max(Some(run));
+                session.is_renumbered |= run != self.run;
+                self.pieces.push(Piece::vanished(run, (first, last)));
+            }
         }
         Ok(())
     }

@@ -115,6 +115,15 @@ impl Drop for TemporaryFolder {
     }
 }
 
+/// Deletes the temporary files of a killed repair, unless another one is running.
+pub fn remove_leftovers(store: &Path) {
+    if store.join(FOLDER_NAME).exists()
+        && let Ok(_repair) = Repair::begin(store)
+    {
+        TemporaryFolder::remove_in(store);
+    }
+}
+
 /// Whether an error names a file in which records wait before the store gets any of them.
 pub fn is_about_waiting_file(error: &StoreError) -> bool {
     let (StoreError::Io { path, .. } | StoreError::Format { path, .. }) = error else { return false };

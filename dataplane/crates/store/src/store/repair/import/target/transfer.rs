@@ -243,15 +243,16 @@ impl<'a> Transfer<'a> {
         Ok(())
     }
 
-    /// Ends the repaired laps, also if they hid no message. A recorder writes only the first part.
+    /// Ends the repaired laps, also if they hid no message. Each part reads only its own facts.
     pub fn end_laps(&mut self) -> Result<(), StoreError> {
-        for times in std::mem::take(&mut self.repaired_laps) {
-            match self.writer(self.target.routes.first())? {
+        let laps = std::mem::take(&mut self.repaired_laps);
+        for part in Vec::from_iter(self.target.routes.writable().map(|(part, _)| part).filter(|_| !laps.is_empty())) {
+            match self.writer(part)? {
                 Writer::Own(store) => {
                     store.flush()?;
-                    store.notes().lap_repaired(times);
+                    laps.iter().for_each(|&times| store.notes().lap_repaired(times));
                 }
-                Writer::Inbox(file) => file.lap_repaired(times),
+                Writer::Inbox(file) => laps.iter().for_each(|&times| file.lap_repaired(times)),
             }
         }
         Ok(())

@@ -34,10 +34,12 @@ impl Prefix {
 
         // A gap that is stored before the first message has its place already.
         let Edge { sequence: first, part, stream, .. } = fill;
+        // Damage leaves no gap. Neither does retention, but its fills are no beginning.
+        let is_lost = parts[part].reader.lost_streams.get(&*run.key).is_some_and(|lost| lost.numbers.0 <= first);
         let mut query = parts[part].reader.query(Select::Sequence { stream, first, last: first });
         while let Some(result) = query.step()? {
             if let QueryResult::Record(found) = result
-                && found.header.kind == RecordKind::Gap
+                && (found.header.kind == RecordKind::Gap || is_lost && found.header.kind == RecordKind::Message)
             {
                 let is_behind = is_whole || part != limit.part || found.arrival > limit.arrival;
                 let is_repair = found.stamp_source == StampSource::File;

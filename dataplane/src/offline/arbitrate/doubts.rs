@@ -1,0 +1,69 @@
+//! Carries a store's doubts about single packets into the store that gets their messages.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use crate::store::StoreError;
+use crate::store::coverage::{self, CAN_DIFFER, CHECKSUM_DAMAGE, Notes};
+use crate::store::repair::difference::runs::{Times, hull};
+use crate::units::NANOS_PER_SECOND;
+
+/// A packet that differs is the second copy. The stored one has come earlier, by the delay between the lines.
+const LINES_APART_NS: i64 = NANOS_PER_SECOND;
+
+/// Some messages of this time can have wrong bytes.
+#[derive(Clone, Copy)]
+pub struct Doubt {
+    pub packets: u64,
+    pub times: Times,
+    /// It rests on unplaced packets. So a store that gets these has it too.
+    pub is_of_unplaced: bool,
+}
+
+impl Doubt {
+    /// Reads a span of a verdict. Earlier releases send no other sign than these words.
+    pub fn of_span(detail: &str, (from_ns, to_ns): Times) -> Option<Doubt> {
+        let differs = detail.strip_suffix(CAN_DIFFER);
+        let packets = differs.or(detail.strip_prefix(CHECKSUM_DAMAGE))?.split_whitespace().next()?.parse().ok()?;
+        let from_ns = from_ns.saturating_sub(if differs.is_some() { LINES_APART_NS } else { 0 });
+        Some(Doubt { packets, times: (from_ns, to_ns), is_of_unplaced: differs.is_some() })
+    }
+
+    /// Those that a copy of all records of a store would lose.
+    pub fn of_store(store: &Path) -> Result<impl Iterator<Item = Doubt> + use<>, StoreError> {
+        let spans = coverage::read(store, None)?.spans.into_iter();
+        let all = spans.filter_map(|span| Doubt::of_span(&span.detail, (span.from_ns, span.to_ns)));
+        Ok(all.filter(|doubt| !doubt.is_of_unplaced))
+    }
+}
+
+/// The doubts that concern no added message so far, by their first times. They do not overlap.
+#[derive(Default)]
+pub(super) struct Doubts(BTreeMap<i64, Doubt>);
+
+impl Doubts {
+    pub fn add(&mut self, mut doubt: Doubt) {
+        while let Some(other) = self.take(doubt.times) {
+            doubt.packets = doubt.packets.saturating_add(other.packets);
+            doubt.times = hull(doubt.times, other.times);
+        }
+        self.0.insert(doubt.times.0, doubt);
+    }
+
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Notes the doubt about an added message, if there is one.
+    pub fn note(&mut self, capture_ns: i64, notes: &Notes) {
+        if let Some(doubt) = self.take((capture_ns, capture_ns)) {
+            notes.kept_damaged(doubt.packets, doubt.times);
+        }
+    }
+
+    fn take(&mut self, (from_ns, to_ns): Times) -> Option<Doubt> {
+        let (&first_ns, _) = self.0.range(..=to_ns).next_back().filter(|(_, doubt)| doubt.times.1 >= from_ns)?;
+        self.0.remove(&first_ns)
+    }
+}
