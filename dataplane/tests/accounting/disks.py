@@ -58,7 +58,7 @@ def _require(holds: object, what: str) -> None:
 class Site:
     """A capture at 11:04, whose open segment has begun at 11:01. `WHOLE` is the other host's store."""
 
-    def __init__(self, host: Host, protocol: str, **changes: Any) -> None:  # noqa: ANN401
+    def __init__(self, host: Host, protocol: str, *, late_until: str = "11:11", **changes: Any) -> None:  # noqa: ANN401
         self.host = host
         self.store = host.folder / STORE
         self.feed = FEEDS[protocol]
@@ -68,8 +68,8 @@ class Site:
         self.bad_sector = BadSector(host)
         self.make_store(WHOLE, self.sent)
 
-        late = self.at("11:02")
-        arriving = (replace(own, minute_ns=self.at("11:11")) if own.minute_ns == late else own for own in self.sent)
+        late, arrival_ns = self.at("11:02"), self.at(late_until)
+        arriving = (replace(own, minute_ns=arrival_ns) if own.minute_ns == late else own for own in self.sent)
         settings = replace(fast_settings(protocol, CHANNELS, self.feed.hours()), **changes)
         begin_ns = self.sent[0].minute_ns - HOUR
         self.capture = FastCapture(host, settings, sorted(arriving, key=lambda own: own.minute_ns), begin_ns)
@@ -253,7 +253,8 @@ def _no_room(host: Host) -> None:
 
 def _lost_frames(host: Host, record: str, code: int, reason: str = "misfit") -> None:
     """Drop messages together with raw frames or unplaced packets, and stop before the disk has room again."""
-    site = Site(host, "moldudp64", record=record)
+    # No packet is late. As the first one after the restart, it would begin a new run, whose loss alone gives 1.
+    site = Site(host, "moldudp64", late_until="11:02", record=record)
     site.capture.stop()
     host.fill_disk()
     site.capture.start()
