@@ -14,7 +14,7 @@ use crate::store::StoreError;
 use crate::store::archive::delivery::{
     Deliver, Destination, Label, ManifestCopy, Patience, Remote, RemoteError, StoreFolder, command_within,
 };
-use crate::store::salvage::{Condition, Salvage, condition_of, is_salvaged, salvage};
+use crate::store::salvage::{Condition, Salvage, condition_of, is_in_manifest, is_salvaged, salvage};
 use crate::store::segments::file_list::SEALED_SUFFIX;
 use crate::sys::durable::{self, Durability};
 use crate::sys::process::host;
@@ -236,13 +236,17 @@ fn open_tested(segment: &Path, patience: &Patience) -> Result<File, StoreError> 
     let must_stop = &|| patience.is_over();
     match condition_of(segment, must_stop)? {
         Condition::Sound => {}
-        // Only `store verify` minds the remains, so they do not hold back the upload.
+        // The loss of that crash is known already, so the upload continues even if the salvage fails.
         Condition::WithRemains => _ = salvage(segment, must_stop).inspect_err(|error| tracing::warn!("{error}")),
         Condition::Damaged => match salvage(segment, must_stop)? {
             Salvage::Done(original) => {
                 patience.note_damage();
                 let remedy = "`sluice store repair` adds its lost messages";
                 tracing::error!("salvaged a damaged segment, and kept it as {}: {remedy}", original.display());
+            }
+            Salvage::Refused(why) if is_in_manifest(segment) => {
+                patience.note_damage();
+                tracing::error!("cannot salvage {}, so it is uploaded unchanged: {why}", segment.display());
             }
             Salvage::Refused(why) => tracing::warn!("{} is uploaded without a test: {why}", segment.display()),
             Salvage::NotNeeded => {}

@@ -10,25 +10,27 @@ use crate::cli::{Exit, Failure};
 use crate::store::StoreError;
 use crate::store::coverage::{self, Question};
 use crate::store::read::verify::Verification;
-use crate::store::salvage::{Salvage, is_salvaged, salvage};
+use crate::store::salvage::{Salvage, is_salvaged_since, salvage};
 use crate::store::scan::Damage;
+use crate::sys::clock;
 use crate::sys::process::stop;
 
 #[derive(Default)]
 pub(super) struct Tested {
     /// The store can lack further messages now.
     pub has_salvaged: bool,
-    /// Why a segment is still damaged. The verdict need not show that.
+    /// Why a segment is still damaged. The verdict can still be `Complete`.
     pub failure: Option<Failure>,
 }
 
 pub(super) fn salvage_all(store: &Path, question: &Question, threads: usize) -> Result<Tested, Failure> {
     let mut tested = Tested::default();
+    let began_ns = clock::utc_ns();
     for damage in find(store, question, threads)? {
         eprintln!("sluice: damage: {damage}");
         let segment = damage.file.display();
         let stays = |why: &str, exit| {
-            Some(Failure { message: format!("{segment} stays damaged, whatever the verdict says: {why}"), exit })
+            Some(Failure { message: format!("{segment} stays damaged, even if the verdict is Complete: {why}"), exit })
         };
 
         match salvage(&damage.file, &stop::asked) {
@@ -39,8 +41,8 @@ pub(super) fn salvage_all(store: &Path, question: &Question, threads: usize) -> 
                 )])?;
                 tested.has_salvaged = true;
             }
-            // The upload or retention has come first.
-            Ok(Salvage::NotNeeded) if is_salvaged(&damage.file) => tested.has_salvaged = true,
+            // During the test, the upload has salvaged the segment, or retention has deleted it.
+            Ok(Salvage::NotNeeded) if is_salvaged_since(&damage.file, began_ns) => tested.has_salvaged = true,
             Err(error) if error.is_not_found() && !damage.file.exists() => {}
 
             Ok(Salvage::NotNeeded) => {

@@ -155,8 +155,9 @@ fn rebuild_manifest(args: &Args) -> Outcome {
 /// The nightly job. The known losses come first, because the test can take hours.
 fn add_and_test(args: &Args, source: &str, question: &Question) -> Outcome {
     let mut repaired = add_missing(args, source, question);
-    // Without the other host, the verdict must still learn of damage.
-    if stop::asked() || matches!(repaired, Err(Failure { exit: Exit::Usage, .. })) {
+    // The test also runs if the other host has failed. A stop signal makes the test fail, so an untested day never ends with 0.
+    let is_interrupted = stop::asked() && !matches!(repaired, Ok(Exit::Done));
+    if is_interrupted || matches!(repaired, Err(Failure { exit: Exit::Usage, .. })) {
         return repaired;
     }
 

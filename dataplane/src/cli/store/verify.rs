@@ -18,7 +18,7 @@ use crate::store::{Selection, WholeStore, archive};
 use crate::units::quoted;
 use crate::values::{TimeRange, path_argument, time_range};
 
-/// So many threads check several GB each second, which few disks can deliver.
+/// The default leaves CPUs of a large host free, and is the same as for `store tables`.
 const THREADS_MAX: usize = 12;
 
 /// Arguments of `sluice store verify`.

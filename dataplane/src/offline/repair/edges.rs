@@ -136,9 +136,9 @@ impl Checker<'_> {
             }
             if differs {
                 findings.push(Finding::fault(format!(
-                "left out {} from message {} on: its messages there differ from the stored ones: check that both are of the same feed",
-                window.run.key, window.numbers.0
-            )));
+                    "left out {} from message {} on: its messages there differ from the stored ones: check that both are of the same feed",
+                    window.run.key, window.numbers.0
+                )));
                 self.differing.insert(fetch.runs[0].key.clone());
 
                 // Its marks belong to those messages.

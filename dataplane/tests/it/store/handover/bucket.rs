@@ -234,3 +234,42 @@ fn a_manifest_above_its_limit_is_refused_with_or_without_a_length() {
         assert!(log.contains("the object is larger than its limit of 33554432 bytes"), "{log}");
     }
 }
+
+/// Lets `harm` change the first segment of a store, and then configures the upload. Returns that segment's name too.
+fn damaged_store(harm: impl Fn(&mut Vec<u8>, &[u8])) -> (tempfile::TempDir, String) {
+    let folder = folder("");
+    let store = folder.path().join("store");
+    done(command_in(folder.path(), RUN));
+
+    let mut stored = segments(&store);
+    let (name, mut bytes) = stored.pop_first().expect("a segment");
+    harm(&mut bytes, stored.values().next().expect("a second segment"));
+    fs::write(store.join(&name), bytes).expect("writable");
+    configure(folder.path(), UPLOAD);
+    (folder, name)
+}
+
+#[test]
+fn an_upload_reports_a_segment_that_another_one_has_overwritten() {
+    let (folder, name) = damaged_store(|first, second| second.clone_into(first));
+    let (url, _) = server(|_| Answer::Normal);
+
+    let (_, told) = ended(client(folder.path(), RUN, &url), 3);
+    assert!(told.lines().any(|line| line.contains("the segment is damaged") && line.contains(&name)), "{told}");
+}
+
+#[test]
+fn a_key_that_may_only_write_sends_a_salvaged_copy_but_replaces_no_object() {
+    for earlier in [None, Some(b"the upload before the damage".to_vec())] {
+        let (folder, name) = damaged_store(|first, _| first[25_000] ^= 4);
+        let (url, parts) = server(|request| match request.starts_with("GET") {
+            true => Answer::Error(403, "AccessDenied"),
+            false => Answer::Normal,
+        });
+        parts.lock().expect("no panic").extend(earlier.clone().map(|bytes| (format!("/bucket/day/{name}"), 0, bytes)));
+
+        assert!(ended(client(folder.path(), RUN, &url), 3).1.contains("salvaged"));
+        let copy = fs::read(folder.path().join("store").join(&name)).expect("the copy");
+        assert!(objects(&parts)[&name] == earlier.unwrap_or(copy));
+    }
+}

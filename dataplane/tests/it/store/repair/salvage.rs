@@ -177,3 +177,28 @@ fn the_job_fails_on_a_file_that_is_another_segment_and_leaves_it() {
     assert!(expect(folder, &format!("store repair own other {TIME}"), 3).contains("it is another segment"));
     assert!(fs::read(&segment).unwrap().len() == other.len() && !shell(folder, "ls own").contains(".damaged"));
 }
+
+/// Gives the first chunk a wrong time and a right checksum, as faulty memory can. The offsets are those of docs/formats/tri.md.
+fn misdate_first_chunk(segment: &Path) {
+    let mut bytes = fs::read(segment).unwrap();
+    let block = &mut bytes[4_096..];
+    let length = |at: usize| u32::from_le_bytes(block[at..at + 4].try_into().unwrap()) as usize;
+    let index = 128 + length(72)..128 + length(72) + length(80);
+
+    block[index.start + 8] ^= 1;
+    let checksum = xxhash_rust::xxh3::xxh3_128(&[&block[24..128], &block[index]].concat());
+    block[8..24].copy_from_slice(&checksum.to_le_bytes());
+    fs::write(segment, bytes).unwrap();
+}
+
+#[test]
+fn an_earlier_salvage_hides_no_damage_that_stays() {
+    let (folder, segment) = stores("");
+    let folder = folder.path();
+    flip_bit(&segment, INSIDE);
+    expect(folder, &format!("store repair own other {TIME}"), 0);
+
+    misdate_first_chunk(&segment);
+    expect(folder, "store verify own", 3);
+    assert!(expect(folder, &format!("store repair own other {TIME}"), 3).contains("stays damaged"));
+}

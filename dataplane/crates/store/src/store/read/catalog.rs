@@ -1,4 +1,4 @@
-//! The list of a store's segments, kept for many small queries. Listing a store of 50 TB takes a hundred times as long as such a query.
+//! The list of a store's segments, kept for many small queries. Listing a large store takes much longer than such a query.
 //!
 //! Each query still sees all that was written before it: a part is listed again when it has changed.
 

@@ -9,3 +9,9 @@ pub mod difference;
 #[cfg(feature = "capture")]
 pub mod import;
 pub mod inbox;
+
+use crate::units::NANOS_PER_SECOND;
+
+/// The least and the most that the clocks of two hosts may differ unmeasured.
+/// The most covers the 37 s between TAI and UTC, and is less than CFE's pause between two runs.
+pub const CLOCKS_APART_NS: (i64, i64) = (NANOS_PER_SECOND, 60 * NANOS_PER_SECOND);

@@ -1,6 +1,8 @@
 //! Replaces a damaged segment with a copy that has each readable chunk. The damage is then an ordinary loss, which a repair fills.
 //!
-//! The copy keeps the name, the format and the arrival indexes. It has another size, so that nobody trusts the original's facts.
+//! The copy keeps the name, the format and the arrival indexes. Its file size always differs from the size in the manifest.
+//! That tells readers that the manifest's entry is out of date, so they read the copy and see which records are missing.
+//!
 //! `remains` reads the original, and `copy` writes the new file. This file decides, and swaps the two.
 
 mod copy;
@@ -25,20 +27,21 @@ use crate::store::segments::originals::{original_paths, originals, temporary_pat
 use crate::store::segments::seal::sync_parent;
 use crate::sys::durable::{AtomicFile, Durability};
 use crate::sys::{clock, file};
+use crate::units::NANOS_PER_SECOND;
 
 /// In each part. The upload and a repair can meet the same damage.
 const LOCK_NAME: &str = ".sluice.salvage";
 const LOCK_PAUSE: Duration = Duration::from_millis(20);
 
 /// Is asked before each block. If it returns true, the work ends with an error, and nothing has changed.
-pub type MustStop<'a> = &'a dyn Fn() -> bool;
+type MustStop<'a> = &'a dyn Fn() -> bool;
 
 pub enum Salvage {
     /// The copy is in place, and the original has this path now.
     Done(PathBuf),
     /// Each block has its checksums, and nothing lies between the blocks.
     NotNeeded,
-    /// The file need not be this store's segment, for this reason.
+    /// The file is unchanged, for this reason.
     Refused(&'static str),
 }
 
@@ -101,6 +104,17 @@ pub fn salvage(segment: &Path, must_stop: MustStop<'_>) -> Result<Salvage, Store
     let original = keep_original(segment)?;
     new.commit(segment, Durability::DataAndName).map_err(failed)?;
     Ok(Salvage::Done(original))
+}
+
+/// Whether a salvage has replaced the segment since this time. Writing and renaming the copy sets its ctime (inode(7)).
+pub fn is_salvaged_since(segment: &Path, utc_ns: i64) -> bool {
+    let changed_ns = |own: Metadata| own.ctime().saturating_mul(NANOS_PER_SECOND).saturating_add(own.ctime_nsec());
+    is_salvaged(segment) && segment.metadata().is_ok_and(|own| changed_ns(own) >= utc_ns)
+}
+
+/// Whether the store has sealed a segment of this name.
+pub fn is_in_manifest(segment: &Path) -> bool {
+    segment.parent().and_then(|part| size_at_seal(part, segment)).is_some()
 }
 
 fn check_stop(path: &Path, must_stop: MustStop<'_>) -> Result<(), StoreError> {

@@ -8,7 +8,7 @@ use crate::store::{RAW_PREFIX, is_unplaced};
 
 /// Ends the text of the damage that such a loss is for a query of these frames.
 pub(crate) const ONLY_FRAMES: &str =
-    "this concerns only raw frames or unplaced packets, which a selection of a stream or a group leaves out";
+    "only raw frames or unplaced packets are lost here: select a stream or a group to read only messages";
 
 /// For each feed that stores raw frames: whether each of its captures has stored the messages too.
 #[derive(Default)]

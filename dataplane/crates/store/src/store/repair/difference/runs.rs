@@ -6,13 +6,9 @@ use std::collections::BTreeMap;
 
 use crate::store::coverage::{Cause, Span};
 use crate::store::parse_key;
-use crate::units::NANOS_PER_SECOND;
+pub use crate::store::repair::CLOCKS_APART_NS;
 use crate::wire::framing::marks::Marks;
 use crate::wire::framing::segment::SessionKey;
-
-/// The least and the most that the clocks of two hosts may differ unmeasured. In between, it is a quarter of the shorter run.
-/// The most covers the 37 s between TAI and UTC, and is less than CFE's pause between two runs.
-pub const CLOCKS_APART_NS: (i64, i64) = (NANOS_PER_SECOND, 60 * NANOS_PER_SECOND);
 
 /// The first and the last number of some messages.
 pub type Numbers = (u64, u64);
@@ -98,7 +94,7 @@ impl Run {
         self.session.map(|own| own.in_group(0)) == other.session.map(|own| own.in_group(0))
     }
 
-    /// See [`CLOCKS_APART_NS`].
+    /// A quarter of the shorter run, within [`CLOCKS_APART_NS`].
     pub fn slack_ns(&self, other: &Run) -> i64 {
         (self.length_ns().min(other.length_ns()) / 4).clamp(CLOCKS_APART_NS.0, CLOCKS_APART_NS.1)
     }

@@ -9,12 +9,11 @@ use super::{Held, RecordKind, RecordMeta, RunEnd, StoreError, Summary};
 use crate::store::coverage::verdict::lost_segments::LostStream;
 use crate::store::read::snapshot::blocks::{is_far, since};
 use crate::store::read::snapshot::{Extent, NEAR_NS, Page, Snapshot};
+use crate::store::repair::CLOCKS_APART_NS;
 use crate::store::{NO_TIME, stream_key};
 
 /// The comparison with a run of another time ends when so many more messages differ than are equal.
 const DIFFERENCES_MAX: u64 = 64;
-/// The clocks of two captures differ by less: if both have UTC, and if one has TAI.
-const CLOCKS_APART_NS: (u64, u64) = (1_000_000_000, 60_000_000_000);
 
 /// A stored run, compared with the messages that wait.
 struct Compared {
@@ -113,7 +112,7 @@ impl SourceRun {
             let own = messages.iter().find(|held| (numbers.0..=numbers.1).contains(&held.meta.sequence))?.meta;
             let lost_ns = if own.sequence == numbers.0 { times.0 } else { own.capture_ns.min(times.1).max(times.0) };
             // Two runs of one sender follow each other, so their equal numbers are about one run apart.
-            let allowed_ns = (times.1.abs_diff(times.0) / 2).clamp(CLOCKS_APART_NS.0, CLOCKS_APART_NS.1);
+            let allowed_ns = (times.1.abs_diff(times.0) / 2).clamp(CLOCKS_APART_NS.0 as u64, CLOCKS_APART_NS.1 as u64);
             Some(lost_ns.abs_diff(own.capture_ns)).filter(|&ns| ns <= allowed_ns)
         };
         let free = snapshot.vanished_runs(self.session)?.into_iter().filter(|(run, _)| !session.matched.contains(run));

@@ -93,7 +93,8 @@ impl SharedStore {
             Place { store: self.store.clone(), parts: share.parts.clone(), folder, codec: Codec::None, lock: None };
         let mut opened = Target::open_waiting(place, settings, self.format, repair, mornings)?;
 
-        // Retention goes on during a long repair.
+        // Retention can delete more segments while the repair runs. So each batch reads again where the kept time begins,
+        // and does not store deleted messages a second time.
         if let Some(importer) = opened.importer.as_mut().filter(|_| self.is_of_live_capture) {
             let later =
                 |from_ns: Option<i64>, part: &PathBuf| coverage::kept_from(part).map(|own_ns| from_ns.max(own_ns));
