@@ -137,7 +137,7 @@ class Site:
         _require(self.labels("disk/restored") == self.labels(), "the restore has other messages")
 
 
-def _each_kind(host: Host, protocol: str, **changes: int) -> None:
+def _each_kind(host: Host, protocol: str, **changes: Any) -> None:  # noqa: ANN401
     site = Site(host, protocol, **changes)
     site.until("23:00")
     site.capture.stop()
