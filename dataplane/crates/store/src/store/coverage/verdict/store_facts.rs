@@ -286,6 +286,7 @@ impl StoreFacts {
                 present.push(RecordRange { at: (number, 0), arrivals: fact.numbers, times: fact.times, is_sealed });
             }
             (Kind::Stored | Kind::Filled, Source::Segment { .. }) => self.claim(Cause::Complete, fact, ""),
+            (Kind::Stored, Source::Gone) => self.streams.entry(fact.key.to_string()).or_default().note_former(fact),
             (Kind::Gap, _) if fact.reason == LAPPED => self.claim(Cause::LostOnThisHost, fact, reason_text(LAPPED)),
             (Kind::Gap, _) => self.claim(Cause::LostOnAllSides, fact, ""),
             (Kind::RestartGap, _) => self.claim(Cause::NotRunning, fact, ""),

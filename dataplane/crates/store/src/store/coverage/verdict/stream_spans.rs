@@ -1,5 +1,7 @@
 //! Gives each sequence of one stream exactly one state. No I/O.
 
+use std::collections::BTreeMap;
+
 use crate::store::coverage::judge::Run;
 use crate::store::coverage::manifest::fact::{Fact, Kind};
 use crate::store::coverage::ranges::around;
@@ -32,6 +34,18 @@ impl Claim {
         joins
     }
 
+    /// Shortens the time of a gap to that between the nearest of these messages.
+    fn narrow(&mut self, times: &BTreeMap<u64, i64>) {
+        let (from_ns, to_ns) = self.times;
+        let inside = |(_, &ns): (&u64, &i64)| (from_ns..=to_ns).contains(&ns).then_some(ns);
+        let before_ns = times.range(..self.numbers.0).next_back().and_then(inside).unwrap_or(from_ns);
+        let after_ns = times.range(self.numbers.1.saturating_add(1)..).next().and_then(inside).unwrap_or(to_ns);
+
+        if before_ns <= after_ns {
+            self.times = (before_ns, after_ns);
+        }
+    }
+
     /// Whether its times are those at which its messages came.
     fn is_timed(&self) -> bool {
         matches!(self.kind, Kind::Stored | Kind::Lost)
@@ -45,6 +59,9 @@ pub(super) struct Stream {
     pub(crate) run: Run,
     /// The first sequence of each beginning.
     pub(super) bases: Vec<u64>,
+    /// The capture times of some sequences that a damaged segment had. A repair brings them back as late fills,
+    /// whose times prove nothing.
+    former_times: BTreeMap<u64, i64>,
 }
 
 impl Stream {
@@ -54,6 +71,11 @@ impl Stream {
             self.claims.reserve_exact(usize::from(self.claims.is_empty()));
             self.claims.push(claim);
         }
+    }
+
+    /// Takes a fact of the kind `Stored` from a damaged segment.
+    pub(super) fn note_former(&mut self, fact: &Fact<'_>) {
+        self.former_times.extend([(fact.numbers.0, fact.times.0), (fact.numbers.1, fact.times.1)]);
     }
 
     /// A fill can outlive its gap and the messages around it. It then lies below this number.
@@ -89,6 +111,9 @@ impl Stream {
         }
         claims.sort_unstable_by_key(|claim| claim.numbers);
         place_in_time(&mut claims);
+        for gap in claims.iter_mut().filter(|claim| matches!(claim.kind, Kind::Gap | Kind::RestartGap)) {
+            gap.narrow(&self.former_times);
+        }
         let mut joined: Vec<Claim> = Vec::new();
         for claim in claims {
             if let Some(before) = joined.last().filter(|before| lowest.is_some_and(|lowest| before.numbers.1 >= lowest))
@@ -158,5 +183,34 @@ fn place_in_time(claims: &mut [Claim]) {
             };
         }
         before = after.map(|times| times.1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_gap_keeps_its_time_when_the_messages_beside_it_come_back_as_late_fills() {
+        let gap_times = |former: &[Fact<'_>]| {
+            let mut stream = Stream::default();
+            former.iter().for_each(|fact| stream.note_former(fact));
+            for (cause, kind, numbers, times) in [
+                (Cause::Complete, Kind::Stored, (1, 2), (10, 20)),
+                (Cause::NotRunning, Kind::RestartGap, (5, 6), (70, 70)),
+                (Cause::Complete, Kind::Stored, (9, 9), (90, 90)),
+                (Cause::Complete, Kind::Filled, (3, 4), (30, 40)),
+                (Cause::Complete, Kind::Filled, (7, 8), (70, 80)),
+            ] {
+                stream.claim(cause, &Fact::new(kind, "", numbers, times), "");
+            }
+            let gap = stream.spans("", |_, _| None).remove(1);
+            (gap.from_ns, gap.to_ns)
+        };
+
+        let former = [Fact::new(Kind::Stored, "", (1, 4), (10, 40)), Fact::new(Kind::Stored, "", (7, 9), (70, 90))];
+        assert_eq!(gap_times(&former), (40, 70));
+        // A retransmission can come long after the next message was lost.
+        assert_eq!(gap_times(&[]), (20, 90));
     }
 }
