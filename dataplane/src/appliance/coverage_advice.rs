@@ -1,5 +1,8 @@
 //! The next step for each cause of a verdict. It names the flag that helps, where the data may be whole and only the question wrong.
 
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+
 use super::coverage_times::range_text;
 use crate::metrics::refused::Refused;
 use crate::store::coverage::{
@@ -10,6 +13,8 @@ use crate::values::day::DAY_NS;
 
 pub(super) const REPAIR: &str = "\"sluice store repair STORE SOURCE\" adds the messages from another host or a capture";
 const MORE_FILES: &str = "add the missing files, or those of another side";
+/// The end of the detail for groups without a numbered packet.
+pub(crate) const OTHER_PACKETS: &str = "with other packets";
 /// One restart is usually a failover.
 const LOOPS_MIN: usize = 2;
 /// A file that was cut at midnight has a packet of each channel within this time. CME's heartbeats come every 30 s.
@@ -28,6 +33,10 @@ pub(super) fn next_step(cause: Cause, spans: &[&Span], report: &Report, subject:
 
     if (subject, cause) == (Subject::Captures, Cause::Damaged) {
         return "get the damaged files again, or add those of another side".into();
+    }
+
+    if spans.iter().all(|span| span.detail.ends_with(OTHER_PACKETS)) {
+        return "check another feed with its own --protocol, and name an idle group with --quiet-group".into();
     }
 
     let mut steps = Vec::new();
@@ -106,6 +115,12 @@ pub(crate) fn for_absent_channels(report: &Report, cause: Option<Cause>) -> Opti
         "the files lack a listed channel, so add its captures. For a group that rarely sends, use --quiet-group. \
          To check only the other channels, add{flags}"
     ))
+}
+
+/// The step for the groups of a capture that have no numbered packet.
+pub(crate) fn for_other_groups(groups: &BTreeSet<SocketAddr>) -> Option<String> {
+    let flags = String::from_iter(groups.iter().map(|group| format!(" --quiet-group {}", quoted(&group.to_string()))));
+    (!flags.is_empty()).then(|| format!("if the other groups need no proof, as those for retransmissions, add{flags}"))
 }
 
 /// The flag for the first group of each channel.

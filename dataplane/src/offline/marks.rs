@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::appliance::coverage_summary::Summary;
 use crate::store::coverage::{self, Cause, Question};
 use crate::store::read::stream_groups;
+use crate::store::streams::descriptions::Description;
 use crate::store::{Answer, Selection, StoreError};
 use crate::wire::framing::marks::{Marks, Point};
 
@@ -41,6 +42,7 @@ impl RunMarks {
 
 /// The JSON of `store coverage`, with the key `marks` for the streams that it names. A stream whose writer kept no marks has no entry.
 /// The key `idle` has the groups of the runs that consist of heartbeats. `takes_runs` tells a client that `/records` has the parameter `run`.
+/// `protocols` has the store's descriptions.
 pub(crate) fn coverage_with_marks(store: &Path, question: &Question) -> Result<String, StoreError> {
     #[derive(Serialize)]
     struct Answer<'a> {
@@ -50,6 +52,8 @@ pub(crate) fn coverage_with_marks(store: &Path, question: &Question) -> Result<S
         #[serde(skip_serializing_if = "BTreeMap::is_empty")]
         idle: BTreeMap<&'a str, String>,
         takes_runs: bool,
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        protocols: Vec<Description>,
     }
     // The marks are read first. So none lies behind the messages that the report names, also while the store grows.
     let all = coverage::marks(store)?;
@@ -67,7 +71,8 @@ pub(crate) fn coverage_with_marks(store: &Path, question: &Question) -> Result<S
 
     let marks =
         keys.iter().chain(idle.keys()).copied().filter_map(|key| Some((key, RunMarks::of(all.get(key)?)))).collect();
-    let answer = Answer { summary: Summary::new(&report, question.times), marks, idle, takes_runs: true };
+    let protocols = coverage::stored_descriptions(store);
+    let answer = Answer { summary: Summary::new(&report, question.times), marks, idle, takes_runs: true, protocols };
     Ok(serde_json::to_string(&answer).expect("a report is plain data"))
 }
 

@@ -20,6 +20,7 @@ import table
 from backtests import play_backtests
 from day_questions import Score
 from deliveries import play_deliveries
+from descriptions import DESCRIPTION_CASES, play_description
 from disks import DISK_CASES, play_disk
 from disorder import play_disorder
 from feeds import VARIANTS
@@ -28,6 +29,7 @@ from nightly import play_nightly
 from planted import PLANTS
 from repaired import all_stories, default_stories, play_story
 from trial import NAMES, THEMES, Event, Faults, choose, describe, play, shrink
+from twins import DEFAULT_TWINS, all_twins, play_twin
 from two_hosts import default_pairs, pairs, play_pair
 from venue_plays import DEFAULT_PLAYS, PLAYS, Play, Result, play_venue
 
@@ -44,6 +46,7 @@ REGRESSIONS = (
     (163, "outage_at_open:537 outage_overnight:943 late_file:353"),
     (165, "zeroed_segment:273"),
     (220, "deleted_last_segment:758"),
+    (286, "deleted_segment:298 next_day:545"),
 )
 
 
@@ -166,6 +169,8 @@ def _seeds(pool: Executor, arguments: argparse.Namespace) -> bool:
     repaired = pool.map(partial(play_story, arguments.keep), stories)
     disorders = pool.map(partial(play_disorder, arguments.keep), protocols)
     disks = pool.map(partial(play_disk, arguments.keep), DISK_CASES if is_default else ())
+    twins = pool.map(partial(play_twin, arguments.keep), DEFAULT_TWINS if is_default else ())
+    descriptions = pool.map(partial(play_description, arguments.keep), DESCRIPTION_CASES if is_default else ())
     failed = []
     for seed, events, faults in zip(seeds, days, results, strict=True):
         if faults:
@@ -187,6 +192,8 @@ def _seeds(pool: Executor, arguments: argparse.Namespace) -> bool:
         _jobs("--backtests", stories, repaired),
         _jobs("--disorder", protocols, disorders),
         _jobs("--disks", [*DISK_CASES], disks),
+        _jobs("--twins", DEFAULT_TWINS, twins),
+        _jobs("--descriptions", [*DESCRIPTION_CASES], descriptions),
     )
     return all(parts) and not failed
 
@@ -224,6 +231,8 @@ def _passes() -> bool:
     )
     only.add_argument("--disorder", nargs="*", metavar="PROTOCOL", help="only bring packets of one line late or twice")
     only.add_argument("--disks", nargs="*", metavar="CASE", help="only let the nightly job heal a failing disk")
+    only.add_argument("--twins", nargs="*", metavar="FEED", help="only play built-in descriptions under another name")
+    only.add_argument("--descriptions", nargs="*", metavar="CASE", help="only play lost or wrong descriptions")
     arguments = seeded.parse(parser, _event)
     with ProcessPoolExecutor(arguments.jobs) as pool:
         if plays := arguments.venues:
@@ -239,6 +248,8 @@ def _passes() -> bool:
             ("--deliveries", arguments.deliveries, play_deliveries, table.protocols()),
             ("--disorder", arguments.disorder, play_disorder, table.protocols()),
             ("--disks", arguments.disks, play_disk, [*DISK_CASES]),
+            ("--twins", arguments.twins, play_twin, all_twins()),
+            ("--descriptions", arguments.descriptions, play_description, [*DESCRIPTION_CASES]),
         ):
             if named is not None:
                 return _jobs(flag, named or default, pool.map(partial(job, arguments.keep), named or default))

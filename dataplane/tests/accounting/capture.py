@@ -49,6 +49,8 @@ class Settings:
     store_format: int = 2
     copy_frames: int = 64
     record: str = "merged"
+    # The section [[protocol]] of a protocol that is not built in.
+    description: str = ""
 
     def toml(self) -> str:
         """Write the configuration. Its memory is small, and its time limits suit a busy host."""
@@ -99,7 +101,7 @@ class Settings:
             text += section("[feed.hours]", **self.hours._asdict())
         if self.day_begins:
             text += section("[report]", dir="reports", day_begins=self.day_begins)
-        return text
+        return text + self.description
 
 
 def section(title: str, **keys: object) -> str:

@@ -13,20 +13,22 @@ from pathlib import Path
 from typing import Any
 
 from blocks import SECTOR_BYTES
-from capture import PORT, STORE, UPLOAD
+from capture import PORT, STORE, UPLOAD, section
 from exchange import LABEL, group
 from fast_capture import FastCapture, fast_settings
 from feeds import FEEDS
 from harm import BadSector, Block, blocks_within, overwrite
 from host import Host
 from job import BODY
+from moved_clock import MovedClock
 from readers import CODES
 from repairs import SMALL_MEMORY
 from same_answers import Asker
-from sandbox import DISK_BYTES, ProgramError, get, wait
+from sandbox import DISK_BYTES, ProgramError, get, require, wait
 from schedules import TUESDAY
 from traffic import Packet, Sender, capture_file
 from trial import FAILURES, Faults
+from twins import Days, import_as
 from venues import BEAT, DATA, END
 from week import HOUR
 
@@ -48,11 +50,6 @@ class _Sessions(Sender):
         for clock in others:
             self._send(self._schedule.at(TUESDAY, clock), DATA if clock in (data or clocks) else BEAT)
         self._send(self._schedule.at(TUESDAY, last), END)
-
-
-def _require(holds: object, what: str) -> None:
-    if not holds:
-        raise ProgramError(what)
 
 
 class Site:
@@ -110,7 +107,7 @@ class Site:
         """Run the nightly job, and give what it has printed."""
         done = self.host.run("store", "repair", STORE, source, *self.day, "--check", codes=(0, 1, 3, 4))
         printed = (done.stderr + done.stdout).decode()
-        _require(done.returncode == code, f"the job gives {done.returncode}, not {code}: {printed}")
+        require(done.returncode == code, f"the job gives {done.returncode}, not {code}: {printed}")
         return printed
 
     def labels(self, store: str = STORE, codes: tuple[int, ...] = (0,)) -> Counter[int]:
@@ -122,7 +119,7 @@ class Site:
     def require_whole(self, store: str = STORE, codes: tuple[int, ...] = (0,)) -> None:
         """Hold a query and `store verify` against the sent messages."""
         stored, sent = self.labels(store, codes), Counter(label for own in self.sent for label in own.labels)
-        _require(stored == sent, f"{store} lacks {[*sent - stored]}, and has {[*stored - sent]} twice")
+        require(stored == sent, f"{store} lacks {[*sent - stored]}, and has {[*stored - sent]} twice")
         self.host.run("store", "verify", store)
 
     def require_whole_archive(self) -> None:
@@ -134,7 +131,7 @@ class Site:
         self.host.run("store", "restore", url, *self.day, "--out", "disk/restored")
         self.host.run("disk/restored", *self.day, "--check")
         self.host.run("store", "verify", "disk/restored")
-        _require(self.labels("disk/restored") == self.labels(), "the restore has other messages")
+        require(self.labels("disk/restored") == self.labels(), "the restore has other messages")
 
 
 def _each_kind(host: Host, protocol: str, **changes: Any) -> None:  # noqa: ANN401
@@ -168,7 +165,7 @@ def _each_kind(host: Host, protocol: str, **changes: Any) -> None:  # noqa: ANN4
             if changes["store_format"] == 1 and (release := os.environ.get("SLUICE_RELEASED_PROGRAM")):
                 program, host.program = host.program, release
                 stored, host.program = site.labels(codes=CODES), program
-                _require(stored == site.labels(), "the last release reads other messages")
+                require(stored == site.labels(), "the last release reads other messages")
         except ProgramError as error:
             raise ProgramError(f"{kind}: {error}") from None
 
@@ -212,7 +209,7 @@ def _upload(host: Host, *, is_unreadable: bool) -> None:
 
     archive = host.folder / UPLOAD
     wait("the upload", lambda: all((archive / path.name).exists() for path in site.store.glob("*.tri")))
-    _require(b"store_failing" in get(PORT, "/status")[1], "damage raises no alert")
+    require(b"store_failing" in get(PORT, "/status")[1], "damage raises no alert")
     host.run(STORE, *site.day, "--check", codes=(1,))
 
     uploaded = {path: path.read_bytes() for path in archive.glob("*.tri")}
@@ -226,7 +223,7 @@ def _upload(host: Host, *, is_unreadable: bool) -> None:
     (site.store / "segments.delivered").unlink()
     site.capture.start()
     site.require_whole_archive()
-    _require(all(path.read_bytes() == data for path, data in uploaded.items()), "a copy has replaced an object")
+    require(all(path.read_bytes() == data for path, data in uploaded.items()), "a copy has replaced an object")
 
 
 def _no_room(host: Host) -> None:
@@ -239,12 +236,12 @@ def _no_room(host: Host) -> None:
     damaged = block.path.read_bytes()
 
     host.resize_disk(shutil.disk_usage(host.disk).used + len(damaged) - SECTOR_BYTES)
-    _require("stays damaged" in site.job(4), "the job does not name the segment")
+    require("stays damaged" in site.job(4), "the job does not name the segment")
     site.capture.settings = replace(site.capture.settings, uploads=True)
     site.capture.start()
     wait("the later segments", (host.folder / UPLOAD / max(site.store.glob("*.tri")).name).exists)
-    _require(not (host.folder / UPLOAD / block.path.name).exists(), "the damage is uploaded")
-    _require([path.read_bytes() for path in site.store.glob(f"{block.path.name}*")] == [damaged], "files have changed")
+    require(not (host.folder / UPLOAD / block.path.name).exists(), "the damage is uploaded")
+    require([path.read_bytes() for path in site.store.glob(f"{block.path.name}*")] == [damaged], "files have changed")
 
     host.resize_disk(DISK_BYTES)
     site.job()
@@ -269,7 +266,7 @@ def _lost_frames(host: Host, record: str, code: int, reason: str = "misfit") -> 
 
     printed = site.job(code)
     if code == 0:
-        _require("no repair brings back" in printed, f"no warning: {printed}")
+        require("no repair brings back" in printed, f"no warning: {printed}")
         site.require_whole(codes=(3,) if record == "both" else (0,))
         host.run("store", "query", STORE, "--unplaced", codes=(3,))
         host.run("ring", "tail", "no-ring", "--store", STORE, "--from", "oldest")
@@ -292,7 +289,7 @@ def _doubt(host: Host) -> None:
     host.run("store", "repair", "disk/stopped", "disk/elsewhere", *site.day, "--check")
     site.job(3, "disk/inside")
     host.run("feed", "arbitrate", STORE, *SMALL_MEMORY, "--out", "disk/merged")
-    _require(b"kept packet" in host.run("disk/merged", "--json").stdout, "a merge drops the doubt")
+    require(b"kept packet" in host.run("disk/merged", "--json").stdout, "a merge drops the doubt")
 
 
 def _small_files(host: Host) -> None:
@@ -307,12 +304,26 @@ def _small_files(host: Host) -> None:
 
     site.capture.start()
     site.until("23:00")
-    _require("delete the .partial file" in (host.folder / "log").read_text(), "the log names the wrong file")
+    require("delete the .partial file" in (host.folder / "log").read_text(), "the log names the wrong file")
     site.job()
 
     (site.store / ".sluice.missing").mkdir()
-    _require("nothing was fetched" in site.job(), "the second job fetches messages")
-    _require(not (site.store / ".sluice.missing").exists(), "the temporary folder stays")
+    require("nothing was fetched" in site.job(), "the second job fetches messages")
+    require(not (site.store / ".sluice.missing").exists(), "the temporary folder stays")
+
+
+def _lost_marks(host: Host) -> None:
+    """Keep the messages of an earlier day without their end marks, as a power cut can."""
+    days = Days(host, "moldudp64")
+    import_as(host, "moldudp64", WHOLE, days.sent)
+    import_as(host, "moldudp64", STORE, [packet for packet in days.sent if packet.day <= TUESDAY])
+    (host.folder / STORE / "segments.spans").unlink()
+    import_as(host, "moldudp64", STORE, [packet for packet in days.sent if packet.day > TUESDAY])
+
+    (host.folder / "hours.toml").write_text(section("[feed.hours]", **days.scenario.hours()._asdict()))
+    MovedClock(host, days.feed.at(TUESDAY + 1, "23:00"))
+    host.run("store", "repair", STORE, WHOLE, "--hours=hours.toml", "--day=last", "--check")
+    days.require_verdicts(STORE, flags=["--hours=hours.toml"])
 
 
 DISK_CASES: dict[str, Callable[[Host], None]] = {
@@ -332,6 +343,7 @@ DISK_CASES: dict[str, Callable[[Host], None]] = {
     "frames:differs": partial(_lost_frames, record="merged", code=1, reason="differs"),
     "frames:raw": partial(_lost_frames, record="raw", code=1),
     "doubt": _doubt,
+    "lost-marks": _lost_marks,
     "small-files": _small_files,
 }
 

@@ -32,6 +32,14 @@ URL = f"http://127.0.0.1:{PORT}"
 UNPLACED = 3
 # The store in which each day must pass, and the one with failovers, joined days and losses on both hosts.
 WHOLE, DOUBTFUL = "whole", "doubtful"
+TWIN, TWIN_FILE = "twin", "twin.toml"
+
+
+def describe_twin(host: Host, protocol: str) -> str:
+    """Save a built-in description under another name, and give its text."""
+    text = host.run("feed", "protocols", protocol).stdout.decode().replace(f'"{protocol}"', f'"{TWIN}"')
+    (host.folder / TWIN_FILE).write_text(text)
+    return text
 
 
 def _incidents_by_store() -> dict[str, list[Incident]]:
@@ -53,7 +61,8 @@ def _import(store: Store, packets: Sequence[Packet]) -> None:
 
     # A capture host knows the groups of each channel from its configuration.
     pairs = (f"--pair={group(channel, 'A')},{group(channel, 'B')}" for channel in store.channels)
-    flags = "--protocol", store.scenario.feed.venue.name, *pairs, *SMALL_MEMORY
+    is_twin = (store.host.folder / TWIN_FILE).exists()
+    flags = "--protocol", TWIN_FILE if is_twin else store.scenario.feed.venue.name, *pairs, *SMALL_MEMORY
     store.host.run("feed", "arbitrate", file, *flags, "--out", store.path, codes=(0, UNPLACED))
 
 
@@ -129,8 +138,8 @@ def _play(host: Host, feed: Schedule, name: str, incidents: Sequence[Incident]) 
                 yield from ((store.path, breach) for breach in store.check_day(WEDNESDAY, store.repair(source)))
 
 
-def play_nightly(keep: Path | None, feed_name: str) -> Faults:
-    """Play four days in new namespaces, and give what breaks a rule."""
+def play_nightly(keep: Path | None, feed_name: str, *, as_twin: bool = False) -> Faults:
+    """Play four days in new namespaces, and give what breaks a rule. Only the imports get the description of a twin."""
     if feed_name not in FEEDS:
         return {"the test has no sender for this protocol": {"venues.py": feed_name}}
 
@@ -140,6 +149,8 @@ def play_nightly(keep: Path | None, feed_name: str) -> Faults:
         try:
             host = Host(os.environ["SLUICE_PROGRAM"], cleanup, keep / f"nightly-{feed_name}" if keep else None)
             MovedClock(host, feed.at(*NOW))
+            if as_twin:
+                describe_twin(host, feed.venue.name)
             for name, incidents in _incidents_by_store().items():
                 for path, (what, example) in _play(host, feed, name, incidents):
                     faults.setdefault(what, {}).setdefault(Path(path).name, example)

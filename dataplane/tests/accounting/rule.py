@@ -265,6 +265,8 @@ class Verdict(NamedTuple):
         lost = [message for message in missing if cause in self.excuses.get(message, Cause.NONE)]
         # A repair does not pass the arbiter, so the counters can still have its messages.
         repaired = [message for message in self.excuses if cause in message.repaired]
+        # A gap that counts as pruned can lie just behind the deleted segments, where a repair fills it.
+        repaired += (own for own, excuse in self.excuses.items() if cause in excuse and Cause.PRUNED in own.excuse)
         possibly = {(message.packet.run, message.sequence) for message in lost + repaired}
         certainly = {(message.packet.run, message.sequence) for message in lost if message.excuse == cause}
         return len(certainly), len(possibly)

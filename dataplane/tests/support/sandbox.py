@@ -22,6 +22,12 @@ class ProgramError(Exception):
     """The program breaks a rule, hangs, or ends without a cause."""
 
 
+def require(holds: object, what: str) -> None:
+    """Fail unless a condition holds. `what` describes the failure."""
+    if not holds:
+        raise ProgramError(what)
+
+
 def wait(what: str, condition: Callable[[], object], pause_seconds: float = 0.01) -> None:
     """Wait for a condition. The pauses grow, so that a long wait takes little CPU time."""
     began = time.monotonic()

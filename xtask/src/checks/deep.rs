@@ -10,6 +10,7 @@
 //! | `rollback` | the accounting test, in which the program of an earlier release continues the store |
 //! | `pairs` | the nightly job of two live hosts: each incident for each kind of numbering, and some beside the last release |
 //! | `repairs` | each reader of a repaired store: each loss and each kind of store, for each kind of numbering |
+//! | `twins` | each built-in description under another name, without any flag |
 //! | `features` | a check of the library with the feature `runtime` alone, and with `store` alone |
 //! | `dist` | the release package on a minimal Debian |
 //! | `scripts` | all scripts of bench/nic in their short form |
@@ -45,7 +46,7 @@ pub struct Args {
 
 type Part = (&'static str, fn(&Args) -> Result<String, String>);
 
-const PARTS: [Part; 12] = [
+const PARTS: [Part; 13] = [
     ("loom", |_| tests(&mut loom())),
     ("miri", miri),
     ("seeds", seeds::run),
@@ -54,6 +55,7 @@ const PARTS: [Part; 12] = [
     ("rollback", rollback::run),
     ("pairs", pairs),
     ("repairs", repairs),
+    ("twins", twins),
     ("features", features),
     ("dist", dist),
     ("scripts", scripts),
@@ -156,13 +158,20 @@ fn pairs(_: &Args) -> Result<String, String> {
 }
 
 fn repairs(_: &Args) -> Result<String, String> {
+    accounting(&["--backtests".into(), "*:*".into()]).map(|()| "all stories".into())
+}
+
+fn twins(_: &Args) -> Result<String, String> {
+    accounting(&["--twins".into()]).map(|()| "each protocol with a description".into())
+}
+
+fn accounting(flags: &[String]) -> Result<(), String> {
     if !shell::is_root() {
         return Err("needs root".into());
     }
 
     let python = shell::command(crate::release::python::environment()?.join("python"));
-    crate::checks::accounting::play("accounting", python, &["--backtests".into(), "*:*".into()])?;
-    Ok("all stories".into())
+    crate::checks::accounting::play("accounting", python, flags).map(drop)
 }
 
 fn dist(_: &Args) -> Result<String, String> {

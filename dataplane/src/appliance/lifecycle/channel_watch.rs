@@ -35,6 +35,7 @@ impl ChannelWatch {
                     &name,
                     Expected { hours: feed.hours.as_ref(), timeout_ns: feed.silent_after_ns(), is_quiet },
                 );
+                notes.expect_protocol(&name, channels[&feed.name].protocol);
                 Some((name, notes))
             };
             let channels = &channels[&feed.name];

@@ -10,6 +10,7 @@ use crate::appliance::coverage_summary::Summary;
 use crate::cli::feed::arbitrate::{ending, import_day};
 use crate::cli::question::{QuestionArgs, exit_of};
 use crate::cli::{Exit, Failure, Outcome};
+use crate::config::capture::protocols::own_form;
 use crate::offline::arbitrate;
 use crate::offline::arbitrate::error::MergeError;
 use crate::offline::finding::Finding;
@@ -23,6 +24,7 @@ use crate::offline::repair::writer::Added;
 use crate::offline::shown::time_text;
 use crate::store::StoreError;
 use crate::store::coverage::{self, Cause, Question, Report};
+use crate::store::parse_key;
 use crate::store::repair::import::target::remove_leftovers;
 use crate::sys::process::stop;
 use crate::units::counted;
@@ -69,8 +71,7 @@ pub struct Args {
     /// Also trust the certificate authorities in this PEM file, for https://.
     #[arg(long, value_name = "FILE", value_parser = path_argument(), requires = "source")]
     ca: Option<PathBuf>,
-    /// The feed's protocol, as in `feed arbitrate`. If you have described the protocol yourself, give its FILE.toml, even if SOURCE is
-    /// a store or a server.
+    /// The feed's protocol, as in `feed arbitrate`. By default it is the store's. A stopped store keeps the description in FILE.toml.
     #[arg(long, value_name = "NAME", default_value = "auto", value_parser = protocol::argument)]
     protocol: Transport,
     /// Threads that repair the parts of a store, and test its segments [default: one for each CPU, at most 8].
@@ -108,6 +109,8 @@ pub(super) fn run(args: &Args) -> Outcome {
         None => Ok(rebuild_manifest(args)?),
     };
 
+    let repaired = repaired.and_then(|exit| keep_description(args).map(|_| exit));
+
     // If the other host fails, the operator still needs to know whether this one is complete.
     let report = match (&repaired, coverage::answer(&args.path, &question)) {
         (Ok(_), report) => report.map_err(failure)?,
@@ -138,6 +141,25 @@ pub(super) fn run(args: &Args) -> Outcome {
         () if leaves_pruned => Exit::Damage,
         () => exit,
     })
+}
+
+/// Gives the store the description of `--protocol`, also if the repair has added no message.
+fn keep_description(args: &Args) -> Outcome {
+    let Some(protocol) = args.protocol.fixed().filter(|&protocol| own_form(protocol).is_some()) else {
+        return Ok(Exit::Done);
+    };
+
+    let whole = coverage::read(&args.path, None).map_err(failure)?;
+    let mut sessions = whole.all_spans().filter_map(|span| parse_key(span.stream.as_deref()?));
+    if !sessions.any(|(session, _)| session.protocol == protocol) {
+        warn(&format!(
+            "the store does not keep the description of {:?}, which fits none of its streams",
+            protocol.name()
+        ));
+    } else if coverage::describe(&args.path, protocol).map_err(failure)? {
+        return print(&[format!("{}: added the description of {:?}", args.path.display(), protocol.name())]);
+    }
+    Ok(Exit::Done)
 }
 
 fn rebuild_manifest(args: &Args) -> Outcome {

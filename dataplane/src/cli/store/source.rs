@@ -36,7 +36,7 @@ pub(crate) struct Decoding {
     /// If the input has several protocols, write PROTOCOL=FILE or STREAM=FILE.
     #[arg(long, value_name = "FILE", value_parser = path_argument())]
     pub(super) schema: Vec<PathBuf>,
-    /// The protocol: a name, or FILE.toml. It applies to a capture file, or to a store of a protocol that you have described yourself.
+    /// The protocol: a name, or FILE.toml. It applies to a capture file, or replaces the description that a store keeps.
     #[arg(long, value_name = "NAME", default_value = "auto", value_parser = protocol::argument)]
     pub(super) protocol: Transport,
 }

@@ -73,6 +73,9 @@ pub fn find(settings: &Settings, stores: &mut [Option<Store>; 2]) -> Result<Layo
         Transport::Auto if !settings.named.known.channels.is_empty() => {
             protocol::of_store(&named.known.channels, &sampled)
         }
+        Transport::Auto => {
+            protocol::described_in_store(&named.known.channels, &sampled).map_or(Transport::Auto, Transport::Is)
+        }
         given => given,
     };
     let protocol = protocol::settled(given, &sampled)?;

@@ -6,7 +6,8 @@ pub mod scan;
 pub mod sessions;
 pub mod verdict;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::net::SocketAddr;
 
 use serde::Serialize;
 
@@ -21,10 +22,12 @@ use super::folder::CaptureList;
 use super::gap_rows::RANGES_MAX;
 use super::inputs::{self, Inputs, Unread};
 use super::protocol::nothing::Nothing;
+use super::protocol::time_unit;
 use super::segments::{Frames, LeftOut};
 use super::sides::one_file::Sides;
 use super::{Failure, sides};
 use crate::config::Trailer;
+use crate::config::capture::protocols::own_form;
 use crate::feed::bursts::Peak;
 use crate::feed::channels::Named;
 use crate::feed::copies::Joined;
@@ -42,6 +45,16 @@ pub struct Settings {
     pub jump_max: u64,
     pub named: Named,
     pub question: Question,
+}
+
+impl Settings {
+    /// Whether the user has said that a group needs no proof. An idle group can also be a feed that has lost its join.
+    fn excuses(&self, group: SocketAddr) -> bool {
+        let Question { without, quiet, hours, .. } = &self.question;
+        without.iter().chain(quiet).any(|name| name.parse() == Ok(group))
+            || hours.as_ref().is_some_and(|site| site.is_quiet(&[group]))
+            || self.named.is_resent(group)
+    }
 }
 
 /// The result of [`judge`].
@@ -140,6 +153,8 @@ pub fn judge(mut scan: Scan<'_>, mut read: Inputs, list_gaps: Option<ListGaps<'_
         findings.push(Finding::fault(format!("only the first {RANGES_MAX} resent packets fill gaps: split the input")));
     }
 
+    findings.extend(heartbeats_behind(&joined));
+
     let label = |lane: u32| lanes.get(&lane).map_or(String::new(), |file| names[*file].clone());
     let mut sessions = sessions::sessions(joined, merged.as_ref(), &label);
     let resent = sessions::repair(&mut sessions, &resent, &mut channels);
@@ -167,6 +182,9 @@ pub fn judge(mut scan: Scan<'_>, mut read: Inputs, list_gaps: Option<ListGaps<'_
         findings.push(Finding::fault(text));
     }
 
+    let wrong_unit = protocol.fixed().zip(files.first()).and_then(|(own, file)| time_unit::warning(own, file));
+    findings.extend(wrong_unit.map(|text| Finding { text, fault: totals.iter().any(|session| session.lost > 0) }));
+
     let mut without_feed = Vec::new();
     for (name, frames) in names.iter().zip(&frames) {
         report.frames.add(frames);
@@ -182,18 +200,35 @@ pub fn judge(mut scan: Scan<'_>, mut read: Inputs, list_gaps: Option<ListGaps<'_
     let known: HashSet<_> = report.streams.iter().flat_map(|stream| &stream.groups).collect();
     report.left_out = report.frames.left_out(protocol, |group| known.contains(&group));
     let others = report.left_out.iter().filter_map(LeftOut::possible_feed).filter(|group| !known.contains(group));
+    let (excused_groups, other_groups): (BTreeSet<_>, _) = others.partition(|&group| settings.excuses(group));
     let is_damaged = !read.damage.is_empty() || !read.unread.is_empty();
     let reading = Reading {
         is_live: live.is_some(),
         is_damaged,
         is_limited: findings.iter().any(|finding| finding.fault) || !(is_damaged || read.complete()),
         harmed,
-        other_groups: others.collect::<HashSet<_>>().len() as u64,
+        other_groups,
+        excused_groups,
     };
     let (verdict, coverage) =
         Verdict::new(totals, all_runs, &reading, settings).map_err(|error| Failure::usage(error.to_string()))?;
     let channel_notes = channels.notes;
     Ok(Judged { verdict, coverage, report, read, channel_notes, findings, without_feed })
+}
+
+/// The warning for a user's description that takes the last sent number in a heartbeat for the next one.
+fn heartbeats_behind(sessions: &[Joined<'_>]) -> Option<Finding> {
+    let is_behind = |session: &&Joined<'_>| session.paths.iter().any(|(_, scanner)| scanner.has_heartbeats_behind());
+    let form = sessions.iter().filter(is_behind).find_map(|session| own_form(session.key.protocol))?;
+
+    let field = form.heartbeat_sequence.as_ref().unwrap_or(&form.sequence);
+    let test = form.count.as_ref().filter(|_| form.heartbeat.is_none());
+    let test = test.map_or(String::new(), |count| format!("heartbeat = \"{count} = 0\" and "));
+    Some(Finding::note(format!(
+        "the heartbeats of {:?} are one behind, so the loss of one message before a quiet time would not show: \
+         write {test}heartbeat_sequence = \"{field} +1\"",
+        form.name
+    )))
 }
 
 /// Lines for the packets in no stream and for the limits of each session.

@@ -3,11 +3,12 @@
 //! Never does: decide what is complete. [`coverage::judge`] does that, as for a store.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 
 use serde::Serialize;
 
 use super::Settings;
-use crate::appliance::coverage_advice::{self, Subject};
+use crate::appliance::coverage_advice::{self, OTHER_PACKETS, Subject};
 use crate::appliance::coverage_summary::{self, Summary};
 use crate::appliance::coverage_times::range_text;
 use crate::store::StoreError;
@@ -76,7 +77,9 @@ pub struct Reading {
     /// Those of the asked time.
     pub harmed: Harmed,
     /// Multicast groups that may carry another feed.
-    pub other_groups: u64,
+    pub other_groups: BTreeSet<SocketAddr>,
+    /// Further such groups, which the user has named.
+    pub excused_groups: BTreeSet<SocketAddr>,
 }
 
 #[derive(Serialize)]
@@ -94,7 +97,12 @@ impl Verdict {
         reading: &Reading,
         settings: &Settings,
     ) -> Result<(Verdict, Report), StoreError> {
-        let question = Question { is_between_packets: reading.is_live, ..settings.question.clone() };
+        let mut question = Question { is_between_packets: reading.is_live, ..settings.question.clone() };
+        // These groups are no channels, so the judge would warn of their names.
+        for names in [&mut question.without, &mut question.quiet] {
+            names.retain(|name| !name.parse().is_ok_and(|group| reading.excused_groups.contains(&group)));
+        }
+
         let spans = of_reading(reading, &sessions, &question);
         let facts = Facts::new(runs, spans, clock::utc_ns());
         let report = coverage::judge(facts.expecting(&settings.named.pairs, settings.files.is_delivery()), &question)?;
@@ -105,6 +113,7 @@ impl Verdict {
             lines = summary.lines();
         } else if question.times.is_some() || question.day.is_some() {
             lines.extend(summary.details());
+            lines.extend(coverage_advice::for_other_groups(&reading.other_groups).map(|step| format!("next: {step}")));
         } else {
             if !reading.is_live && !report.channels.is_empty() {
                 lines.push(start(&report));
@@ -113,6 +122,7 @@ impl Verdict {
             lines.push(losses(&report, &sessions));
             lines.extend(report.spans.iter().map(|span| line("input", &span.detail)));
             lines.extend(coverage_advice::for_absent_channels(&report, None).map(|step| line("input", &step)));
+            lines.extend(coverage_advice::for_other_groups(&reading.other_groups).map(|step| line("input", &step)));
             let has_edge =
                 |span: &Span| span.stream.is_some() && matches!(span.cause, Cause::LateStart | Cause::NotProved);
             if !reading.is_live && report.all_spans().any(has_edge) {
@@ -219,7 +229,7 @@ fn of_reading(reading: &Reading, sessions: &[Totals], question: &Question) -> Ve
     let Harmed { cut, damaged, times } = reading.harmed;
     // The scan has counted only the packets of `--time`. It does not know the range of a day.
     let harm_times = times.filter(|_| question.day.is_some()).unwrap_or(ALL_TIMES);
-    let others = counted(reading.other_groups, "multicast group");
+    let others = counted(reading.other_groups.len() as u64, "multicast group");
     // Another side can have a good copy. Only a merge shows that.
     let harm = if sessions.iter().any(|session| session.sides > 1) { Cause::NotProved } else { Cause::Damaged };
     let all = [
@@ -227,7 +237,12 @@ fn of_reading(reading: &Reading, sessions: &[Totals], question: &Question) -> Ve
         (cut > 0, harm, harm_times, format!("the snap length has cut off messages in {}", counted(cut, "packet"))),
         (damaged > 0, harm, harm_times, format!("a checksum shows damage in {}", counted(damaged, "packet"))),
         (reading.is_limited, Cause::NotProved, ALL_TIMES, "a part was not checked: see the messages below".into()),
-        (reading.other_groups > 0, Cause::NotProved, ALL_TIMES, format!("not checked: {others} with other packets")),
+        (
+            !reading.other_groups.is_empty(),
+            Cause::NotProved,
+            ALL_TIMES,
+            format!("not checked: {others} {OTHER_PACKETS}"),
+        ),
         (reading.is_live, Cause::NotProved, ALL_TIMES, "a live interface shows no start and no end".into()),
     ];
     let found = all.into_iter().filter(|(applies, ..)| *applies);

@@ -1,6 +1,7 @@
 //! `--protocol`: a name, a file that describes a protocol, or `auto` to detect it from the first packets.
 
 pub(crate) mod nothing;
+pub(crate) mod time_unit;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::SocketAddr;
@@ -19,6 +20,7 @@ use crate::feed::channels::{is_routed_group, is_service};
 use crate::feed::recognise::{
     Answer, Fit, GROUPS_MAX, POINTS_SURE, SAMPLES_MAX, Sample, admits, admits_named, recognise,
 };
+use crate::store::streams::descriptions;
 use crate::wire::framing::form::Form;
 use crate::wire::framing::known;
 use crate::wire::framing::plan::Plan;
@@ -30,6 +32,8 @@ use crate::wire::packet::{self, UdpView};
 const FRAMES_MAX: u64 = 20_000;
 /// Most repeated payloads that do not count as such frames: a day of heartbeats on 100 groups.
 const REPEATS_MAX: u64 = 10_000_000;
+/// The heartbeats without a usable send time are no longer than this. Those of NYSE's PDP have 16 bytes.
+const HEARTBEAT_BYTES_MAX: usize = 16;
 /// Most files that detection reads.
 const FILES_MAX: usize = 16;
 
@@ -209,18 +213,32 @@ pub fn of_files(transport: Transport, files: &[String]) -> Result<Option<Protoco
 /// The protocol under which a store has the groups of these files, or else its only one. Several protocols have the same framing,
 /// so the packets alone could show another. `Auto` if the store does not tell.
 pub fn of_store(channels: &[KnownChannel], files: &[String]) -> Transport {
-    let sampled = files.iter().filter(|file| !is_pipe(file)).filter_map(|file| samples(file)).flatten();
-    let groups: BTreeSet<SocketAddr> = sampled.map(|sample| sample.to).collect();
-
-    // A configuration counts more than an import, whose protocol may have been detected.
-    let sharing = channels.iter().filter(|own| own.all_groups().any(|group| groups.contains(group)));
+    // A configuration counts more than an import, whose protocol may have been detected. The newest one counts most.
+    let sharing = sharing(channels, files);
+    let configured = sharing.iter().rfind(|own| !own.feed.is_empty());
     let only = channels.first().filter(|first| channels.iter().all(|own| own.protocol == first.protocol));
-    let channel = sharing.min_by_key(|own| own.feed.is_empty()).or(only).filter(|_| !files.is_empty());
-    match channel.and_then(|own| protocols::find(&own.protocol)) {
+    let channel = configured.or(sharing.first()).copied().or(only).filter(|_| !files.is_empty());
+    match channel.and_then(|own| descriptions::named(&own.protocol)) {
         // Each of their packets shows its protocol, and a file can have both.
         None | Some(Protocol::IexTp | Protocol::MoldUdp64) => Transport::Auto,
         Some(protocol) => Transport::Is(protocol),
     }
+}
+
+/// The user's own protocol, if a store has the groups of these files under no other. No detection finds such a protocol.
+pub fn described_in_store(channels: &[KnownChannel], files: &[String]) -> Option<Protocol> {
+    channels.iter().find(|own| protocols::about_name(&own.protocol).is_none())?;
+
+    let sharing = sharing(channels, files);
+    let only = sharing.first().filter(|first| sharing.iter().all(|own| own.protocol == first.protocol))?;
+    descriptions::named(&only.protocol).filter(|&protocol| protocols::own_form(protocol).is_some())
+}
+
+/// The channels that have a group of these files.
+fn sharing<'a>(channels: &'a [KnownChannel], files: &[String]) -> Vec<&'a KnownChannel> {
+    let sampled = files.iter().filter(|file| !is_pipe(file)).filter_map(|file| samples(file)).flatten();
+    let groups: BTreeSet<SocketAddr> = sampled.map(|sample| sample.to).collect();
+    channels.iter().filter(|own| own.all_groups().any(|group| groups.contains(group))).collect()
 }
 
 /// For a command without a report of its frames: names the multicast groups that the detection leaves out.
@@ -333,6 +351,15 @@ fn samples(file: &str) -> Option<Vec<Sample>> {
         let samples = groups.entry(to).or_default();
         match samples.len() {
             0 => frames_left = FRAMES_MAX,
+            // Heartbeats with a time of day all differ. They must leave room for the first messages.
+            SAMPLES_MAX if samples.iter().all(|sample| sample.payload.len() <= HEARTBEAT_BYTES_MAX) => {
+                if view.payload.len() <= HEARTBEAT_BYTES_MAX {
+                    repeats += 1;
+                    frames_left += 1;
+                    continue;
+                }
+                samples.truncate(SAMPLES_MAX / 2);
+            }
             SAMPLES_MAX => continue,
             _ => {}
         }

@@ -17,6 +17,7 @@ use crate::store::read::catalog::Catalog;
 use crate::store::read::known_channels;
 use crate::store::repair::difference::runs::{Run, Runs, Stretch, common, count, widened};
 use crate::store::repair::difference::window::{OVERLAP, Overlap};
+use crate::store::streams::descriptions;
 use crate::units::NANOS_PER_SECOND;
 use crate::wire::framing::segment::{Protocol, SessionKey};
 
@@ -34,12 +35,14 @@ pub(super) struct Pair {
     pub groups: String,
     /// Its protocol in the store, and its number in the keys of new streams. `None`: the streams keep the source's keys.
     pub stored_as: Option<(String, u16)>,
+    /// That number for each protocol and description that the channel has had in the store.
+    pub numbers: HashMap<Protocol, u16>,
 }
 
 impl Pair {
     /// For a store without any channel.
     pub fn unchanged(offered: OfferedChannel) -> Pair {
-        Pair { groups: offered.groups.clone(), offered, stored_as: None }
+        Pair { groups: offered.groups.clone(), offered, stored_as: None, numbers: HashMap::new() }
     }
 
     /// Whether a channel of the store's verdict is this one.
@@ -70,6 +73,7 @@ struct Own<'a> {
     /// Also those that it had earlier.
     groups: BTreeSet<SocketAddr>,
     stored_as: Option<(String, u16)>,
+    numbers: HashMap<Protocol, u16>,
     runs: Runs,
     sessions: BTreeSet<SessionKey>,
 }
@@ -78,16 +82,23 @@ impl<'a> Own<'a> {
     fn new(channel: &'a Channel, known: &[KnownChannel]) -> Own<'a> {
         let newest = newest_session(channel);
         let mut groups: BTreeSet<SocketAddr> = addresses(&channel.groups).filter_map(|to| to.parse().ok()).collect();
-        let known = known.iter().rfind(|known| {
-            newest.is_none_or(|session| session.protocol.name() == known.protocol)
-                && known.all_groups().any(|group| groups.contains(group))
-        });
+        let sharing = Vec::from_iter(known.iter().filter(|known| known.all_groups().any(|own| groups.contains(own))));
+        let known =
+            sharing.iter().copied().rfind(|known| newest.is_none_or(|own| own.protocol.name() == known.protocol));
         groups.extend(known.into_iter().flat_map(KnownChannel::all_groups));
 
         let stored_as = known.map(|known| (known.protocol.clone(), known.number)).or(newest.map(name_of));
         let runs = Runs::of_spans(channel.spans.iter(), 0);
         let sessions = runs.all().iter().filter_map(|run| run.session).collect();
-        Own { channel, groups, stored_as, runs, sessions }
+
+        // A later entry wins. A configured protocol counts before its first packet.
+        let of_runs = runs.all().iter().filter_map(|run| run.session).map(|own| (own.protocol, own.group()));
+        let configured =
+            sharing.iter().filter(|known| !known.feed.is_empty()).map(|known| (&known.protocol, known.number));
+        let named = configured.chain(stored_as.iter().map(|(name, number)| (name, *number)));
+        let numbers =
+            of_runs.chain(named.filter_map(|(name, number)| Some((descriptions::named(name)?, number)))).collect();
+        Own { channel, groups, stored_as, numbers, runs, sessions }
     }
 
     fn has_group_of(&self, offered: &OfferedChannel) -> bool {
@@ -95,8 +106,8 @@ impl<'a> Own<'a> {
     }
 
     fn has_protocol_of(&self, offered: &OfferedChannel) -> bool {
-        let protocol = self.stored_as.as_ref().map(|(protocol, _)| protocol.as_str());
-        offered.sessions().next().is_none_or(|session| protocol == Some(session.protocol.name()))
+        let has_name = |session: SessionKey| self.numbers.keys().any(|own| own.name() == session.protocol.name());
+        offered.sessions().next().is_none() || offered.sessions().any(has_name)
     }
 
     /// A recorded ring and the first releases have no groups. Otherwise only the packets of IEX-TP name their channel.
@@ -154,6 +165,7 @@ pub(super) fn pair(
                     offered,
                     groups: own.channel.groups.clone(),
                     stored_as: own.stored_as.clone(),
+                    numbers: own.numbers.clone(),
                 });
             }
             Some(_) if offered.sessions().all(|session| Some(session.protocol) == named) => {

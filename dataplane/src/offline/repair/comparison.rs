@@ -80,7 +80,8 @@ impl<'a> Comparison<'a> {
     pub fn channels_left_out(&self) -> Vec<Finding> {
         let Paired { pairs, others, misread } = &self.paired;
         let names = |channels: &[OfferedChannel]| some_keys(&Vec::from_iter(channels.iter().map(OfferedChannel::name)));
-        let mut findings = Vec::new();
+        let mut findings =
+            Vec::from_iter(self.offer.warnings.iter().map(|text| Finding::note(format!("the source: {text}"))));
         if !others.is_empty() {
             findings.push(Finding::note(format!("left out the source's other channels: {}", names(others))));
         }
@@ -136,13 +137,14 @@ impl<'a> Comparison<'a> {
         let wanted = Wanted {
             times: (from_ns.max(self.days.first_day_ns.unwrap_or(i64::MIN)), to_ns),
             verdict: &verdict,
+            marks: &coverage::marks(self.store).map_err(failure)?,
             first_day_ns: self.days.first_day_ns,
             kept_from_ns: self.days.kept_from_ns,
             compares_stored: self.compares_stored(),
             is_whole: self.reads_whole_source(),
             offset_ns: self.offset_ns,
         };
-        let Plan { rounds, mut findings } = Plan::new(&wanted, &own, &self.paired.pairs, &self.offer);
+        let Plan { rounds, mut findings, has_left_out } = Plan::new(&wanted, &own, &self.paired.pairs, &self.offer);
         added.findings.append(&mut findings);
 
         let access = if wanted.is_whole { Access::Everything } else { Access::ByTime };
@@ -157,7 +159,7 @@ impl<'a> Comparison<'a> {
         if !verdict.unnamed.is_empty() {
             laps.extend(self.refilled_unnamed(question, &wanted)?);
         }
-        if laps.is_empty() || added.findings.iter().any(|finding| finding.fault) {
+        if laps.is_empty() || has_left_out || added.findings.iter().any(|finding| finding.fault) {
             return Ok(());
         }
         writer::end_laps(&laps, self.store, added)

@@ -8,6 +8,7 @@ use crate::offline::arbitrate::doubts::Doubt;
 use crate::offline::marks::RunMarks;
 use crate::store::coverage::addresses;
 use crate::store::repair::difference::runs::{Numbers, Runs, Stretch, Times, hull};
+use crate::store::streams::descriptions::{self, Description};
 use crate::store::{RING_PREFIX, parse_key};
 use crate::wire::framing::marks::Marks;
 use crate::wire::framing::segment::SessionKey;
@@ -25,6 +26,8 @@ pub(super) struct Offer {
     /// One query can name several runs. Version 0.6.0 and earlier ones would refuse that.
     #[cfg_attr(not(feature = "object-store"), allow(dead_code, reason = "only a server gets queries"))]
     pub takes_runs: bool,
+    /// Of descriptions that differ from those of the repaired store.
+    pub warnings: Vec<String>,
 }
 
 #[derive(Default)]
@@ -50,6 +53,8 @@ struct Coverage {
     idle: HashMap<String, String>,
     #[serde(default)]
     takes_runs: bool,
+    #[serde(default)]
+    protocols: Vec<Description>,
 }
 
 #[derive(Deserialize)]
@@ -84,12 +89,13 @@ pub(super) fn shares_group(a: &str, b: &str) -> bool {
 
 impl Offer {
     pub fn parse(coverage: &[u8]) -> serde_json::Result<Offer> {
-        let Coverage { channels, proved_ns: proved, spans: of_store, marks, idle, takes_runs } =
+        let Coverage { channels, proved_ns: proved, spans: of_store, marks, idle, takes_runs, protocols } =
             serde_json::from_slice(coverage)?;
+        let warnings = descriptions::adopt(protocols);
         let marks = marks.map(|all| all.into_iter().map(|(key, marks)| (key, marks.marks())).collect());
         let doubts =
             of_store.iter().filter_map(|span| Doubt::of_span(&span.detail, (span.from_ns, span.to_ns))).collect();
-        let mut offer = Offer { marks, doubts, proved, takes_runs, ..Offer::default() };
+        let mut offer = Offer { marks, doubts, proved, takes_runs, warnings, ..Offer::default() };
 
         for CoveredChannel { groups, spans } in channels {
             let gaps = spans.iter().filter(|span| matches!(&*span.cause, "lost_on_all_sides" | "not_running"));

@@ -15,6 +15,7 @@ use crate::store::repair::difference::runs::{
 };
 use crate::store::repair::difference::window::{MESSAGES_PER_REQUEST, Overlap, Window, join_near, missing_in};
 use crate::store::repair::import::RunEnd;
+use crate::store::streams::descriptions::is_undescribed;
 use crate::store::streams::number_set::NumberSet;
 use crate::store::{parse_key, some_keys};
 use crate::units::counted;
@@ -132,6 +133,8 @@ pub(super) struct Plan<'a> {
     /// Each round is stored before the next one begins. Its fetches are in the order of their times.
     pub rounds: Vec<Vec<Fetch<'a>>>,
     pub findings: Vec<Finding>,
+    /// Some streams were not compared, although no finding is a fault.
+    pub has_left_out: bool,
 }
 
 /// Whether another copy can mend a span. Pruned time stays deleted.
@@ -145,6 +148,8 @@ pub(super) struct Wanted<'a> {
     pub times: Times,
     /// The store's verdict for that time.
     pub verdict: &'a Report,
+    /// The store's marks, by stream key.
+    pub marks: &'a HashMap<String, Marks>,
     /// The start of the store's first trading day, if older days are left out.
     pub first_day_ns: Option<i64>,
     /// Retention has deleted the time before this one.
@@ -163,6 +168,7 @@ struct LeftOut {
     mixed_in_store: BTreeSet<String>,
     mixed_in_source: BTreeSet<String>,
     unknown_protocol: Option<String>,
+    other_description: Option<String>,
 }
 
 impl<'a> Plan<'a> {
@@ -185,16 +191,27 @@ impl<'a> Plan<'a> {
         }
 
         let mut findings = notes(wanted.verdict, pairs, offer, &fetches);
+        // The verdict shows whether the store needs these streams.
+        let described_otherwise = left_out.other_description.take();
+        let has_left_out = described_otherwise.is_some();
+        findings.extend(described_otherwise.map(|key| {
+            Finding::note(format!(
+                "left out streams such as {key}: this store has their time under another name or description of the protocol. \
+                 To add them, export them as pcap, and repair from that file with --protocol and this store's description of that time"
+            ))
+        }));
         findings.extend(left_out.lines().map(Finding::fault));
         let fetches = fetches.into_iter().flat_map(Fetch::in_pieces).collect();
         // Heartbeats come last, because they can belong to a run that the repair adds.
-        Plan { rounds: rounds(fetches).into_iter().chain(rounds(idle)).collect(), findings }
+        Plan { rounds: rounds(fetches).into_iter().chain(rounds(idle)).collect(), findings, has_left_out }
     }
 
     /// Whether the store has each wanted message of the source.
     pub fn adds_nothing(&self) -> bool {
         let mut windows = self.rounds.iter().flatten().flat_map(|fetch| &fetch.windows);
-        windows.all(|window| window.missing.is_empty()) && self.findings.iter().all(|finding| !finding.fault)
+        windows.all(|window| window.missing.is_empty())
+            && !self.has_left_out
+            && self.findings.iter().all(|finding| !finding.fault)
     }
 }
 
@@ -325,8 +342,25 @@ impl<'a, 'b> ChannelPlan<'a, 'b> {
     }
 
     fn stored_session(&self, session: SessionKey) -> SessionKey {
-        let number = self.pair.stored_as.as_ref().map_or(session.group(), |(_, number)| *number);
+        let number = self.pair.numbers.get(&session.protocol).copied().unwrap_or(session.group());
         self.sessions.get(&session.in_group(0)).copied().unwrap_or(session.in_group(number))
+    }
+
+    /// Whether the hosts have read this time with different descriptions. The same messages then have other keys, and would be stored twice.
+    fn has_other_description(&self, session: SessionKey, times: Times) -> bool {
+        let is_offered = |protocol| {
+            self.pair.offered.runs.within(times).any(|run| run.session.is_some_and(|own| own.protocol == protocol))
+        };
+        let is_other = |run: &Run| match run.session {
+            Some(own) => {
+                own.protocol != session.protocol
+                    && self.pair.numbers.contains_key(&own.protocol)
+                    && !is_offered(own.protocol)
+            }
+            None => is_undescribed(&run.key),
+        };
+        self.pair.stored_as.is_some()
+            && (!self.pair.numbers.contains_key(&session.protocol) || self.stored.within(times).any(is_other))
     }
 
     fn is_pruned(&self, at_ns: i64) -> bool {
@@ -351,7 +385,7 @@ impl<'a, 'b> ChannelPlan<'a, 'b> {
         // A store of files knows nothing of the time that no import has brought, so its verdict misses nothing there.
         let is_needed =
             self.missing.touches(times) || self.stored.within(times).next().is_none() && self.wanted.is_whole;
-        (is_needed && self.is_asked(times)).then(|| Fetch {
+        (is_needed && self.is_asked(times) && !self.has_other_description(session, times)).then(|| Fetch {
             pair: self.pair,
             session,
             runs: &[],
@@ -392,11 +426,16 @@ impl<'a, 'b> ChannelPlan<'a, 'b> {
 
         // A source that has joined two days would append the second one to the store's first. It can still fill a gap.
         let mixed_in_source = runs.iter().find(|run| self.stored.restarts_within(run));
-        if let Some(run) = mixed_in_source {
+        let is_described_otherwise = runs[0].session.is_some_and(|session| self.has_other_description(session, times));
+        let fills_only = mixed_in_source.is_some() || is_described_otherwise;
+        if fills_only {
             whole = None;
             compared.clear();
             if windows.extract_if(.., |window| !window.is_inside_one_run()).count() > 0 {
-                left_out.mixed_in_source.insert(run.key.clone());
+                match mixed_in_source {
+                    Some(run) => _ = left_out.mixed_in_source.insert(run.key.clone()),
+                    None => left_out.other_description = Some(runs[0].key.clone()),
+                }
             }
         }
 
@@ -406,8 +445,13 @@ impl<'a, 'b> ChannelPlan<'a, 'b> {
         let is_loop = runs[0].length_ns() <= LOOP_NS_MAX && self.pair.offered.runs.like(&runs[0]).nth(1).is_some();
         let has_proof =
             marks.as_ref().is_none_or(|marks| marks.end.is_some() || (marks.last_heartbeat.is_some() && !is_loop));
+        // A power cut can keep the messages of a repair, and lose their marks. Only the verdict of that one day shows it.
+        let has_lost_end = marks.as_ref().and_then(|marks| marks.end).is_some_and(|end| {
+            let mut overlaps = last_overlap.iter().flat_map(|window| &window.overlaps);
+            self.is_asked((end.at_ns, end.at_ns)) && overlaps.any(|own| !self.wanted.marks.contains_key(&*own.key))
+        });
         let needs_marks =
-            has_proof && mixed_in_source.is_none() && self.unproved.touches(provable) && last_overlap.is_some();
+            has_proof && !fills_only && (self.unproved.touches(provable) || has_lost_end) && last_overlap.is_some();
         if windows.is_empty() && whole.is_none() && compared.is_empty() && !needs_marks {
             return None;
         }

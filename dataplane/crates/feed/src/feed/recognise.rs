@@ -142,6 +142,7 @@ fn may_have(protocol: Protocol, group: SocketAddr, samples: &[Sample], is_named:
 fn examine(protocol: Protocol, samples: &[&Sample], is_named: bool) -> (Evidence, Vec<(SegmentKind, u64, u32)>) {
     let (mut evidence, mut reads) = (Evidence::default(), Vec::new());
     let mut expected: HashMap<SessionKey, u64> = HashMap::new();
+    let mut heartbeats: HashMap<SessionKey, u64> = HashMap::new();
     for sample in samples {
         let own = match protocol {
             Protocol::IexTp => iextp::recognise(&sample.payload),
@@ -170,6 +171,9 @@ fn examine(protocol: Protocol, samples: &[&Sample], is_named: bool) -> (Evidence
                         if let Some(before) = expected.insert(segment.session, next) {
                             evidence.step(before, segment.first);
                         }
+                    } else if !expected.contains_key(&segment.session) {
+                        let before = heartbeats.insert(segment.session, segment.first);
+                        evidence.moved_heartbeats += u32::from(before.is_some_and(|before| before != segment.first));
                     }
                 }
                 Err(SegmentError::Unnumbered) => evidence.unnumbered += 1,
@@ -202,6 +206,8 @@ struct Evidence {
     far_number: u32,
     /// Near numbers that are higher, as after a loss.
     rises: u32,
+    /// Heartbeats with another number than the one before, in a session without any message.
+    moved_heartbeats: u32,
 }
 
 impl Evidence {
@@ -262,6 +268,8 @@ impl Evidence {
             || against(self.unfilled, self.filled)
             || against(self.out_of_time, self.in_time)
             || against(self.far_number, steps)
+            // The count is read from a wrong place, where another protocol has a 0.
+            || (steps == 0 && self.moved_heartbeats > 3)
             || (steps > 3 && !continues && !is_lossy)
         {
             return None;

@@ -121,7 +121,7 @@ pub struct Taken {
 
 /// The name of a stream in a published ring, from its key in the store; `None` for raw frames.
 pub fn ring_key(key: &str) -> Option<String> {
-    // Only the capture knows a protocol of its configuration. The keys of such a feed are the same in both places.
+    // The description of a user's own protocol can be unknown here. The keys of such a feed are the same in both places.
     let is_feed =
         || split_run(key).is_some() && !key.starts_with("raw/") && !key.starts_with(RING_PREFIX) && !is_unplaced(key);
     reported_name(key).or_else(|| is_feed().then(|| key.into()))

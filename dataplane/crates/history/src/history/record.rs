@@ -383,7 +383,12 @@ impl FeedRecords {
 /// A key for a stream that has only its place in one ring.
 fn unnamed_key(incarnation: u64, meta: &FeedMeta) -> String {
     let [a, b, c, d, ..] = meta.pad;
-    format!("unnamed/{incarnation:#x}/{}/r{}", meta.stream_index, u32::from_le_bytes([a, b, c, d]))
+    format!(
+        "{}{incarnation:#x}/{}/r{}",
+        crate::store::UNNAMED_PREFIX,
+        meta.stream_index,
+        u32::from_le_bytes([a, b, c, d])
+    )
 }
 
 /// Continues each stream after the last record in the store.

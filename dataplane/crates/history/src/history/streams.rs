@@ -1,7 +1,7 @@
 //! The records that a reader has returned of each stream, so that each message comes once, and every missing one is reported.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use super::position::{ENDED_MAX, Move, Moved, STREAMS_MAX};
@@ -94,6 +94,8 @@ pub(super) struct Streams {
     by_key: HashMap<Arc<str>, usize>,
     /// Only these streams.
     only: Option<StreamName>,
+    /// The sessions that [`Streams::doubt`] has seen.
+    left_out: HashSet<String>,
     /// The last returned record with a sequence.
     anchor: Option<Extent>,
     /// The last confirmed record with a sequence.
@@ -116,6 +118,21 @@ impl Streams {
     /// Whether the stream with this key is selected.
     pub fn wants(&self, key: &str) -> bool {
         self.only.as_ref().is_none_or(|only| only.matches(key))
+    }
+
+    /// A text for a stream that is not selected, although it can belong to the reader's group. Each session gets it once.
+    pub fn doubt(&mut self, key: &str) -> Option<String> {
+        let only = self.only.as_ref().filter(|only| matches!(only, StreamName::Group { .. }))?;
+        let session = crate::store::without_run(key);
+        if self.left_out.contains(session) || only.matches(key) {
+            return None;
+        }
+
+        if self.left_out.len() >= 2 * STREAMS_KEPT {
+            self.left_out.clear();
+        }
+        self.left_out.insert(session.into());
+        only.doubt(key)
     }
 
     /// The number of a stream. Adds a new one.
@@ -263,6 +280,10 @@ impl Streams {
         };
         let stream = self.all.get(&record.stream)?;
         Some(Move { key: stream.key.clone(), next: stream.next?, moved, is_repaired: stream.is_repaired })
+    }
+
+    pub fn has_ended(&self, index: usize) -> bool {
+        self.all[&index].ended
     }
 
     pub fn is_wanted(&self, index: usize) -> bool {

@@ -106,7 +106,7 @@ use streams::keys::RAW_PREFIX;
 #[doc(hidden)]
 pub use streams::keys::RING_PREFIX;
 #[doc(hidden)]
-pub use streams::keys::{UNPLACED_PREFIX, is_unplaced, reported_name, selects, split_run, without_run};
+pub use streams::keys::{UNNAMED_PREFIX, UNPLACED_PREFIX, is_unplaced, reported_name, selects, split_run, without_run};
 #[doc(inline)]
 pub use streams::keys::{parse_key, raw_key, session_key, stream_key};
 #[cfg(feature = "cli")]

@@ -180,7 +180,7 @@ pub(super) fn feed(args: &Args, store: &Path, out: &mut Out<'_>) -> Result<(), E
     let fills = gaps.late_fills(store, &|| interrupt.came()).map_err(|error| failed(error.into()))?;
     for (count, unit, what) in [
         (reader.not_held(), "message", "neither in the ring nor in the store"),
-        (losses, "part", "of the store missing or damaged"),
+        (losses, "part", "of the store missing, damaged or left out"),
         (fills, "late fill", "stored after the gap was printed: read the range again"),
         (reader.late_fills_left_out(), "late fill", "left out, of gaps before the first record"),
     ] {

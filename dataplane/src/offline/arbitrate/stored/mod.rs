@@ -15,8 +15,10 @@ use crate::offline::Failure;
 use crate::offline::finding::Finding;
 use crate::offline::path_kind::Kind;
 use crate::offline::protocol::nothing::{Nothing, quoted};
+use crate::store::coverage;
 use crate::store::read::stream_groups;
 use crate::store::streams::channels;
+use crate::store::streams::descriptions;
 use crate::store::streams::groups::SideGroups;
 use crate::store::{
     Answer, NO_TIME, QueryResult, RecordKind, Selection, StoreError, UNPLACED_PREFIX, clock_flag, parse_key,
@@ -243,6 +245,9 @@ impl Store {
         if damage.len() > DAMAGE_SHOWN {
             lines.push(Finding::fault(format!("{path} has more damage: \"sluice store verify\" lists it")));
         }
+        let differing = descriptions::adopt(coverage::stored_descriptions(path.as_ref()));
+        lines.extend(differing.into_iter().map(|text| Finding::note(format!("{path}: {text}"))));
+
         let others =
             || streams.iter().filter(|stream| matches!(stream.content, Content::Other) && stream.last.is_some());
         let is_raw = |stream: &&Stream| ["raw/", "ring/"].iter().any(|prefix| stream.key.starts_with(prefix));

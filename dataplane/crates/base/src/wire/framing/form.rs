@@ -108,7 +108,7 @@ pub struct Form {
     /// The field of an end packet that contains the next sequence number, if that is not `sequence`.
     #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "Option::is_none"))]
     pub end_sequence: Option<String>,
-    /// Test: this last message of a packet ends the session. Positions count from the start of the message. The message has a sequence
+    /// Test: this last message of a packet ends the session. Positions count as in `message_type`. The message has a sequence
     /// number, and is stored. Without `messages` it must be alone in its packet. Compressed messages are not read.
     #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "Option::is_none"))]
     #[doc(hidden)]
@@ -131,7 +131,7 @@ pub struct Form {
     /// stored as one record.
     #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "Option::is_none"))]
     pub messages: Option<String>,
-    /// The type of a message; positions count from the start of the message.
+    /// The type of a message. Positions count from its start, or from behind a leading length that does not count itself.
     #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "Option::is_none"))]
     pub message_type: Option<String>,
     /// Bytes of a message before the header of its SBE schema, such as its length.

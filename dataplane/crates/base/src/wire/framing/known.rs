@@ -12,6 +12,8 @@ pub(crate) const PLANS_MAX: usize = 250;
 static PLANS: [OnceLock<Plan>; PLANS_MAX] = [const { OnceLock::new() }; PLANS_MAX];
 /// The number of plans. Locked while one is added.
 static COUNT: Mutex<usize> = Mutex::new(0);
+/// The protocols that [`named`] finds: one for each name.
+static NAMED: Mutex<Vec<Protocol>> = Mutex::new(Vec::new());
 
 impl PlanId {
     #[inline(always)]
@@ -25,6 +27,17 @@ impl PlanId {
 /// # Errors
 /// When this process has had [`PLANS_MAX`] different ones.
 pub fn know(plan: Plan) -> Result<Protocol, FormError> {
+    let protocol = without_name(plan)?;
+
+    let mut named = NAMED.lock().unwrap_or_else(PoisonError::into_inner);
+    named.retain(|other| other.name() != protocol.name());
+    named.push(protocol);
+    Ok(protocol)
+}
+
+/// As [`know`], but [`named`] does not find it. So the description in a store never replaces the one that the user has given.
+#[doc(hidden)]
+pub fn without_name(plan: Plan) -> Result<Protocol, FormError> {
     let mut count = COUNT.lock().unwrap_or_else(PoisonError::into_inner);
     let known = (0..*count).find(|at| PLANS[*at].get() == Some(&plan));
     if let Some(at) = known {
@@ -41,7 +54,5 @@ pub fn know(plan: Plan) -> Result<Protocol, FormError> {
 
 /// The protocol of this name that was described last.
 pub fn named(name: &str) -> Option<Protocol> {
-    let count = *COUNT.lock().unwrap_or_else(PoisonError::into_inner);
-    let at = (0..count).rev().find(|at| PLANS[*at].get().is_some_and(|plan| plan.form().name == name))?;
-    Some(Protocol::Described(PlanId(at as u8)))
+    NAMED.lock().unwrap_or_else(PoisonError::into_inner).iter().copied().find(|protocol| protocol.name() == name)
 }

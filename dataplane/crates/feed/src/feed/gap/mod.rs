@@ -62,6 +62,8 @@ pub struct GapScanner {
 #[derive(Clone, Debug)]
 struct Scanned {
     detector: GapDetector,
+    /// Heartbeats with the number of the last message.
+    heartbeats_behind: u64,
     unconfirmed: u64,
     /// Number of the last arrival.
     last_arrival: u64,
@@ -416,6 +418,7 @@ impl GapScanner {
             self.detectors.push(Scanned {
                 detector,
                 unconfirmed: 0,
+                heartbeats_behind: 0,
                 last_arrival: 0,
                 edges: Edges::default(),
                 trace: Trace::default(),
@@ -427,6 +430,8 @@ impl GapScanner {
         let scanned = &mut self.detectors[runs.as_slice()[place.rank()].handle as usize];
         let (expected, duplicates) = (scanned.detector.expected(), scanned.detector.counts().duplicates);
         scanned.detector.observe(segment, claim);
+        let is_heartbeat = segment.kind == SegmentKind::Heartbeat;
+        scanned.heartbeats_behind += u64::from(is_heartbeat && expected.checked_sub(1) == Some(claim.first));
         if claim.first >= expected || scanned.detector.counts().duplicates - duplicates < u64::from(segment.count) {
             scanned.edges.note(claim.first, claim.end, claim.capture_ns);
             let heartbeat = (segment.count == 0).then_some(Point { next: claim.first, at_ns: claim.capture_ns });
@@ -442,6 +447,17 @@ impl GapScanner {
         if unconfirmed == 0 {
             scanned.last_arrival = self.arrivals;
         }
+    }
+
+    /// Whether the heartbeats of a run have the number of the last message, and not of the next one.
+    #[doc(hidden)]
+    pub fn has_heartbeats_behind(&self) -> bool {
+        // A single one can have been overtaken. Those before the first message, or after a loss, seem right.
+        self.detectors.iter().filter(|run| run.heartbeats_behind > 1).any(|run| {
+            let is_opening = |point: Point| point.next <= run.detector.base();
+            run.trace.marks.last_heartbeat.is_none_or(is_opening)
+                || 2 * run.heartbeats_behind > run.detector.counts().heartbeats
+        })
     }
 }
 

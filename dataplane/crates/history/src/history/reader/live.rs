@@ -493,6 +493,7 @@ impl<H: Host> Reader<H> {
         let mut named = None;
         if let Some(key) = record.stream.filter(|_| names.get(&meta.stream_index).is_none_or(is_new)) {
             note_protocol(&mut self.protocols, key);
+            self.faults.extend(self.streams.doubt(key).map(|text| HistoryError::loss(&self.store.path, text)));
             let stream = self.streams.index_of(key);
             let is_seen = names.get(&meta.stream_index).is_some_and(|name| name.stream == stream && name.is_seen);
             names.insert(meta.stream_index, Name { pad: meta.pad, stream, is_seen });

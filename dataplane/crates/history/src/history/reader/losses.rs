@@ -181,7 +181,8 @@ impl<H: Host> Reader<H> {
         if self.has_parts() && self.has_unread_before(key, next, lost.first)? {
             return Ok(is_stored);
         }
-        if next.is_none() {
+        // A position omits an ended stream. If its gap waited for its next message, the next reader would not see it.
+        if next.is_none() || self.streams.has_ended(stream) {
             // In a common order the gap comes at once. A later run can still bring a beginning of the stream.
             let in_ring = self.live.with_sequence().find(|extent| extent.stream == stream);
             let last = lost.last.into_iter().chain(in_ring.map(|extent| extent.first.saturating_sub(1))).min();

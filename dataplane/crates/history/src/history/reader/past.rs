@@ -157,6 +157,7 @@ impl<H: Host> Reader<H> {
         part.doubt_ns.take_if(|doubt_ns| header.capture_ns > *doubt_ns);
         let is_ours = self.is_ours(&key);
         let Some(mut head) = head.filter(|_| is_ours) else {
+            self.faults.extend(self.streams.doubt(&key).map(|text| HistoryError::loss(&self.store.path, text)));
             if is_ours
                 && fills::is_late(&header)
                 && self.wants_all_fills

@@ -67,7 +67,7 @@ pub const ABOUT: &[About] = &[
     about("memoir", "MEMX, LTSE, Blue Ocean, 24X", &["MEMX.MEMOIR", "OCEA.MEMOIR"]),
     about("optiq", "Euronext", &[]),
     about("eobi", "Eurex, Xetra, MCX and other T7 exchanges", &["XEUR.EOBI", "XEEE.EOBI"]),
-    about("hkex-omd", "HKEX: OMD-C, OMD-D, China Connect", &[]),
+    about("hkex-omd", "HKEX: OMD-C, OMD-D, China Connect; LME", &[]),
     about("b3-umdf", "B3: equities and derivatives", &[]),
     about("moex-simba", "MOEX SPECTRA", &[]),
     about("ice-impact", "ICE Futures", &["IFEU.IMPACT", "IFUS.IMPACT", "IFLL.IMPACT", "NDEX.IMPACT"]),
@@ -134,6 +134,19 @@ pub fn nearest(name: &str) -> Option<String> {
 /// A description as TOML for a configuration.
 pub fn to_toml(form: &Form) -> String {
     toml::to_string(&File { protocols: vec![form.clone()] }).expect("a form is plain data")
+}
+
+/// The reverse of [`to_toml`].
+#[doc(hidden)]
+pub fn from_toml(text: &str) -> Option<Form> {
+    toml::from_str::<File>(text).ok()?.protocols.pop()
+}
+
+/// The description of a protocol that is not built in.
+#[doc(hidden)]
+pub fn own_form(protocol: Protocol) -> Option<&'static Form> {
+    let Protocol::Described(plan) = protocol else { return None };
+    Some(plan.get().form()).filter(|form| about_name(&form.name).is_none())
 }
 
 /// Several descriptions as TOML, for [`know_all`] in another process.

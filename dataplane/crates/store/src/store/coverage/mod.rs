@@ -21,6 +21,9 @@ pub use manifest::file_notes::FileNotes;
 pub(super) use manifest::maintenance::note_pruned;
 pub use manifest::maintenance::repair;
 pub use manifest::notes::{FileProgress, Notes};
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub use manifest::{maintenance::describe, stored_descriptions::stored_descriptions};
 #[doc(hidden)]
 pub use report::{CAN_DIFFER, CHECKSUM_DAMAGE};
 pub use report::{Cause, Channel, DayRange, Report, Span, State};

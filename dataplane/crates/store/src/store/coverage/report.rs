@@ -37,6 +37,10 @@ pub struct Report {
     #[doc(hidden)]
     #[serde(skip)]
     pub unnamed: Vec<(i64, i64)>,
+    /// Those of `warnings` that are about the descriptions of protocols. Readers get them too.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub protocol_warnings: Vec<String>,
     /// False for [`State::NotProved`], and if records can be missing behind the last one.
     pub end_proved: bool,
     /// Lines for the user that do not change the verdict.

@@ -1,6 +1,6 @@
 //! The keys of streams: the texts under which a store keeps a session's run, a side's raw frames, or other records.
 
-use crate::config::capture::protocols;
+use super::descriptions;
 use crate::units::Side;
 use crate::wire::framing::key_text::{escaped, unescape, without_padding};
 use crate::wire::framing::segment::{Protocol, SessionId, SessionKey};
@@ -77,10 +77,11 @@ fn parse_session(session: &str) -> Option<SessionKey> {
     }
     let Some(parts) = session.strip_prefix("iex-tp/0x") else {
         let (name, parts) = session.split_once('/').unwrap_or((session, ""));
-        let protocol = described(name)?;
-        // Earlier releases wrote a session into the keys of this protocol.
-        let earlier = || protocol.key(parts.rsplit_once('/').filter(|_| name == "tmx-xmt")?.0);
-        return protocol.key(parts).or_else(earlier);
+        return descriptions::find_map(name, |protocol| {
+            // Earlier releases wrote a session into the keys of this protocol.
+            let earlier = || protocol.key(parts.rsplit_once('/').filter(|_| name == "tmx-xmt")?.0);
+            protocol.key(parts).or_else(earlier)
+        });
     };
     let mut parts = parts.split('/');
     let protocol_id = u16::from_str_radix(parts.next()?, 16).ok()?;
@@ -92,10 +93,14 @@ fn parse_session(session: &str) -> Option<SessionKey> {
     Some(SessionKey { protocol: Protocol::IexTp, protocol_id, channel, session: SessionId::from_u32(id) })
 }
 
-/// The protocol with this name: built in, or from the configuration.
-fn described(name: &str) -> Option<Protocol> {
-    crate::wire::framing::known::named(name).or_else(|| protocols::find(name))
+/// The first part of a stream's key.
+pub(crate) fn protocol_of(key: &str) -> &str {
+    key.split('/').next().unwrap_or(key)
 }
+
+/// The prefix of the keys of a recorded ring's streams whose names the recorder has missed.
+#[doc(hidden)]
+pub const UNNAMED_PREFIX: &str = "unnamed/";
 
 /// The prefix of the keys of raw frames.
 pub(crate) const RAW_PREFIX: &str = "raw/";
@@ -122,6 +127,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::config::capture::protocols;
 
     fn mold(id: [u8; 10]) -> SessionKey {
         SessionKey { protocol: Protocol::MoldUdp64, protocol_id: 0, channel: 0, session: SessionId(id) }

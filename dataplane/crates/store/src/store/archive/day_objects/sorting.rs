@@ -1,4 +1,4 @@
-//! Sorts facts into the dates that they concern. Each date also gets the rules, hours and groups that it needs. No I/O.
+//! Sorts facts into the dates that they concern. Each date also gets the rules, hours, groups and protocols that it needs. No I/O.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -19,6 +19,8 @@ enum Topic {
     Rules(String),
     Groups(String),
     ChannelConfig(String, i64),
+    ChannelProtocol(String, i64),
+    Description(u64),
     Hours(u64),
     RawFrames(String, bool),
 }
@@ -28,6 +30,10 @@ fn topic_of(fact: &Fact<'_>) -> Option<Topic> {
         (key, Evidence::Rules(_)) => Some(Topic::Rules(key.into())),
         (line, Evidence::Groups) => Some(Topic::Groups(line.rsplit_once('\t')?.0.into())),
         (groups, Evidence::ChannelConfig(_, from_ns)) => Some(Topic::ChannelConfig(groups.into(), from_ns)),
+        (line, Evidence::ChannelProtocol { from_ns, .. }) => {
+            Some(Topic::ChannelProtocol(line.rsplit_once('\t')?.0.into(), from_ns))
+        }
+        (_, Evidence::Description { id, .. }) => Some(Topic::Description(id)),
         (_, Evidence::Hours(id)) => Some(Topic::Hours(id)),
         (feed, Evidence::RawFrames { has_messages, .. }) => Some(Topic::RawFrames(feed.into(), has_messages)),
         _ => None,
@@ -106,14 +112,17 @@ impl Sorting {
     }
 
     pub(super) fn finish(mut self) -> BTreeMap<i64, DayObject> {
-        let raw_feeds =
-            Vec::from_iter(self.undated.keys().filter(|topic| matches!(topic, Topic::RawFrames(..))).cloned());
+        let is_for_all = |topic: &&Topic| matches!(topic, Topic::RawFrames(..) | Topic::Description(_));
+        let for_all = Vec::from_iter(self.undated.keys().filter(is_for_all).cloned());
         for day in self.days.values_mut() {
-            let mut topics = raw_feeds.clone();
+            let mut topics = for_all.clone();
             let mut streams = BTreeSet::new();
             for fact in day.facts() {
                 match fact.kind {
-                    Kind::Watched => topics.push(Topic::ChannelConfig(fact.key.to_string(), fact.times.0)),
+                    Kind::Watched => topics.extend(
+                        [Topic::ChannelConfig, Topic::ChannelProtocol]
+                            .map(|topic| topic(fact.key.to_string(), fact.times.0)),
+                    ),
                     _ => streams.extend(fact.key.split('\t').find(|field| !field.is_empty())),
                 }
             }

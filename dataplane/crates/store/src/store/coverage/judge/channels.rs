@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use super::facts::{CapturePeriod, ChannelConfig, Run, heartbeat_ns, protocol_of};
+use super::facts::{CapturePeriod, ChannelConfig, Question, Run, heartbeat_ns};
+use super::protocol_change::{self, Family};
 use super::session::{Session, split_at_end_marks};
 use super::time_set::TimeSet;
 use crate::store::coverage::report::{self, Span};
@@ -32,6 +33,8 @@ pub(super) struct Channel {
     pub capture_times: TimeSet,
     /// It is not expected before this time.
     pub since_ns: Option<i64>,
+    /// It is not expected after this time, because a corrected description has made it a part of another channel.
+    pub until_ns: Option<i64>,
     pub silences: Vec<Span>,
 }
 
@@ -116,7 +119,7 @@ pub(super) fn collect(
     runs: Vec<Run>,
     capture_periods: Vec<CapturePeriod>,
     silences: Vec<(String, Span)>,
-    is_for_day: bool,
+    question: &Question,
 ) -> Vec<Channel> {
     let mut entries = BTreeMap::<String, Entry>::new();
     for mut run in runs {
@@ -126,7 +129,7 @@ pub(super) fn collect(
             entries.entry(older).or_default().successor = Some(newest.clone());
         }
         // Other questions need not know the day of a loss, so they report a gap as the store has it.
-        let runs = if is_for_day { split_at_end_marks(run) } else { vec![run] };
+        let runs = if question.day.is_some() { split_at_end_marks(run) } else { vec![run] };
         entries.entry(newest).or_default().sessions.extend(runs.into_iter().flat_map(Session::all_of));
     }
     for period in capture_periods {
@@ -144,7 +147,7 @@ pub(super) fn collect(
         all.silences.extend(entry.silences);
     }
     let groups = |owner: usize| if names[owner].starts_with('\t') { "" } else { &names[owner][..] };
-    joined.into_iter().flat_map(|(owner, entry)| entry.into_channels(groups(owner))).collect()
+    joined.into_iter().flat_map(|(owner, entry)| entry.into_channels(groups(owner), question)).collect()
 }
 
 /// The name of the entry for a stream whose groups are unknown, as in a recorded ring.
@@ -185,23 +188,19 @@ fn owners(entries: &BTreeMap<String, Entry>) -> Vec<usize> {
 }
 
 impl Entry {
-    fn into_channels(mut self, groups: &str) -> Vec<Channel> {
+    fn into_channels(mut self, groups: &str, question: &Question) -> Vec<Channel> {
         self.capture_periods.sort_by_key(|period| period.times);
-        self.sessions.sort_by(|a, b| {
-            (a.times.from_ns, a.first, a.next, &a.key).cmp(&(b.times.from_ns, b.first, b.next, &b.key))
-        });
-        let first_date = self.sessions.first().map(|session| session.times.dates().from_ns);
-        let mut by_id = BTreeMap::<_, Vec<Session>>::new();
-        for session in self.sessions {
-            let id = parse_key(&session.key).map(|(key, _)| (key.message_protocol(), key.channel));
-            by_id.entry((protocol_of(&session.key).to_owned(), id)).or_default().push(session);
-        }
+        let first_date = self.sessions.iter().map(|session| session.times.dates().from_ns).min();
         let mut channels = Vec::new();
-        for ((protocol, _), sessions) in by_id {
+        for Family { protocol, sessions, .. } in
+            protocol_change::families(self.sessions, &self.capture_periods, question)
+        {
             let rows = split_concurrent(sessions, heartbeat_ns(&protocol));
-            channels.extend(rows.into_iter().map(|sessions| Channel {
+            let ends = protocol_change::ends(&rows, &self.capture_periods);
+            channels.extend(rows.into_iter().zip(ends).map(|(sessions, until_ns)| Channel {
                 protocol: protocol.clone(),
                 sessions,
+                until_ns,
                 ..Channel::default()
             }));
         }

@@ -12,7 +12,7 @@ use crate::store::coverage::time_range::TimeRange;
 use crate::store::parse_key;
 use crate::values::{self, day::Day};
 use crate::wire::framing::marks::Point;
-use crate::wire::framing::segment::SessionKey;
+use crate::wire::framing::segment::{Protocol, SessionKey};
 
 #[derive(Clone, Debug, Default)]
 pub struct Question {
@@ -144,11 +144,6 @@ impl Rules {
     }
 }
 
-/// The first part of a stream's key.
-pub(super) fn protocol_of(key: &str) -> &str {
-    key.split('/').next().unwrap_or(key)
-}
-
 /// The time between two heartbeats of a quiet channel.
 pub(super) fn heartbeat_ns(protocol: &str) -> i64 {
     protocols::slow_heartbeat_ns(protocol).unwrap_or(crate::units::NANOS_PER_SECOND)
@@ -163,6 +158,8 @@ pub(crate) struct CapturePeriod {
     pub last_packet_ns: i64,
     /// Earlier releases have kept none.
     pub config: Option<ChannelConfig>,
+    /// The same.
+    pub protocol: Option<Protocol>,
 }
 
 /// What the configuration says about a channel. It holds until the next start.

@@ -14,6 +14,7 @@ mod day_end;
 mod facts;
 mod listed;
 mod overall_verdict;
+mod protocol_change;
 mod session;
 #[cfg(test)]
 mod tests;
@@ -98,7 +99,7 @@ impl<'a> Judge<'a> {
         use std::mem::take;
         let runs = take(&mut facts.runs);
         let periods = take(&mut facts.capture_periods);
-        let mut channels = channels::collect(runs, periods, take(&mut facts.silences), question.day.is_some());
+        let mut channels = channels::collect(runs, periods, take(&mut facts.silences), question);
         let absent = listed::expect(&mut channels, &facts, question);
         // No capture can have the future, so the rest of a day is no loss.
         let timeline = Timeline::of(&channels, facts.is_running, question.day.map(|_| facts.now_ns));

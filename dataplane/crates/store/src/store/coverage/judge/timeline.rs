@@ -61,7 +61,7 @@ impl Timeline {
 
     /// The times for which a channel needs a proof, without regard to the trading hours.
     pub(super) fn expected(&self, channel: &Channel) -> TimeSet {
-        let since = TimeRange::between(channel.since_ns, None);
+        let since = TimeRange::between(channel.since_ns, channel.until_ns);
         if channel.capture_periods.is_empty() {
             return self.dates_with_data[&channel.protocol].within(since);
         }

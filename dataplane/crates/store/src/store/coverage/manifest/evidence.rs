@@ -42,6 +42,17 @@ pub(crate) enum Evidence {
         has_messages: bool,
         from_ns: i64,
     },
+    /// The key has the name of a user's own protocol, a tab, and its description. It stays in the manifest for ever.
+    Description {
+        id: u64,
+        since_ns: i64,
+    },
+    /// The key has a channel's groups, a tab, and the name of their protocol in the capture period that began at this time.
+    ChannelProtocol {
+        /// 0 for a built-in protocol.
+        description_id: u64,
+        from_ns: i64,
+    },
 }
 
 impl Evidence {
@@ -64,6 +75,9 @@ impl Evidence {
             Evidence::GapEdge(point) => (10, (point.next, 0), (point.at_ns, point.at_ns)),
             Evidence::LapRepaired(times) => (11, (0, 0), times),
             Evidence::RawFrames { has_messages, from_ns } => (12, (has_messages.into(), 0), (from_ns, from_ns)),
+            // An upload leaves out the facts that are later than its segments, so this one has no time.
+            Evidence::Description { id, since_ns } => (13, (id, since_ns as u64), (0, 0)),
+            Evidence::ChannelProtocol { description_id, from_ns } => (14, (description_id, 0), (from_ns, from_ns)),
         };
         Fact { reason, ..Fact::new(Kind::Filled, &format!("\t{key}"), numbers, times) }
     }
@@ -92,6 +106,8 @@ impl Evidence {
             10 => Evidence::GapEdge(point),
             11 => Evidence::LapRepaired(fact.times),
             12 => Evidence::RawFrames { has_messages: first == 1, from_ns: fact.times.0 },
+            13 => Evidence::Description { id: first, since_ns: second as i64 },
+            14 => Evidence::ChannelProtocol { description_id: first, from_ns: fact.times.0 },
             _ => return None,
         };
         Some((key, evidence))

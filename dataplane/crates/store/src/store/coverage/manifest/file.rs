@@ -9,10 +9,12 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::dates::{self, Archive};
 use super::fact::{Fact, Kind, put, words};
+use super::stored_descriptions;
 use crate::store::StoreError;
 use crate::store::coverage::ranges::around;
 pub(crate) use crate::store::segments::file_list::MANIFEST_NAME as NAME;
 use crate::store::segments::segment::retry_on_shortage;
+use crate::store::streams::descriptions::Description;
 use crate::sys::durable::{self, Durability};
 use crate::sys::file::{self, SmallFileError};
 
@@ -53,7 +55,7 @@ pub(crate) struct Manifest {
     /// The spans have losses that no segment has, up to this segment number; 0: none.
     pub(crate) losses_to: u64,
     pub(crate) imports: Vec<Import>,
-    /// Those that can still change, or that found no space in the spans.
+    /// Those that can still change, or that found no space in the spans, and the descriptions of protocols.
     pub(crate) facts: Vec<Fact<'static>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) archive: Option<Archive>,
@@ -71,7 +73,15 @@ pub(crate) enum ManifestState {
 
 impl ManifestState {
     /// Read it before the segments: then they have all that it names. Fails only if the host lacks descriptors or memory.
+    ///
+    /// Each reader and writer of a store begins here. So this also makes the store's own protocols known to the process.
     pub(crate) fn read(directory: &Path) -> Result<ManifestState, StoreError> {
+        let found = ManifestState::read_files(directory)?;
+        found.whole().inspect(|manifest| stored_descriptions::adopt(directory, manifest));
+        Ok(found)
+    }
+
+    pub(super) fn read_files(directory: &Path) -> Result<ManifestState, StoreError> {
         let plain = ManifestState::read_file(&directory.join(NAME))?;
         let days = directory.join(dates::FOLDER);
         if !days.is_dir() {
@@ -185,7 +195,9 @@ impl Manifest {
         while text.len() > bytes && kept > 0 {
             kept /= 2;
             let mut short = self.clone();
-            let losses = short.facts.split_off(kept).into_iter().filter(Fact::is_loss);
+            let mut cut = short.facts.split_off(kept);
+            short.facts.extend(cut.extract_if(.., |fact| Description::of_fact(fact).is_some()));
+            let losses = cut.into_iter().filter(Fact::is_loss);
             let rest = losses.reduce(|a, b| Fact { times: around(a.times, b.times), ..a });
             short.facts.extend(rest.map(|rest| Fact { kind: Kind::Lost, key: "".into(), ..rest }));
             text = short.text();

@@ -41,6 +41,26 @@ pub fn repair(path: &Path, forget_imports: bool) -> Result<Vec<String>, StoreErr
     if lines.is_empty() { Err(StoreError::NoStore(path.into())) } else { Ok(lines) }
 }
 
+/// Adds the description of a user's own protocol to each part without a writer. Returns whether a part has lacked it.
+#[cfg(feature = "cli")]
+pub fn describe(store: &Path, protocol: crate::wire::framing::segment::Protocol) -> Result<bool, StoreError> {
+    let mut is_new = false;
+    for part in parts::list(store)?.0 {
+        if ManifestState::read(&part)?.whole().is_none() || file::is_locked(&part).unwrap_or(false) {
+            continue;
+        }
+
+        let _owner = crate::store::segments::owner::act_as_writer_of(&part);
+        let _lock = lock_directory(&part)?;
+        let mut manifest_writer = ManifestWriter::open(&part, &list(&part)?)?;
+        if manifest_writer.was_broken.is_none() && manifest_writer.describe(protocol) {
+            manifest_writer.save(false)?;
+            is_new = true;
+        }
+    }
+    Ok(is_new)
+}
+
 /// Notes that the segments up to this number were pruned. A running writer sees that by itself.
 pub(crate) fn note_pruned(part: &Path, number: u64) -> Result<(), StoreError> {
     if ManifestState::read(part)?.whole().is_none() || file::is_locked(part).unwrap_or(false) {

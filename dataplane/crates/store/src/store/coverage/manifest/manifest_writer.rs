@@ -17,11 +17,14 @@ use super::notes::{Notes, lock};
 use super::part::{Name, Part, name_of};
 use super::segment_facts;
 use super::spans::{self, Subject};
+use super::stored_descriptions;
 use crate::store::StoreError;
 use crate::store::block::progress::Loss;
 use crate::store::segments::file_list::{self, SegmentFile, has_writer_name};
+use crate::store::streams::descriptions::Description;
 use crate::sys::clock;
 use crate::sys::process::privilege;
+use crate::wire::framing::segment::Protocol;
 
 /// A new loss reaches the manifest within this time.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
@@ -35,8 +38,9 @@ const WAITING_MAX: usize = 10_000;
 pub(crate) struct ManifestWriter {
     directory: PathBuf,
     notes: Arc<Notes>,
-    /// The next manifest, without its imports and open facts.
+    /// The next manifest, without its imports, open facts and descriptions.
     pub(crate) state: Manifest,
+    descriptions: Vec<Description>,
     /// Why the manifest was made again.
     pub(super) was_broken: Option<String>,
     /// The sealed segments that retention has not taken.
@@ -60,9 +64,12 @@ impl ManifestWriter {
         let part = Part::new(directory, false, ManifestState::read(directory)?, files);
         let spans = part.spans();
         let id = spans.as_ref().map_or_else(|| uuid::Uuid::new_v4().as_u64_pair().1 >> 12, |spans| spans.heads.id);
-        let state = part.found.whole().cloned().unwrap_or(Manifest { id, ..Manifest::default() });
+        let mut state = part.found.whole().cloned().unwrap_or(Manifest { id, ..Manifest::default() });
         let file = ManifestFile { directory: directory.into(), manifest: state.clone() };
+        let descriptions = stored_descriptions::of_manifest(&state);
+        state.facts.retain(|fact| Description::of_fact(fact).is_none());
         let mut manifest_writer = ManifestWriter {
+            descriptions,
             directory: directory.into(),
             notes: Arc::new(Notes { file: Some(file.into()), ..Notes::default() }),
             state,
@@ -141,6 +148,20 @@ impl ManifestWriter {
         }
     }
 
+    /// Keeps the description of a user's own protocol. Returns whether it is new.
+    pub(super) fn describe(&mut self, protocol: Protocol) -> bool {
+        let added = stored_descriptions::add(&mut self.descriptions, protocol);
+        added.map(|copy| self.state.facts.push(copy)).is_some()
+    }
+
+    /// The next manifest with its descriptions.
+    fn next(&self) -> Manifest {
+        let mut next = self.state.clone();
+        next.facts.retain(|fact| Description::of_fact(fact).is_none());
+        next.facts.extend(self.descriptions.iter().map(Description::fact));
+        next
+    }
+
     fn follow_retention(&mut self) {
         if self.known.values().next().is_some_and(|oldest| !self.directory.join(oldest.file_name()).exists())
             && let Ok(paths) = file_list::segment_paths(&self.directory)
@@ -176,6 +197,8 @@ impl ManifestWriter {
             return Ok(());
         };
         self.had_segment = true;
+        let data = content.facts.iter().filter(|fact| matches!(fact.kind, Kind::Stored | Kind::Filled));
+        BTreeSet::from_iter(data.map(|fact| &*fact.key)).into_iter().for_each(|key| self.notes.has_stream(key));
         self.note(content.subject.edge);
         if content.damage.is_some() {
             return Ok(());
@@ -205,7 +228,7 @@ impl ManifestWriter {
         Ok(())
     }
 
-    /// Writes the manifest if it has changed. Without `is_due`, only a loss or a segment is such a change.
+    /// Writes the manifest if it has changed. Without `is_due`, only a loss, a segment or a description is such a change.
     fn update(&mut self, is_due: bool) -> Result<(), StoreError> {
         let notes = Arc::clone(&self.notes);
         lock(&notes.offered).drain().for_each(|(key, marks)| notes.mark(&key, marks));
@@ -219,6 +242,10 @@ impl ManifestWriter {
             Fact { reason: loss.reason, ..Fact::new(Kind::Lost, &loss.stream, numbers, loss.times) }
         };
         let mut pending = lock(&notes.pending);
+        let mut is_described = false;
+        for protocol in std::mem::take(&mut pending.protocols) {
+            is_described |= self.describe(protocol);
+        }
         let periods = pending.channels.iter().flat_map(|(groups, period)| period.facts(groups));
         let mut open: Vec<Fact<'static>> = periods.chain(progress.unwritten.iter().map(lost)).collect();
         let room = WAITING_MAX.saturating_sub(self.state.facts.len());
@@ -243,13 +270,13 @@ impl ManifestWriter {
         let closed = if is_due { self.close_facts() } else { Ok(()) };
         let mut file = lock(notes.file.as_ref().expect("of a directory"));
         self.invariants(&file.manifest);
-        let (old, mut new) = (&file.manifest, self.state.clone());
+        let (old, mut new) = (&file.manifest, self.next());
         new.facts.append(&mut open);
         new.imports = old.imports.iter().filter(|import| !ended.contains(import)).cloned().collect();
         new.written_ns = old.written_ns;
         let is_urgent =
             (new.newest, new.pruned) != (old.newest, old.pruned) || !new.losses().eq(old.losses()) || !ended.is_empty();
-        if is_urgent || is_due && (new != *old || self.trouble.is_some() || old.written_ns == 0) {
+        if is_urgent || is_described || is_due && (new != *old || self.trouble.is_some() || old.written_ns == 0) {
             file.manifest = new;
             file.write()?;
         }
@@ -274,7 +301,7 @@ impl ManifestWriter {
 
     /// Writes the manifest of a part without a writer.
     pub(super) fn save(&self, forget_imports: bool) -> Result<(), StoreError> {
-        let mut manifest = self.state.clone();
+        let mut manifest = self.next();
         manifest.imports.retain(|_| !forget_imports);
         ManifestFile { directory: self.directory.clone(), manifest }.write()
     }

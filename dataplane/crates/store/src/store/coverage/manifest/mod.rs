@@ -17,3 +17,4 @@ pub(crate) mod part;
 pub(crate) mod restored_times;
 pub(crate) mod segment_facts;
 pub(crate) mod spans;
+pub(crate) mod stored_descriptions;

@@ -1,6 +1,6 @@
 //! What a writer tells the manifest: all that its segments do not show.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,11 +11,13 @@ use super::capture_period::{Expected, OpenPeriod, Watched};
 use super::evidence::{Evidence, OpenMarks};
 use super::fact::{Fact, Kind, LAPPED};
 use super::file::{Import, ManifestFile, SegmentEnd};
-use crate::store::StoreError;
 use crate::store::block::progress::Progress;
 use crate::store::coverage::judge::ChannelConfig;
+use crate::store::streams::descriptions::Description;
+use crate::store::{StoreError, parse_key};
 use crate::sys::clock;
 use crate::wire::framing::marks::Marks;
+use crate::wire::framing::segment::Protocol;
 
 /// Tries to note the last progress, 1 ms apart. The manifest's thread needs only the time of a copy.
 const END_TRIES_MAX: u32 = 5000;
@@ -41,6 +43,10 @@ pub(super) struct PendingNotes {
     configs: BTreeMap<String, ChannelConfig>,
     /// As JSON, by their ids.
     hours: BTreeMap<u64, String>,
+    /// By groups: the name of their protocol, and the id of its description.
+    channel_protocols: BTreeMap<String, (&'static str, u64)>,
+    /// Those whose descriptions the manifest must have.
+    pub(super) protocols: BTreeSet<Protocol>,
     raw_feeds: Vec<Fact<'static>>,
     pub(crate) marks: OpenMarks,
     pub(crate) closed: Vec<Fact<'static>>,
@@ -58,7 +64,14 @@ impl PendingNotes {
             Some(Evidence::ChannelConfig(*self.configs.get(groups)?, period.begin_ns()).fact(groups))
         });
         let hours = self.hours.iter().map(|(&id, text)| Evidence::Hours(id).fact(text));
-        configs.chain(hours).chain(self.raw_feeds.iter().cloned()).chain(self.marks.open())
+        let protocols = self.channels.iter().filter_map(|(groups, period)| {
+            let &(name, description_id) = self.channel_protocols.get(groups)?;
+            Some(
+                Evidence::ChannelProtocol { description_id, from_ns: period.begin_ns() }
+                    .fact(&format!("{groups}\t{name}")),
+            )
+        });
+        configs.chain(hours).chain(self.raw_feeds.iter().cloned()).chain(self.marks.open()).chain(protocols)
     }
 }
 
@@ -115,6 +128,21 @@ impl Notes {
         pending.configs.insert(groups.into(), ChannelConfig { hours_id, timeout_ns, is_quiet });
     }
 
+    /// Tells the protocol of the channel with these groups.
+    #[doc(hidden)]
+    pub fn expect_protocol(&self, groups: &str, protocol: Protocol) {
+        let description_id = Description::of(protocol, 0).map_or(0, |description| description.id);
+
+        let mut pending = lock(&self.pending);
+        pending.channel_protocols.insert(groups.into(), (protocol.name(), description_id));
+        pending.protocols.insert(protocol);
+    }
+
+    /// Tells that the store has a stream, so that it keeps the description of its protocol.
+    pub(crate) fn has_stream(&self, key: &str) {
+        lock(&self.pending).protocols.extend(parse_key(key).map(|(session, _)| session.protocol));
+    }
+
     /// Tells that a live feed stores its raw frames, with or without its messages.
     #[doc(hidden)]
     pub fn stores_raw_frames(&self, feed: &str, has_messages: bool) {
@@ -123,6 +151,8 @@ impl Notes {
 
     /// Adds marks of a stream. Without a call, the stream counts as one of a release that has kept no marks.
     pub fn mark(&self, stream_key: &str, mut marks: Marks) {
+        self.has_stream(stream_key);
+
         let mut pending = lock(&self.pending);
         pending.closed.extend(marks.gap_edges.drain(..).map(|point| Evidence::GapEdge(point).fact(stream_key)));
         pending.marks.add(stream_key, &marks, clock::monotonic_ns());

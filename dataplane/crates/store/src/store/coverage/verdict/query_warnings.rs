@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::store_facts::{complete_from, losses, pruned_text, silences};
+use super::store_facts::{answer_with_notes, complete_from, losses, pruned_text, silences};
 use crate::store::StoreError;
 use crate::store::coverage::judge::{NO_CAPTURE, Question};
 use crate::store::coverage::manifest::file_notes::FileNotes;
@@ -98,8 +98,11 @@ pub(crate) fn losses_among(
     let is_open = question.asked().is_open();
     let restored = RestoredTimes::read(store).filter(|restored| is_open && restored.times != [ALL_TIMES]);
     let mut of_store = Vec::from_iter(restored.map(|restored| restored.text()));
-    let mut losses = match losses(store, notes, question, stream) {
-        Ok(losses) => losses,
+    let mut losses = match answer_with_notes(store, notes, question) {
+        Ok(mut report) => {
+            of_store.append(&mut report.protocol_warnings);
+            losses(report, stream)
+        }
         // A reader can wait for its store.
         Err(StoreError::NoStore(_)) => Vec::new(),
         Err(error) => {

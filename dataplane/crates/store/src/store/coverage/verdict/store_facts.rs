@@ -22,7 +22,9 @@ use crate::store::coverage::report::{CAN_DIFFER, CHECKSUM_DAMAGE, Cause, DayRang
 use crate::store::coverage::time_range::{ALL_TIMES, TimeRange};
 use crate::store::parts;
 use crate::store::segments::segment::read_summary;
+use crate::store::streams::descriptions::{self, Description};
 use crate::store::streams::groups;
+use crate::store::streams::keys::protocol_of;
 use crate::store::{RAW_PREFIX, StoreError, UNPLACED_PREFIX, parse_key};
 use crate::sys::clock;
 use crate::units::counted;
@@ -40,6 +42,11 @@ struct StoreFacts {
     unreadable_hours: Option<String>,
     /// By the groups and the beginning of a capture period.
     configs: HashMap<(String, i64), ChannelConfig>,
+    /// By the same: the name of the protocol, and the id of its description.
+    protocols: HashMap<(String, i64), (String, u64)>,
+    descriptions: Vec<Description>,
+    /// Of descriptions that this process does not use.
+    protocol_warnings: Vec<String>,
     streams: HashMap<String, Stream>,
     /// The facts of the writers.
     notes: Vec<Fact<'static>>,
@@ -73,7 +80,7 @@ pub fn answer(path: &Path, question: &Question) -> Result<Report, StoreError> {
 }
 
 /// As [`answer`], also for a single file whose writer has left its `notes`.
-fn answer_with_notes(path: &Path, notes: &FileNotes, question: &Question) -> Result<Report, StoreError> {
+pub(super) fn answer_with_notes(path: &Path, notes: &FileNotes, question: &Question) -> Result<Report, StoreError> {
     let restored = RestoredTimes::read(path);
     let closed = restored.as_ref().filter(|_| question.day.is_none()).map(|restored| restored.closed(question.asked()));
     let narrowed = closed.filter(|&closed| closed != question.asked()).map(Into::into);
@@ -132,20 +139,14 @@ pub(crate) fn answer_listed(
     Ok(all.into_report(judge))
 }
 
-/// The losses and the unproved times of a question. With a stream's key, none of other streams.
-pub(crate) fn losses(
-    path: &Path,
-    notes: &FileNotes,
-    question: &Question,
-    stream: Option<&str>,
-) -> Result<Vec<Span>, StoreError> {
-    let report = answer_with_notes(path, notes, question)?;
+/// The losses and the unproved times of a report. With a stream's key, none of other streams.
+pub(super) fn losses(report: Report, stream: Option<&str>) -> Vec<Span> {
     let mut spans = report.spans;
     spans.extend(report.channels.into_iter().flat_map(|channel| channel.spans));
     spans.retain(|span| span.cause.state() != State::Complete && span.cause != Cause::Pruned);
     spans.retain(|span| stream.zip(span.stream.as_deref()).is_none_or(|(asked, own)| asked == own));
     spans.sort_by_key(Span::times);
-    Ok(spans)
+    spans
 }
 
 /// The marks of each stream whose writer has kept them.
@@ -199,6 +200,8 @@ impl StoreFacts {
 
     /// Completes the facts, and gives them to a judge.
     fn judge<'a>(&mut self, question: &'a Question) -> Result<Judge<'a>, StoreError> {
+        self.protocol_warnings = descriptions::adopt(std::mem::take(&mut self.descriptions));
+
         let kept_from = self.facts.kept_from.unwrap_or(i64::MIN);
         self.notes.retain(|note| note.kind == Kind::Unplaced || note.times.1 >= kept_from);
         self.notes.sort_by_key(|note| note.times);
@@ -228,6 +231,8 @@ impl StoreFacts {
         self.add_asked(judge.asked(), &mut judge.facts);
         let unnamed = self.unnamed.iter().filter(|(span, _)| span.touches(judge.asked())).map(|&(_, times)| times);
         let mut report = Report { unnamed: unnamed.collect(), ..judge.report() };
+        report.protocol_warnings = self.protocol_warnings.into_iter().chain(undescribed_warnings(&report)).collect();
+        report.warnings.extend_from_slice(&report.protocol_warnings);
         report.warnings.extend(self.unreadable_hours);
         report.warnings.extend(self.warnings);
         report.warnings.extend(silence_warnings(&report, &self.notes));
@@ -244,6 +249,11 @@ impl StoreFacts {
             Evidence::Heartbeat(point) | Evidence::GapEdge(point) => self.run(key).heartbeats.push(point),
             Evidence::End(point) => self.run(key).ends.push(point),
             Evidence::ChannelConfig(config, from_ns) => _ = self.configs.insert((key.into(), from_ns), config),
+            Evidence::ChannelProtocol { description_id, from_ns } => {
+                let (groups, name) = key.rsplit_once('\t').unwrap_or_default();
+                self.protocols.insert((groups.into(), from_ns), (name.into(), description_id));
+            }
+            Evidence::Description { .. } => self.descriptions.extend(Description::of_fact(&evidence.fact(key))),
             Evidence::Hours(id) if self.facts.hours.contains_key(&id) => {}
             Evidence::Hours(id) => match serde_json::from_str(key) {
                 Ok(hours) => _ = self.facts.hours.insert(id, hours),
@@ -471,12 +481,15 @@ impl StoreFacts {
             let times = TimeRange::new(note.times.0.max(kept_from), note.times.1);
             match note.kind {
                 Kind::Watched if times.from_ns <= times.to_ns => {
-                    let config = self.configs.get(&(groups.clone(), note.times.0)).copied();
+                    let start = (groups.clone(), note.times.0);
+                    let config = self.configs.get(&start).copied();
+                    let protocol = self.protocols.get(&start).and_then(|(name, id)| descriptions::with_id(name, *id));
                     self.facts.capture_periods.push(CapturePeriod {
                         groups,
                         times,
                         last_packet_ns: note.numbers.1 as i64,
                         config,
+                        protocol,
                     });
                 }
                 Kind::Silent => {
@@ -490,6 +503,13 @@ impl StoreFacts {
             }
         }
     }
+}
+
+/// One line for each protocol of a report that has no description.
+fn undescribed_warnings(report: &Report) -> Vec<String> {
+    let keys = BTreeSet::from_iter(report.all_spans().filter_map(|span| span.stream.as_deref()));
+    let names = BTreeSet::from_iter(keys.into_iter().filter(|key| descriptions::is_undescribed(key)).map(protocol_of));
+    names.into_iter().map(descriptions::undescribed_text).collect()
 }
 
 /// The lines for the silences that a report has.

@@ -11,7 +11,8 @@ use crate::wire::tri::{RecordHeader, RecordKind};
 #[derive(Clone, Copy)]
 #[cfg_attr(not(feature = "cli"), allow(dead_code, reason = "only the commands export end packets"))]
 struct End {
-    session: SessionKey,
+    /// `None` without the description of its protocol.
+    session: Option<SessionKey>,
     /// The run's highest message.
     last: u64,
     mark: Point,
@@ -40,21 +41,28 @@ impl EndPackets {
         let end = |stream: &crate::store::StreamInfo| {
             let mark = *marks.get(&stream.key)?;
             let (_, last) = stream.sequences.filter(|(_, last)| *last < mark.next)?;
-            Some(End { session: crate::store::parse_key(&stream.key)?.0, last, mark })
+            Some(End { session: super::session_of(&stream.key), last, mark })
         };
         EndPackets { ends: answer.streams().iter().map(end).collect(), waiting: BTreeMap::new() }
     }
 
-    /// Notes an exported record. `head` is the header of its packet.
-    pub fn note(&mut self, found: &FoundRecord<'_>, head: &[u8]) {
+    /// Notes an exported record. `head` is the header of its packet. Returns false if an end packet is due, but its protocol is unknown.
+    pub fn note(&mut self, found: &FoundRecord<'_>, head: &[u8]) -> bool {
         let is_last = |end: &mut End| found.header.kind == RecordKind::Message && found.header.sequence == end.last;
-        if let Some(End { session, mark, .. }) = self.ends.get_mut(found.stream).and_then(|end| end.take_if(is_last))
-            && !session.is_end_event(found.body)
+        let Some(End { session, mark, .. }) = self.ends.get_mut(found.stream).and_then(|end| end.take_if(is_last))
+        else {
+            return true;
+        };
+        // A mark with the time of the last message came in its packet.
+        let Some(session) = session else { return mark.at_ns == found.header.capture_ns };
+
+        if !session.is_end_event(found.body)
             && let Some(payload) = session.end_packet(head, mark.next)
         {
             let header = RecordHeader { capture_ns: mark.at_ns, ..found.header };
             self.waiting.insert((mark.at_ns, found.stream), EndPacket { stream: found.stream, header, payload });
         }
+        true
     }
 
     /// The next packet that came before this time.

@@ -1,6 +1,7 @@
 //! pcapng and pcap. A raw record becomes its original frame. Messages become the datagram that brought them.
 //! If that is not possible, each message becomes a frame with a rebuilt header.
 
+use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
@@ -10,9 +11,12 @@ use super::{Exported, ExportedMessages, is_packet, session_of, unpacked};
 use crate::disk::output::Packing;
 use crate::store::headers::rebuilt::{Message, frame_of, invented_group, payload_of};
 use crate::store::read::query::FoundRecord;
+use crate::store::segments::holes::whole_file;
+use crate::store::streams::descriptions::{is_undescribed, undescribed_text};
 use crate::store::streams::groups::SideGroups;
+use crate::store::streams::keys::protocol_of;
 use crate::store::{RING_PREFIX, StoreError};
-use crate::units::{SIDES_MAX, Side};
+use crate::units::{SIDES_MAX, Side, counted};
 use crate::wire::framing::envelope::{Delimiter, Envelope};
 use crate::wire::framing::iextp;
 use crate::wire::packet::{LinkType, UdpHeader};
@@ -43,6 +47,8 @@ pub(super) struct Capture<W: Write> {
     /// For each stream, the first sequence of the last packet that the export has.
     last_packets: Vec<Option<u64>>,
     pub(super) end_packets: EndPackets,
+    /// By the name of a protocol without a description: the packets that only the description could build.
+    unbuilt: BTreeMap<String, u64>,
 }
 
 /// The stream offsets for rebuilt headers of IEX-TP. The store has no offsets of single messages. But after a gap, a reader needs packets whose
@@ -93,6 +99,7 @@ impl<W: Write> Capture<W> {
             last_packets: vec![None; groups.len()],
             groups,
             end_packets: EndPackets::default(),
+            unbuilt: BTreeMap::new(),
         }
     }
 
@@ -107,7 +114,9 @@ impl<W: Write> Capture<W> {
         let (header, key) = (&found.header, &keys[found.stream]);
         if is_packet(header.kind) {
             self.write_end_packets(header.capture_ns, keys, exported)?;
-            self.end_packets.note(found, envelope.map(|envelope| envelope.head).unwrap_or_default());
+            if !self.end_packets.note(found, envelope.map(|envelope| envelope.head).unwrap_or_default()) {
+                self.counts_as_unbuilt(key);
+            }
         }
         match (header.kind, envelope) {
             (kind, _) if !is_packet(kind) || (kind == RecordKind::Raw && key.starts_with(RING_PREFIX)) => {
@@ -140,6 +149,15 @@ impl<W: Write> Capture<W> {
             }
         }
         Ok(())
+    }
+
+    /// Counts a packet that is left out, if its stream has no description.
+    fn counts_as_unbuilt(&mut self, key: &str) -> bool {
+        let is_unbuilt = is_undescribed(key);
+        if is_unbuilt {
+            *self.unbuilt.entry(protocol_of(key).into()).or_default() += 1;
+        }
+        is_unbuilt
     }
 
     fn write_end_packets(
@@ -207,8 +225,15 @@ impl<W: Write> Capture<W> {
         (body, head): (&[u8], Option<&[u8]>),
         exported: &mut Exported,
     ) -> Result<(), StoreError> {
+        let session = session_of(key);
+        if session.is_none() && self.counts_as_unbuilt(key) {
+            return Ok(());
+        }
+
         let offset = self.reached[stream].offset(header.sequence, 2 + body.len() as u64);
-        if !message_payload(&mut self.payload, key, header, (head.unwrap_or_default(), body), offset) {
+        let RecordHeader { sequence, send_ns, .. } = *header;
+        let message = Message { sequence, send_ns, head: head.unwrap_or_default(), body, offset };
+        if !payload_of(&mut self.payload, session, &message) {
             exported.skipped += 1;
             return Ok(());
         }
@@ -246,6 +271,11 @@ impl<W: Write> Capture<W> {
     /// Writes the end of the file.
     pub(super) fn finish(mut self, keys: &[String], exported: &mut Exported) -> Result<ExportedMessages, StoreError> {
         self.end_datagram(keys, exported)?;
+        for (name, &packets) in &self.unbuilt {
+            let what = format!("left out {}, because {}", counted(packets, "packet"), undescribed_text(name));
+            exported.damage.push(whole_file(&self.path, 0, what));
+        }
+
         if exported.records == 0 && exported.damage.is_empty() && self.messages.without_packet > 0 {
             return Err(StoreError::Unsupported(
                 "the selection has only empty records from inside a packet: the bytes are in an earlier record, \

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use self::cache::{BlockCache, CheckedBlock};
 use self::duplicates::Duplicates;
 use crate::store::coverage::manifest::file::ManifestState;
+use crate::store::coverage::manifest::stored_descriptions::adopt_copies;
 use crate::store::coverage::verdict::lost_segments::LostStreams;
 use crate::store::segments::copies::SegmentCopy;
 use crate::store::segments::file_list::{self, PARTIAL_SUFFIX, SEALED_SUFFIX, SegmentFile};
@@ -23,6 +24,7 @@ use crate::store::segments::segment::{LoadedIndex, Segment, retry_on_shortage};
 pub use crate::store::segments::stream_totals::StreamInfo;
 use crate::store::segments::stream_totals::{SkippedTotals, add_segment, count, discount, merge, span, stream_place};
 use crate::store::segments::summary::SegmentSummary;
+use crate::store::streams::descriptions::is_undescribed;
 use crate::store::{StoreError, is_unplaced, parts, reported_name, selects};
 use crate::sys::file;
 use crate::wire::tri::{BlockEntry, BlockError};
@@ -157,6 +159,10 @@ impl Reader {
             Reader { depth, is_of_live_store, by_index, wanted, ..Reader::unread(path, !metadata.is_dir(), readers) };
 
         reader.refresh()?;
+        if reader.streams.iter().any(|stream| is_undescribed(&stream.key)) {
+            adopt_copies(path, &reader.manifest);
+        }
+
         if !reader.segments.is_empty() || !reader.empty.is_empty() || reader.passed.segments > 0 {
             return Ok(reader);
         }

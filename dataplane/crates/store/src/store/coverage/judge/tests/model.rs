@@ -101,7 +101,7 @@ pub(super) fn with_hours(mut facts: Facts, open: Option<&str>) -> Facts {
 
 pub(super) fn capture_period(channel: usize, times: (i64, i64), has_hours: bool) -> CapturePeriod {
     let config = Some(ChannelConfig { hours_id: has_hours.into(), timeout_ns: TIMEOUT_NS, is_quiet: false });
-    CapturePeriod { groups: groups_of(channel), times: times.into(), last_packet_ns: 0, config }
+    CapturePeriod { groups: groups_of(channel), times: times.into(), last_packet_ns: 0, config, protocol: None }
 }
 
 /// No packet of some hours arrives.
