@@ -13,8 +13,6 @@ use crate::values::day::DAY_NS;
 
 pub(super) const REPAIR: &str = "\"sluice store repair STORE SOURCE\" adds the messages from another host or a capture";
 const MORE_FILES: &str = "add the missing files, or those of another side";
-/// The end of the detail for groups without a numbered packet.
-pub(crate) const OTHER_PACKETS: &str = "with other packets";
 /// One restart is usually a failover.
 const LOOPS_MIN: usize = 2;
 /// A file that was cut at midnight has a packet of each channel within this time. CME's heartbeats come every 30 s.
@@ -33,10 +31,6 @@ pub(super) fn next_step(cause: Cause, spans: &[&Span], report: &Report, subject:
 
     if (subject, cause) == (Subject::Captures, Cause::Damaged) {
         return "get the damaged files again, or add those of another side".into();
-    }
-
-    if spans.iter().all(|span| span.detail.ends_with(OTHER_PACKETS)) {
-        return "check another feed with its own --protocol, and name an idle group with --quiet-group".into();
     }
 
     let mut steps = Vec::new();

@@ -72,6 +72,13 @@ impl<'a> Summary<'a> {
         self.causes.iter_mut().for_each(|cause| cause.next_step = cause.next_step.replace(REPAIR, other_source));
     }
 
+    /// Adds the next step for one span of a cause.
+    pub fn advise(&mut self, cause: Cause, step: &str) {
+        for own in self.causes.iter_mut().filter(|own| own.cause == cause) {
+            own.next_step = if own.spans.len() == 1 { step.into() } else { format!("{step}; {}", own.next_step) };
+        }
+    }
+
     /// Each cause with its total, the worst one first.
     pub fn totals(&self) -> impl Iterator<Item = String> {
         self.causes.iter().map(|cause| format!("{}: {}", cause.name, cause.total))

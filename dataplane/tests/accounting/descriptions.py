@@ -4,16 +4,17 @@ import os
 import re
 import shutil
 from collections.abc import Callable, Iterable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from functools import partial
+from http.client import HTTPException
 from pathlib import Path
 from struct import pack
 
-from capture import STORE, section
+from capture import PORT, STORE, section
 from exchange import group
 from host import Host
 from nightly import TWIN, TWIN_FILE
-from sandbox import require
+from sandbox import get, require, wait
 from schedules import MONDAY, TUESDAY, WEDNESDAY
 from trial import FAILURES, Faults
 from twins import Days, GroupReader, import_as
@@ -107,6 +108,12 @@ def _unknown(host: Host) -> None:
     )
     _says(host, "left out", *part, code=3)
     require(b" " * 10 not in (host.folder / "part.pcap").read_bytes(), "the export has invented a header")
+    host.start("store", "serve", "./copy", "--listen", f"127.0.0.1:{PORT}")
+    wait("the server listens", lambda: get(PORT, "/streams")[0])
+    with suppress(HTTPException):
+        code, _ = get(PORT, f"/records?format=pcap&stream={group(1, 'A')}&sequence={inside}..")
+        require(code == 500, f"the server leaves packets out, and answers with {code}")
+
     host.run("store", "repair", "./copy", "--protocol", TWIN_FILE)
     host.run(*part)
 

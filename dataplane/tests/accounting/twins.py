@@ -126,6 +126,7 @@ def _same_answers(days: Days) -> None:
         rows = map(json.loads, host.run("store", "query", store, "--format", "jsonl").stdout.splitlines())
         return sorted((row["capture_ns"], row["sequence"], row["body"]) for row in rows if row["kind"] == "message")
 
+    host.run("store", "repair", "./original", "./twin", "--protocol", TWIN_FILE, codes=(3,))
     require(messages("./twin") == messages("./original"), "the twin stores other messages than its original")
     export = "store", "export", "./twin", "--format", "pcap", "--out", "-"
     require(host.run(*export).stdout == host.run(*export, "--protocol", TWIN_FILE).stdout, "the flag changes an export")
@@ -144,6 +145,7 @@ def _live(days: Days) -> None:
     days.change(days.feed.venue.name, "")
     days.finish(WEDNESDAY)
     reader.await_failure("its protocol has changed")
+    GroupReader(host, STORE).await_messages(days.sent)
     days.change(days.feed.venue.name, "")
     days.capture.stop()
 

@@ -152,10 +152,12 @@ fn keep_description(args: &Args) -> Outcome {
     let whole = coverage::read(&args.path, None).map_err(failure)?;
     let mut sessions = whole.all_spans().filter_map(|span| parse_key(span.stream.as_deref()?));
     if !sessions.any(|(session, _)| session.protocol == protocol) {
-        warn(&format!(
-            "the store does not keep the description of {:?}, which fits none of its streams",
-            protocol.name()
-        ));
+        let text =
+            format!("the store does not keep the description of {:?}, which fits none of its streams", protocol.name());
+        if args.source.is_none() {
+            return Err(Failure::usage(text));
+        }
+        warn(&text);
     } else if coverage::describe(&args.path, protocol).map_err(failure)? {
         return print(&[format!("{}: added the description of {:?}", args.path.display(), protocol.name())]);
     }

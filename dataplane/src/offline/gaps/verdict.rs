@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use serde::Serialize;
 
 use super::Settings;
-use crate::appliance::coverage_advice::{self, OTHER_PACKETS, Subject};
+use crate::appliance::coverage_advice::{self, Subject};
 use crate::appliance::coverage_summary::{self, Summary};
 use crate::appliance::coverage_times::range_text;
 use crate::store::StoreError;
@@ -107,13 +107,15 @@ impl Verdict {
         let facts = Facts::new(runs, spans, clock::utc_ns());
         let report = coverage::judge(facts.expecting(&settings.named.pairs, settings.files.is_delivery()), &question)?;
 
-        let summary = Summary::about(Subject::Captures, &report, question.times);
+        let mut summary = Summary::about(Subject::Captures, &report, question.times);
+        if let Some(step) = coverage_advice::for_other_groups(&reading.other_groups) {
+            summary.advise(Cause::NotProved, &step);
+        }
         let mut lines = vec![headline(&report, &sessions, reading.harmed, report.proved_ns.or(question.times))];
         if report.is_closed {
             lines = summary.lines();
         } else if question.times.is_some() || question.day.is_some() {
             lines.extend(summary.details());
-            lines.extend(coverage_advice::for_other_groups(&reading.other_groups).map(|step| format!("next: {step}")));
         } else {
             if !reading.is_live && !report.channels.is_empty() {
                 lines.push(start(&report));
@@ -241,7 +243,7 @@ fn of_reading(reading: &Reading, sessions: &[Totals], question: &Question) -> Ve
             !reading.other_groups.is_empty(),
             Cause::NotProved,
             ALL_TIMES,
-            format!("not checked: {others} {OTHER_PACKETS}"),
+            format!("not checked: {others} with other packets"),
         ),
         (reading.is_live, Cause::NotProved, ALL_TIMES, "a live interface shows no start and no end".into()),
     ];

@@ -9,6 +9,7 @@ use std::path::Path;
 use super::offer::{OfferedChannel, shares_group};
 use super::sample::{self, Agreement, Clock};
 use super::source::{Request, Source};
+use crate::config::capture::protocols::own_form;
 use crate::feed::channels::known::KnownChannel;
 use crate::offline::arbitrate::error::MergeError;
 use crate::store::coverage::{Channel, Report, Span, addresses};
@@ -135,7 +136,7 @@ pub(super) struct Paired {
     pub misread: Vec<OfferedChannel>,
 }
 
-/// `whole` is the store's verdict for all time. A `named` protocol is taken even if the store has another one.
+/// `whole` is the store's verdict for all time. A `named` built-in protocol is taken even if the store has another one.
 pub(super) fn pair(
     offered: Vec<OfferedChannel>,
     source: &mut Source,
@@ -168,7 +169,12 @@ pub(super) fn pair(
                     numbers: own.numbers.clone(),
                 });
             }
-            Some(_) if offered.sessions().all(|session| Some(session.protocol) == named) => {
+            // A user's own description can be the same protocol under another name, whose messages would be stored twice.
+            Some(own)
+                if offered.sessions().all(|session| Some(session.protocol) == named)
+                    && own.numbers.keys().chain(&named).all(|&protocol| own_form(protocol).is_none())
+                    && !own.runs.all().iter().any(|run| descriptions::is_undescribed(&run.key)) =>
+            {
                 paired.pairs.push(Pair::unchanged(offered));
             }
             Some(_) => paired.misread.push(offered),

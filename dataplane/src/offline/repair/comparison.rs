@@ -87,7 +87,7 @@ impl<'a> Comparison<'a> {
         }
 
         if !misread.is_empty() {
-            let why = "the store has another protocol for these groups: check the source, or give --protocol";
+            let why = "the store has another protocol for these groups: check the source, or repair from its pcap export without --protocol";
             findings.push(Finding::fault(format!("left out {}: {why}", names(misread))));
         } else if pairs.is_empty() {
             let remedy = "\"sluice feed arbitrate SOURCE --out STORE\" adds new channels";

@@ -197,7 +197,7 @@ impl<'a> Plan<'a> {
         findings.extend(described_otherwise.map(|key| {
             Finding::note(format!(
                 "left out streams such as {key}: this store has their time under another name or description of the protocol. \
-                 To add them, export them as pcap, and repair from that file with --protocol and this store's description of that time"
+                 To add them, repair from a pcap export without --protocol. For a time before this store's last change, give its earlier description"
             ))
         }));
         findings.extend(left_out.lines().map(Finding::fault));

@@ -294,6 +294,10 @@ fn a_file_of_the_other_line_is_matched_by_its_contents() {
     let description = expect(folder, "feed protocols mitch", 0).replace("mitch", "mine");
     std::fs::write(folder.join("mine.toml"), description).unwrap();
     import_payloads(folder, "described", "mine.toml", line(2, 0));
+    expect(folder, "store repair described line-b.pcap", 0);
+    for name in ["segments.manifest", "segments.spans"] {
+        std::fs::remove_file(folder.join("described").join(name)).unwrap();
+    }
     assert!(expect(folder, "store repair described line-b.pcap", 3).contains("--protocol"));
     assert_eq!(messages(folder, "described"), messages(folder, "line-b"));
 }

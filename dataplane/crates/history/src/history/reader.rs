@@ -43,6 +43,7 @@ use super::{DISORDER_NS, HistoryError, Position};
 use crate::ring::feed::follow::Followed;
 use crate::ring::{ConsumerSettings, Received, StartAt, Wait};
 use crate::store::RepairedRuns;
+use crate::store::streams::renames::Renames;
 use crate::wire::feed_record::FeedRecord;
 
 /// The places in the parts are noted after so many records. A reader that continues at older places only reads some records again.
@@ -133,6 +134,7 @@ pub struct Reader<H: Host> {
     streams: Streams,
     /// The prefix of the keys of the feed's streams, because a store can also have other feeds.
     protocols: Vec<String>,
+    renames: Renames,
     check: Check,
     pub(super) in_store: bool,
     /// Without a ring: it has reported the end of the store.
@@ -295,7 +297,8 @@ impl<H: Host> Reader<H> {
 
     /// Whether a stream of the store belongs to this feed.
     fn has_protocol(&self, key: &str) -> bool {
-        self.protocols.is_empty() || self.protocols.iter().any(|known| known == protocol_of(key))
+        let is_own = |known: &String| self.renames.present(known) == self.renames.present(protocol_of(key));
+        self.protocols.is_empty() || self.protocols.iter().any(is_own)
     }
 
     /// Whether a stream of the store belongs to this feed, and is selected.

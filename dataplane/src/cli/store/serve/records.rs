@@ -260,6 +260,9 @@ impl Opened<'_> {
             export.put(QueryResult::Record(*found), envelope, |_| ()).map_err(unwritten)
         })?;
         let (mut exported, messages) = export.finish().map_err(unwritten)?;
+        for damage in &exported.damage {
+            self.damage += accepted(self.asked, damage, self.damage)?;
+        }
         messages.unwrap_or_default().count_records(&mut exported);
         self.records = exported.records;
         Ok(())

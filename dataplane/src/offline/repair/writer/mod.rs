@@ -149,8 +149,10 @@ impl<'a> Writer<'a> {
         for index in 0..self.runs.len() {
             self.finish(index)?;
             for (Request { run, numbers: (first, last), .. }, messages) in self.runs[index].unsent() {
+                let own = run.session.and_then(|session| crate::config::capture::protocols::own_form(session.protocol));
+                let or_else = own.map_or("", |_| ". A server of version 0.6.0 or earlier needs --protocol FILE.toml");
                 self.added.findings.push(Finding::fault(format!(
-                    "the source has not sent {} of {}, {first}..{last}: \"sluice store verify\" shows whether the source has damage",
+                    "the source has not sent {} of {}, {first}..{last}: \"sluice store verify\" shows whether the source has damage{or_else}",
                     counted(messages, "message"),
                     run.key
                 )));

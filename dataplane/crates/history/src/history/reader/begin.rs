@@ -21,6 +21,7 @@ use crate::history::{DISORDER_NS, HistoryError, Position, ring_key};
 use crate::ring::feed::follow::Followed;
 use crate::ring::inspect::name_with_store;
 use crate::ring::{ConsumerSettings, Received, RingError, StartAt, Wait};
+use crate::store::streams::renames::Renames;
 use crate::store::{Numberings, RecordKind, Select, StoreError, has_parts, without_run};
 use crate::wire::feed_record::FeedRecord;
 
@@ -150,6 +151,7 @@ impl<H: Host> Reader<H> {
             streams: Streams::new(only),
             settings,
             protocols: Vec::new(),
+            renames: Renames::read(store),
             check: Check::default(),
             in_store: !is_in_ring,
             has_ended: false,
@@ -211,7 +213,8 @@ impl<H: Host> Reader<H> {
         }
         if !self.has_ring() {
             let selected = self.store.keys().filter(|key| self.streams.wants(key));
-            self.protocols = protocols_without_ring(begin, selected.map(protocol_of), &self.store.path, absent)?;
+            let names = selected.map(|key| self.renames.present(protocol_of(key)));
+            self.protocols = protocols_without_ring(begin, names, &self.store.path, absent)?;
         }
         let keys = || named.iter().map(String::as_str).chain(self.store.keys().filter(|key| self.has_protocol(key)));
         if let Some(only) = self.settings.stream.as_ref().filter(|_| !keys().any(|key| self.streams.wants(key))) {

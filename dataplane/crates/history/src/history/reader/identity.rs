@@ -8,6 +8,7 @@ use crate::history::identity::{Fit, Sample, compare, digest, listed, protocol_of
 use crate::history::{HistoryError, Position};
 use crate::ring::RingError;
 use crate::store::StoreError;
+use crate::store::streams::renames::Renames;
 use crate::units::NANOS_PER_SECOND;
 use crate::wire::feed_record::FeedMeta;
 
@@ -51,9 +52,15 @@ pub(super) fn protocols_without_ring<'a>(
 }
 
 /// Refuses a position if none of the ring's streams has the protocol of its `key`.
-pub(super) fn check_protocol<'a>(key: &str, named: impl Iterator<Item = &'a str>) -> Result<(), HistoryError> {
+pub(super) fn check_protocol<'a>(
+    key: &str,
+    named: impl Iterator<Item = &'a str>,
+    renames: &Renames,
+) -> Result<(), HistoryError> {
     let named: Vec<&str> = named.collect();
-    if named.is_empty() || named.iter().any(|named| protocol_of(named) == protocol_of(key)) {
+    if named.is_empty()
+        || named.iter().any(|named| renames.present(protocol_of(named)) == renames.present(protocol_of(key)))
+    {
         return Ok(());
     }
     Err(foreign_position(key, &format!("the ring has {}", listed(named.into_iter()))))
@@ -149,7 +156,7 @@ impl<H: Host> Reader<H> {
 
     /// Refuses a position of another feed. `named`: the keys in the ring.
     pub(super) fn check_position(&mut self, position: &Position, named: &[String]) -> Result<(), HistoryError> {
-        check_protocol(&position.stream, named.iter().map(String::as_str))?;
+        check_protocol(&position.stream, named.iter().map(String::as_str), &self.renames)?;
         self.check.resumed_key = Some(position.stream.clone());
         let Position { stream: key, sequence, capture_ns, digest, .. } = position.clone();
         let is_in_ring = named.contains(&key);

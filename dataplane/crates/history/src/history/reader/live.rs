@@ -11,6 +11,7 @@ use crate::history::streams::{Extent, Verdict};
 use crate::history::{DISORDER_NS, HistoryError};
 use crate::ring::feed::follow::Followed;
 use crate::ring::{Received, StartAt, Wait};
+use crate::store::streams::renames::Renames;
 use crate::units::{NANOS_PER_MILLI, NANOS_PER_SECOND};
 use crate::wire::feed_record::{FeedMeta, FeedRecord};
 
@@ -543,7 +544,7 @@ impl<H: Host> Reader<H> {
         let key = self.key(head.meta.stream_index as usize);
         self.check.open(key, &head.meta, &self.live.body, now_ns);
         if let Some((key, ring)) = self.check.resumed_key.take().zip(self.live.ring.as_ref()) {
-            self.faults.extend(check_protocol(&key, H::streams(ring)).err());
+            self.faults.extend(check_protocol(&key, H::streams(ring), &Renames::read(&self.store.path)).err());
         }
     }
 }

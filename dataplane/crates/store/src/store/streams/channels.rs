@@ -6,15 +6,11 @@
 use std::io;
 use std::path::Path;
 
+pub(in crate::store) use super::renames::{FILE_BYTES_MAX, FILE_NAME};
 use crate::feed::channels::known::{GroupSet, KnownChannel, listed};
 use crate::store::StoreError;
 use crate::sys::durable::{self, Durability};
 use crate::sys::file::{self, SmallFileError};
-
-/// The name of the file in the store's own directory.
-pub(in crate::store) const FILE_NAME: &str = "streams.channels";
-/// 512 bytes for each number that a key can have.
-pub(in crate::store) const FILE_BYTES_MAX: u64 = 512 << 16;
 
 /// The channels in the store's file, oldest first. The records replace a line that cannot be read.
 ///

@@ -87,8 +87,7 @@ pub fn adopt(mut all: Vec<Description>) -> Vec<String> {
     });
     let warning = |newest: &Description| {
         format!(
-            "the stored description of {:?} differs from the one that this process read first, and still uses. \
-             Give the right one with --protocol FILE.toml, or open this store in a new process",
+            "the stored description of {:?} differs from the one that this process read first, and still uses",
             newest.name
         )
     };
@@ -132,8 +131,8 @@ pub fn is_undescribed(key: &str) -> bool {
 /// The cause and the remedy for such a key.
 pub fn undescribed_text(key: &str) -> String {
     format!(
-        "the store has no valid description of the protocol {:?}. Give it with --protocol FILE.toml, \
-         or add it for all readers: sluice store repair STORE --protocol FILE.toml",
+        "the store has no valid description of the protocol {:?}. Add it to the stopped store with \
+         \"sluice store repair STORE --protocol FILE.toml\". Queries, exports and servers also take that flag",
         protocol_of(key)
     )
 }

@@ -13,4 +13,6 @@ pub mod groups;
 pub(super) mod keys;
 #[doc(hidden)]
 pub mod number_set;
+#[doc(hidden)]
+pub mod renames;
 pub(super) mod seen_ranges;
