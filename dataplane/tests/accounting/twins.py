@@ -6,7 +6,7 @@ import signal
 import subprocess
 from collections import Counter
 from collections.abc import Iterable, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -106,7 +106,10 @@ class GroupReader:
     def await_messages(self, packets: Iterable[Packet]) -> None:
         """Wait until it has exactly these messages of its channel."""
         wanted = labels_of(packet for packet in packets if packet.channel == 1)
-        wait("the reader has its messages", lambda: labels_in(self._path.read_text()) == wanted)
+        with suppress(*FAILURES):
+            wait("the reader has its messages", lambda: labels_in(self._path.read_text()) >= wanted)
+        got = labels_in(self._path.read_text())
+        require(got == wanted, f"the reader lacks {sorted(wanted - got)}, and has too many: {sorted(got - wanted)}")
 
     def await_failure(self, text: str) -> None:
         """Wait for a message, after which the reader must not end with 0."""

@@ -297,7 +297,7 @@ impl<H: Host> Reader<H> {
 
     /// Whether a stream of the store belongs to this feed.
     fn has_protocol(&self, key: &str) -> bool {
-        let is_own = |known: &String| self.renames.present(known) == self.renames.present(protocol_of(key));
+        let is_own = |known: &String| self.renames.is_same_feed(known, protocol_of(key));
         self.protocols.is_empty() || self.protocols.iter().any(is_own)
     }
 

@@ -213,8 +213,8 @@ impl<H: Host> Reader<H> {
         }
         if !self.has_ring() {
             let selected = self.store.keys().filter(|key| self.streams.wants(key));
-            let names = selected.map(|key| self.renames.present(protocol_of(key)));
-            self.protocols = protocols_without_ring(begin, names, &self.store.path, absent)?;
+            let names = selected.map(protocol_of);
+            self.protocols = protocols_without_ring(begin, names, &self.renames, &self.store.path, absent)?;
         }
         let keys = || named.iter().map(String::as_str).chain(self.store.keys().filter(|key| self.has_protocol(key)));
         if let Some(only) = self.settings.stream.as_ref().filter(|_| !keys().any(|key| self.streams.wants(key))) {

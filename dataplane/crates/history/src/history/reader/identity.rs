@@ -35,6 +35,7 @@ fn foreign_store(store: &Path, ring: &Path, key: &str, what: &str) -> HistoryErr
 pub(super) fn protocols_without_ring<'a>(
     begin: &Begin,
     stored: impl Iterator<Item = &'a str>,
+    renames: &Renames,
     store: &Path,
     absent: Option<RingError>,
 ) -> Result<Vec<String>, HistoryError> {
@@ -43,7 +44,7 @@ pub(super) fn protocols_without_ring<'a>(
         return Ok(keys.map(|key| protocol_of(key).to_owned()).collect::<BTreeSet<_>>().into_iter().collect());
     }
     let protocols: BTreeSet<&str> = stored.collect();
-    if protocols.len() < 2 {
+    if protocols.iter().all(|one| protocols.iter().all(|other| renames.is_same_feed(one, other))) {
         return Ok(Vec::new());
     }
     let (store, protocols) = (store.display(), listed(protocols.into_iter()));
@@ -58,9 +59,7 @@ pub(super) fn check_protocol<'a>(
     renames: &Renames,
 ) -> Result<(), HistoryError> {
     let named: Vec<&str> = named.collect();
-    if named.is_empty()
-        || named.iter().any(|named| renames.present(protocol_of(named)) == renames.present(protocol_of(key)))
-    {
+    if named.is_empty() || named.iter().any(|named| renames.is_same_feed(protocol_of(named), protocol_of(key))) {
         return Ok(());
     }
     Err(foreign_position(key, &format!("the ring has {}", listed(named.into_iter()))))

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::head::Head;
 use super::identity::check_protocol;
+use super::part::PAUSE_NS_MAX;
 use super::{Host, Offer, Reader, Step, note_protocol, without_record};
 use crate::history::streams::{Extent, Verdict};
 use crate::history::{DISORDER_NS, HistoryError};
@@ -203,7 +204,7 @@ impl<H: Host> Reader<H> {
             Ok(ring) => (self.live.ring, self.live.attach_ns) = (Some(ring), None),
             Err(error) if error.is_not_yet() => {
                 // With a missing part, the attempt has opened other rings, which takes long.
-                self.live.attach_ns = Some(now_ns + took_ns + ATTACH_EVERY_NS.max(10 * took_ns));
+                self.live.attach_ns = Some(now_ns + took_ns + (10 * took_ns).clamp(ATTACH_EVERY_NS, PAUSE_NS_MAX));
                 return Ok(());
             }
             Err(error) => return Err(error.into()),

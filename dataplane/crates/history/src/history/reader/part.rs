@@ -19,6 +19,8 @@ pub(super) const OWN: usize = 0;
 const PEEK_NS: i64 = 5 * NANOS_PER_MILLI;
 /// The pause is at least so many times as long as the check, which lists a directory of perhaps thousands of segments.
 const PEEK_SHARE: i64 = 20;
+/// A check also takes long if the disk stalls or the process is suspended. That must not delay the next one by minutes.
+pub(super) const PAUSE_NS_MAX: i64 = 5_000 * NANOS_PER_MILLI;
 
 /// The end of a part at one moment. All records before it were returned when each stream has reached its sequences.
 pub(super) struct Goal {
@@ -143,7 +145,7 @@ impl Part {
         // Records of other feeds or raw frames can fill a batch.
         let next_ns = records.next_ns().or(records.has_more_now().then_some(i64::MIN));
         let pauses = next_ns.is_none() && peeked.is_ok();
-        self.peek_ns = if pauses { now_ns + took_ns + PEEK_NS.max(PEEK_SHARE * took_ns) } else { 0 };
+        self.peek_ns = if pauses { now_ns + took_ns + (PEEK_SHARE * took_ns).clamp(PEEK_NS, PAUSE_NS_MAX) } else { 0 };
         self.unless_gone(peeked)?;
         Ok(next_ns.filter(|_| self.records.is_some()))
     }

@@ -32,8 +32,16 @@ impl Renames {
         Renames(renames)
     }
 
+    /// Whether two prefixes of keys belong to one feed. IEX's feeds share a name, and differ behind it: `iex-tp/0x8003`.
     #[inline]
-    pub fn present<'a>(&'a self, name: &'a str) -> &'a str {
+    pub fn is_same_feed(&self, one: &str, other: &str) -> bool {
+        one == other || {
+            let [one, other] = [one, other].map(|prefix| prefix.split_once('/').map_or(prefix, |(name, _)| name));
+            one != other && self.present(one) == self.present(other)
+        }
+    }
+
+    fn present<'a>(&'a self, name: &'a str) -> &'a str {
         self.0.get(name).map_or(name, String::as_str)
     }
 }
