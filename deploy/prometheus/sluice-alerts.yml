@@ -296,6 +296,26 @@ groups:
             of this host. Then check the network path of this side.
           runbook: /usr/share/doc/sluice/docs/troubleshoot.md#gaps-on-one-side
 
+      # A steady lead is no fault, however long. Raise the 2 ms if your lines vary by more, as radio links do.
+      # Each stream is compared with itself, because channels can have different routes. A restart resets the sums.
+      - alert: SluiceLeadChanged
+        expr: >-
+          max by (instance, feed) (
+            abs(
+              delta(sluice_capture_lead_sum_seconds[1m]) / (delta(sluice_capture_lead_packets[1m]) >= 20)
+              - delta(sluice_capture_lead_sum_seconds[1h] offset 5m) / (delta(sluice_capture_lead_packets[1h] offset 5m) >= 20)
+            )
+            unless resets(sluice_capture_lead_packets[65m]) > 0
+          ) > 0.002
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "the lead between the sides of feed {{ $labels.feed }} on {{ $labels.instance }} has changed by over 2 ms"
+          description: >-
+            One side probably has a new route or a full queue. First run "sluice stat": it shows which side is behind.
+            Then ask the carrier of that side.
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#a-late-side
+
       # One message in a thousand: a healthy side loses far fewer, and the other side can still replace them.
       # The metric is a gauge, so its values of two processes cannot be compared.
       - alert: SluiceSideLoses

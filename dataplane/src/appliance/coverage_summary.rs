@@ -23,7 +23,13 @@ pub(crate) struct Summary<'a> {
     report: &'a Report,
     #[serde(skip)]
     subject: Subject,
+    #[serde(skip)]
+    asked: Option<(i64, i64)>,
+    /// It counts each entry of `channels`.
     verdict: String,
+    /// The same for people, if it differs: raw frames beside their messages are no further channels.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    headline: Option<String>,
     /// The part of the asked time that is proved, or that the spans cover.
     times_ns: Option<(i64, i64)>,
     /// The worst one first.
@@ -60,8 +66,11 @@ impl<'a> Summary<'a> {
         }
         let causes =
             by_cause.into_iter().map(|(cause, spans)| CauseTotal::new(cause, spans, report, subject)).collect();
-        let mut summary = Summary { report, subject, verdict: String::new(), times_ns, causes };
-        summary.verdict = summary.verdict();
+        let mut summary = Summary { report, subject, asked, verdict: String::new(), headline: None, times_ns, causes };
+        summary.verdict = summary.verdict(report.channels.len());
+        let of_feeds = report.channels.len().saturating_sub(report.frame_channels.len());
+        summary.headline =
+            Some(summary.verdict(of_feeds)).filter(|headline| of_feeds > 0 && *headline != summary.verdict);
         summary
     }
 
@@ -89,11 +98,11 @@ impl<'a> Summary<'a> {
         self.report.channels.is_empty() && self.causes.is_empty()
     }
 
-    fn verdict(&self) -> String {
+    fn verdict(&self, count: usize) -> String {
         let Report { state, is_closed, spans, channels, .. } = self.report;
         let time = self.times_ns.map_or(String::new(), |times| format!(", {} UTC", range_text(times)));
         let time = day_text(self.report).map_or(String::new(), |day| format!(", {day}")) + &time;
-        let count = counted(channels.len() as u64, "channel");
+        let count = counted(count as u64, "channel");
         let has_state = |spans: &[Span]| spans.iter().any(|span| span.cause.state() == *state);
         let word = state_text(*state, has_state(spans));
         match (state, channels.iter().filter(|channel| has_state(&channel.spans)).count()) {
@@ -110,7 +119,7 @@ impl<'a> Summary<'a> {
 
     /// The text. Its length does not grow with the spans or the channels.
     pub fn lines(&self) -> Vec<String> {
-        [vec![self.verdict.clone()], self.details()].concat()
+        [vec![self.headline.as_ref().unwrap_or(&self.verdict).clone()], self.details()].concat()
     }
 
     /// The lines below the verdict.
@@ -122,9 +131,18 @@ impl<'a> Summary<'a> {
             )
         };
         let mut lines = Vec::from_iter(self.report.proved_ns.map(cut));
+        // The user may have meant local time.
+        let closed = self.asked.filter(|_| self.report.is_closed && self.report.day.is_none());
+        lines.extend(closed.map(|times| format!("The selected time is {} UTC.", range_text(times))));
+
         for CauseTotal { name, total, next_step, spans, .. } in &self.causes {
             lines.push(format!("{name}: {total}"));
-            lines.extend(spans.iter().take(LINES_MAX).map(|(channel, span)| span_line(*channel, span, name)));
+            lines.extend(
+                spans
+                    .iter()
+                    .take(LINES_MAX)
+                    .map(|(channel, span)| span_line(*channel, span, name) + &self.groups_of(*channel, span)),
+            );
             lines.extend(self.more_line(spans.len(), "more range"));
             lines.push(format!("  next: {next_step}"));
         }
@@ -132,6 +150,13 @@ impl<'a> Summary<'a> {
         lines.extend(self.warning_lines());
         // Names come from files, and must not steer a terminal.
         lines.iter().map(|line| line.replace(char::is_control, "?")).collect()
+    }
+
+    /// The end of the line for a gap in a store. A carrier knows only the groups.
+    fn groups_of(&self, channel: Option<&str>, span: &Span) -> String {
+        let is_gap = self.subject == Subject::Store && span.cause == Cause::LostOnAllSides;
+        let own = self.report.channels.iter().find(|own| Some(&*own.channel) == channel && !own.groups.is_empty());
+        own.filter(|_| is_gap).map_or(String::new(), |own| format!("  {}", own.groups))
     }
 
     pub fn warning_lines(&self) -> impl Iterator<Item = String> {
@@ -148,6 +173,7 @@ impl<'a> Summary<'a> {
     /// The channels that lack nothing.
     fn complete_lines(&self) -> Vec<String> {
         let complete = self.report.channels.iter().filter(|channel| is_proved(&channel.spans));
+        let complete = complete.filter(|channel| !self.report.frame_channels.contains(&channel.channel));
         let mut lines = Vec::from_iter(complete.filter_map(|channel| {
             let times = times_of(channel.spans.iter().filter(|span| span.cause == Cause::Complete), self.times_ns)?;
             Some(format!("  {}  {}  {}", range_text(times), channel.channel, channel.groups).trim_end().to_owned())

@@ -249,8 +249,19 @@ impl Shared {
         let groups = self.losses().groups_of_day(&self.capture.group_totals());
         let losses = self.losses().list_of_day(&self.jobs.losses());
         let clock_errors = self.note_clock_errors();
+        let lines = self.losses().lines_of_day(self.capture.lines_of_day());
         drop(recorder);
-        FullReport { day, clock_errors, lost_here, not_running, unplaced, groups, losses, coverage: coverage(today) }
+        FullReport {
+            day,
+            lines,
+            clock_errors,
+            lost_here,
+            not_running,
+            unplaced,
+            groups,
+            losses,
+            coverage: coverage(today),
+        }
     }
 
     /// Ends the day: writes its last report, and begins the next day with the same counters.
@@ -267,7 +278,10 @@ impl Shared {
         let list = self.jobs.losses();
         let list_of_day = self.losses().list_of_day(&list);
         let clock_errors = self.note_clock_errors();
+        let lines = self.losses().lines_of_day(self.capture.lines_of_day());
+        self.capture.begin_day();
         let report = FullReport {
+            lines,
             clock_errors,
             day: recorder.report(&counts, now, PartEnd::DayOver),
             lost_here,
@@ -471,6 +485,7 @@ mod tests {
             not_running: Vec::new(),
             unplaced: Default::default(),
             groups: Vec::new(),
+            lines: Vec::new(),
             losses: Vec::new(),
             coverage: Vec::new(),
         }

@@ -85,7 +85,7 @@ impl Reloader {
                     tracing::warn!("SIGHUP: {change}: no effect, because SLUICE_LOG is set");
                 }
                 Needs::Restart => {
-                    tracing::warn!("SIGHUP: {change}: needs a restart; until then the old value stays in use")
+                    tracing::warn!("SIGHUP: this change needs a restart, so the old value stays in use: {change}")
                 }
                 Needs::StoreRetention | Needs::LedgerRetention | Needs::Log => {
                     tracing::info!("SIGHUP: {change}: now in use")

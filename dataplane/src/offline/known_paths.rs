@@ -66,7 +66,14 @@ impl<T: Copy> KnownPaths<T> {
         transport: Transport,
         take: impl FnOnce(T, Segment<'_>, &[u8]) -> Option<()>,
     ) -> Option<()> {
-        self.take_with(frame, transport, Protocol::only_segment, take)
+        // A function's name would be called through `call_once`, which is not inlined, and so not specialised for the protocol.
+        self.take_with(
+            frame,
+            transport,
+            #[inline(always)]
+            |protocol, payload| protocol.only_segment(payload),
+            take,
+        )
     }
 
     /// As [`KnownPaths::take`], for the packet that `read` finds.

@@ -24,6 +24,7 @@ from descriptions import DESCRIPTION_CASES, play_description
 from disks import DISK_CASES, play_disk
 from disorder import play_disorder
 from feeds import VARIANTS
+from lines import LINE_CASES, play_lines
 from morning import MORNING_FEEDS, play_mornings
 from nightly import play_nightly
 from planted import PLANTS
@@ -171,6 +172,7 @@ def _seeds(pool: Executor, arguments: argparse.Namespace) -> bool:
     disks = pool.map(partial(play_disk, arguments.keep), DISK_CASES if is_default else ())
     twins = pool.map(partial(play_twin, arguments.keep), DEFAULT_TWINS if is_default else ())
     descriptions = pool.map(partial(play_description, arguments.keep), DESCRIPTION_CASES if is_default else ())
+    questions = pool.map(partial(play_lines, arguments.keep), LINE_CASES if is_default else ())
     failed = []
     for seed, events, faults in zip(seeds, days, results, strict=True):
         if faults:
@@ -194,6 +196,7 @@ def _seeds(pool: Executor, arguments: argparse.Namespace) -> bool:
         _jobs("--disks", [*DISK_CASES], disks),
         _jobs("--twins", DEFAULT_TWINS, twins),
         _jobs("--descriptions", [*DESCRIPTION_CASES], descriptions),
+        _jobs("--lines", [*LINE_CASES], questions),
     )
     return all(parts) and not failed
 
@@ -233,6 +236,7 @@ def _passes() -> bool:
     only.add_argument("--disks", nargs="*", metavar="CASE", help="only let the nightly job heal a failing disk")
     only.add_argument("--twins", nargs="*", metavar="FEED", help="only play built-in descriptions under another name")
     only.add_argument("--descriptions", nargs="*", metavar="CASE", help="only play lost or wrong descriptions")
+    only.add_argument("--lines", nargs="*", metavar="CASE", help="only ask for bursts, delays and losses of sides")
     arguments = seeded.parse(parser, _event)
     with ProcessPoolExecutor(arguments.jobs) as pool:
         if plays := arguments.venues:
@@ -250,6 +254,7 @@ def _passes() -> bool:
             ("--disks", arguments.disks, play_disk, [*DISK_CASES]),
             ("--twins", arguments.twins, play_twin, all_twins()),
             ("--descriptions", arguments.descriptions, play_description, [*DESCRIPTION_CASES]),
+            ("--lines", arguments.lines, play_lines, [*LINE_CASES]),
         ):
             if named is not None:
                 return _jobs(flag, named or default, pool.map(partial(job, arguments.keep), named or default))

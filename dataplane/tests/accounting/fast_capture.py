@@ -5,6 +5,7 @@ import signal
 from bisect import insort
 from collections import deque
 from collections.abc import Iterable
+from functools import lru_cache
 from pathlib import Path
 
 from capture import Capture, Settings
@@ -49,14 +50,11 @@ class FastCapture:
         self._coming = deque(packets)
         self._clock = MovedClock(host, begin_ns)
         self._capture: Capture | None = None
-        self._core = Path()
         self.start()
 
     def start(self) -> None:
         """Start the process."""
         self._capture = Capture(self._host, self.settings)
-        threads = Path(f"/proc/{self._capture.process.pid}/task").iterdir()
-        self._core = next(thread for thread in threads if _name(thread) == "sluice-c0")
 
     def stop(self, how: signal.Signals = signal.SIGTERM, codes: tuple[int, ...] = (0,)) -> None:
         """Stop the process. It misses all packets until its next start."""
@@ -116,18 +114,28 @@ class FastCapture:
         self._let_core_turn()
 
     def _let_core_turn(self) -> None:
-        """Wait for some turns of the core. The status would tell more, but it is too slow for each packet."""
         if self._capture:
-            enough = self._naps() + NAPS
-            wait("the core turns", lambda: self._naps() >= enough, NAPS * NAP_SECONDS)
+            let_core_turn(self._capture)
 
-    def _naps(self) -> int:
-        assert self._capture
-        try:
-            status = (self._core / "status").read_text()
-        except (FileNotFoundError, ProcessLookupError):
-            raise self._host.ended(self._capture.process) from None
-        return int(re.findall(r"\nvoluntary_ctxt_switches:\s+(\d+)", status)[0])
+
+def let_core_turn(capture: Capture) -> None:
+    """Wait for some turns of the first core. The status would tell more, but it is too slow for each packet."""
+    enough = _naps(capture) + NAPS
+    wait("the core turns", lambda: _naps(capture) >= enough, NAPS * NAP_SECONDS)
+
+
+def _naps(capture: Capture) -> int:
+    try:
+        status = (_core_of(capture) / "status").read_text()
+    except (FileNotFoundError, ProcessLookupError, StopIteration):
+        raise capture.host.ended(capture.process) from None
+    return int(re.findall(r"\nvoluntary_ctxt_switches:\s+(\d+)", status)[0])
+
+
+@lru_cache(maxsize=2)
+def _core_of(capture: Capture) -> Path:
+    threads = Path(f"/proc/{capture.process.pid}/task").iterdir()
+    return next(thread for thread in threads if _name(thread) == "sluice-c0")
 
 
 def _name(thread: Path) -> str:

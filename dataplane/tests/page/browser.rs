@@ -67,7 +67,7 @@ fn drive(chromium: PathBuf, part: &str, (url, process): (&str, u32), mut passed:
 fn the_page_shows_the_status_on_a_desk_and_on_a_phone() {
     let Some(chromium) = browser() else { return };
     let appliance = Appliance::start();
-    assert_eq!(drive(chromium, "appliance", (&appliance.url(), appliance.sluice.pid()), |_| ()), 11);
+    assert_eq!(drive(chromium, "appliance", (&appliance.url(), appliance.sluice.pid()), |_| ()), 12);
 }
 
 #[test]

@@ -310,6 +310,45 @@ async function manyStreams(browser) {
   console.log("ok 100 streams");
 }
 
+// 96 channels, of which one is late, one losing and one silent.
+async function channelGrid(browser) {
+  const status = await (await fetch(`${url}status`)).json();
+  const [feed] = status.capture.feeds;
+  const channels = Array.from({ length: 96 }, (_, at) => at + 1);
+  const address = (side, channel) => `239.9.${side + 1}.${channel}:45000`;
+  feed.sides_live = [true, true];
+  feed.groups = feed.sides.flatMap((side, at) => channels.map((channel) => ({
+    side, channel, address: address(at, channel), packets: 9, lost: 0, age_seconds: 0, channel_silent: false,
+    state: at && channel === 71 ? "silent" : "live", losing: at === 1 && channel === 40,
+  })));
+  feed.report.streams = channels.map((channel) => ({
+    ...feed.report.streams[0], stream: `channel-${channel}`, groups: [address(0, channel), address(1, channel)],
+    recent_lead: channel === 5 ? { mean_ns: -1e7, late: "A" } : { mean_ns: channel * 100, late: null },
+  }));
+
+  for (const width of [1440, 360]) {
+    const { context, page, wrong } = await open(browser, width, "light", status);
+    const faults = { 5: "◷✓", 40: "✓▲", 71: "✓✕" };
+    await until("each channel has its signs", async () => {
+      assert.deepEqual(await page.locator(".cell").allTextContents(), channels.map((channel) => `${channel}${faults[channel] ?? "✓✓"}`));
+    });
+    await readable(page);
+
+    const shown = () => page.locator("#stream-rows tbody td:nth-child(2)").allTextContents();
+    // 9.6 µs is more than 900 ns.
+    for (const first of ["channel-96", "channel-5", "channel-71"]) {
+      await page.click("#stream-rows .sort:text('A leads now')");
+      assert.equal((await shown())[0], first);
+    }
+
+    await page.locator(".cell").nth(39).click();
+    assert.deepEqual(await shown(), ["channel-40"]);
+    assert.deepEqual(wrong, []);
+    await context.close();
+  }
+  console.log("ok grid of channels");
+}
+
 // From a gap to the records around it, and to all gaps of its stream.
 async function gapLink(browser) {
   const { context, page } = await open(browser, 1440, "light");
@@ -496,7 +535,7 @@ async function silent(browser) {
 (async () => {
   const browser = await chromium.launch({ executablePath: chromiumPath, args: ["--no-sandbox"] });
   try {
-    const steps = { appliance: [looks, fullOnArrival, hostile, starting, manyStreams, gapLink, searches, silent], reader: [reader], store: [timeLine, totalsAndTexts, manySpans] };
+    const steps = { appliance: [looks, fullOnArrival, hostile, starting, manyStreams, channelGrid, gapLink, searches, silent], reader: [reader], store: [timeLine, totalsAndTexts, manySpans] };
     for (const step of steps[part]) await step(browser);
   } finally {
     await browser.close();

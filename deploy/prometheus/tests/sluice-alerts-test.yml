@@ -54,6 +54,14 @@ tests:
       - {series: 'sluice_capture_side_live{instance="SluiceSideSilent",side="A"}', values: '1x80'}
       - {series: 'sluice_capture_side_live{instance="SluiceSideSilent",side="B"}', values: '1x9 0x70'}
       - {series: 'sluice_capture_group_silent{instance="SluiceGroupSilent"}', values: '0x9 1x70'}
+      - {series: 'sluice_capture_lead_sum_seconds{instance="SluiceLeadChanged"}', values: '0+0.01x39 0.39-10x40'}
+      - {series: 'sluice_capture_lead_packets{instance="SluiceLeadChanged"}', values: '0+1000x80'}
+      - {series: 'sluice_capture_lead_sum_seconds{instance="a steady lead"}', values: '0+10x80'}
+      - {series: 'sluice_capture_lead_packets{instance="a steady lead"}', values: '0+1000x80'}
+      - {series: 'sluice_capture_lead_sum_seconds{instance="a steady lead and a restart"}', values: '9000+10x39 0+10x40'}
+      - {series: 'sluice_capture_lead_packets{instance="a steady lead and a restart"}', values: '900000+1000x39 0+1000x40'}
+      - {series: 'sluice_capture_lead_sum_seconds{instance="one late burst"}', values: '0x39 50x40'}
+      - {series: 'sluice_capture_lead_packets{instance="one late burst"}', values: '0+1000x80'}
       - {series: 'sluice_capture_side_weak{instance="SluiceSideWeak"}', values: '0x9 1x70'}
       - {series: 'sluice_capture_side_lost_messages{instance="SluiceSideLoses"}', values: '0+5x80'}
       - {series: 'sluice_capture_frontier_messages_total{instance="SluiceSideLoses"}', values: '0+1000x80'}

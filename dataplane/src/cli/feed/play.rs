@@ -98,14 +98,18 @@ impl LeftOut {
     }
 }
 
-/// A store has messages, and no frames to send.
-fn refuse_stores(files: &[String]) -> Result<(), Failure> {
-    let is_store = |file: &&String| {
+/// The first of these paths that is a store.
+pub(super) fn store_among(files: &[String]) -> Option<&String> {
+    files.iter().find(|file| {
         let path = std::path::Path::new(file);
         let may_be = path.is_dir() || crate::offline::own_files::is_segment(path);
         may_be && (crate::store::has_parts(path) || Kind::of(path) == Some(Kind::Store))
-    };
-    let Some(store) = files.iter().find(is_store) else { return Ok(()) };
+    })
+}
+
+/// A store has messages, and no frames to send.
+fn refuse_stores(files: &[String]) -> Result<(), Failure> {
+    let Some(store) = store_among(files) else { return Ok(()) };
     let export = format!("sluice store export {} --out replay.pcap", crate::offline::protocol::nothing::quoted(store));
     Err(Failure::usage(format!(
         "{store} is a store, and feed play sends captures: run \"{export}\", then \"sluice feed play replay.pcap --interface NAME\""

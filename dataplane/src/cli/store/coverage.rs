@@ -8,9 +8,11 @@ use crate::appliance::coverage_summary::Summary;
 use crate::appliance::output;
 use crate::cli::question::{QuestionArgs, exit_of};
 use crate::cli::{Exit, Failure, Outcome};
+use crate::feed::intervals::Range;
+use crate::offline::gap_rows::{ALL, GapRows, Source};
 use crate::offline::protocol::nothing::quoted;
-use crate::store::coverage::{self, Cause, Span};
-use crate::store::{StoreError, archive};
+use crate::store::coverage::{self, Cause, Channel, Span};
+use crate::store::{StoreError, archive, split_run};
 use crate::values::day::{DAY_NS, Day};
 use crate::values::{archive_argument, is_archive_url};
 use crate::wire::url_secrets::without_secrets;
@@ -30,6 +32,9 @@ pub struct Args {
     /// Print one JSON object that lists every range, instead of text.
     #[arg(long)]
     json: bool,
+    /// Print one CSV row for each gap, as `feed gaps --csv` does. The verdict goes to standard error.
+    #[arg(long, conflicts_with = "json")]
+    csv: bool,
     /// Report the verdict in the exit code: 0 if the store is complete, 1 if it is incomplete, 3 if sluice cannot prove either.
     #[arg(long)]
     check: bool,
@@ -75,12 +80,29 @@ pub(super) fn run(args: &Args) -> Outcome {
     if is_archive && !args.json && report.all_spans().any(may_be_pending) {
         lines.push("note: recent data may not be uploaded yet, because a capture uploads only sealed segments".into());
     }
-    print(&lines)?;
+    if args.csv {
+        lines.iter().for_each(|line| eprintln!("{line}"));
+        GapRows::print(|rows| report.channels.iter().try_for_each(|channel| write_gaps(channel, rows)))?;
+    } else {
+        print(&lines)?;
+    }
     Ok(match () {
         () if args.check => exit_of(report.state),
         () if summary.is_empty() => Exit::NothingFound,
         () => Exit::Done,
     })
+}
+
+/// A store has the merged stream, so each gap is one of all sides.
+fn write_gaps(channel: &Channel, rows: &mut GapRows) -> std::io::Result<()> {
+    let group = &Vec::from_iter(coverage::addresses(&channel.groups)).join(" ");
+    for span in channel.spans.iter().filter(|span| span.cause.is_incomplete() && span.cause != Cause::LateStart) {
+        let (Some(key), Some(first), Some(last)) = (&span.stream, span.first, span.last) else { continue };
+        let (stream, run) = split_run(key).unwrap_or((key, 0));
+        let times = [span.from_ns, span.to_ns].map(|ns| Some(ns).filter(|ns| ![i64::MIN, i64::MAX].contains(ns)));
+        rows.row(&Source { group, side: ALL, stream, run: run as usize }, Range { first, last }, times)?;
+    }
+    Ok(())
 }
 
 /// The flag that selects exactly these times.

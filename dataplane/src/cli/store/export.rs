@@ -342,6 +342,9 @@ impl Job<'_> {
         if messages.is_some_and(|messages| messages.frames_rebuilt > 0) && !args.json {
             message += "\n  the frames are rebuilt: each packet goes to the group of the side that brought it first, \
                         the sender's address is invented, and heartbeats are left out";
+            if answer.streams().iter().any(|stream| stream.key.starts_with("raw/")) {
+                message += ". --raw selects only the original frames";
+            }
         }
         // The export itself may use standard output.
         if is_file {

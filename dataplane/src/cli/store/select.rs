@@ -14,7 +14,7 @@ use super::{failure, time_text};
 #[derive(clap::Args, Debug)]
 pub struct Records {
     /// Select one stream by its name, or by a part of the name that no other stream shares. A multicast group, such as 239.1.1.1:30001,
-    /// selects all runs of its channel.
+    /// selects all runs of its channel. The port can be left out if only one channel has the address.
     #[arg(long)]
     pub stream: Option<String>,
     /// Select these sequence numbers, including both ends.
@@ -40,6 +40,11 @@ pub struct Records {
     /// These are whole frames that the capture could neither store as messages nor prove to be copies.
     #[arg(long)]
     pub unplaced: bool,
+    /// Select the original frames of all sides instead of the messages. With --stream GROUP, only those of that channel.
+    ///
+    /// A capture keeps them with `record = "both"` in its `[[feed]]`.
+    #[arg(long, conflicts_with_all = ["unplaced", "sequence"])]
+    pub(crate) raw: bool,
 }
 
 impl Records {
@@ -52,6 +57,7 @@ impl Records {
         selection.hours = self.day.hours.clone();
         selection.arrival = self.arrival;
         selection.unplaced = self.unplaced;
+        selection.raw = self.raw;
         selection
     }
 
@@ -68,6 +74,10 @@ impl Records {
         let whose = name.map_or(String::new(), |name| format!(" of {name}"));
         let message = match (self.time, stream.map(|stream| &streams[stream])) {
             _ if self.unplaced && unplaced == 0 => "the store has no unplaced packet".into(),
+            _ if self.raw => format!(
+                "the selection has no raw frame{whose}. Only record = \"both\" or \"raw\" keeps them: {}",
+                held(times)
+            ),
             _ if self.day.day.is_some() => format!("no record{whose} belongs to this trading day: {}", held(times)),
             (Some(TimeRange { first, last }), _) => {
                 format!("no record{whose} was captured {}: {}", between(first, last), held(times))

@@ -1,6 +1,7 @@
 //! Judges whether captures are complete. A [`Scan`] reads them, and [`judge`] makes the verdict and the report from it.
 
 mod facts;
+pub mod load;
 mod runs;
 pub mod scan;
 pub mod sessions;
@@ -11,6 +12,7 @@ use std::net::SocketAddr;
 
 use serde::Serialize;
 
+use self::load::GroupBursts;
 use self::scan::Scan;
 use self::sessions::{Copies, Repairs, Session, Stream};
 use self::verdict::{Reading, Verdict};
@@ -97,13 +99,12 @@ pub struct Report {
     /// The highest load of each group.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub bursts: Vec<GroupBursts>,
-}
-
-/// The highest load of one group.
-#[derive(Serialize)]
-pub struct GroupBursts {
-    pub group: String,
-    pub peaks: [Peak; 2],
+    /// The input has more groups than `bursts` can have.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub bursts_truncated: bool,
+    /// The highest load of all groups and sides together.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub feed_bursts: Option<[Peak; 2]>,
 }
 
 /// Takes the sessions while they still have the times around each gap.
@@ -166,7 +167,9 @@ pub fn judge(mut scan: Scan<'_>, mut read: Inputs, list_gaps: Option<ListGaps<'_
         unread: read.unread.clone(),
         interrupted: read.interrupted,
         read_order: read.reordered.clone(),
-        bursts: bursts.iter().map(|(to, load)| GroupBursts { group: to.to_string(), peaks: load.peaks() }).collect(),
+        bursts: bursts.of_groups(),
+        bursts_truncated: bursts.has_more_groups,
+        feed_bursts: bursts.of_feed(),
         ..Report::default()
     };
     let mut totals = Vec::new();

@@ -6,11 +6,11 @@ use std::ops::RangeInclusive;
 use foldhash::HashMap;
 
 use super::Settings;
+use super::load::Load;
 use super::verdict::Harmed;
 use crate::capture::checksums::Checksums;
 use crate::capture::source::file::FilePacket;
 use crate::config::Trailer;
-use crate::feed::bursts::Bursts;
 use crate::feed::channels::{Channels, Origin, Survey};
 use crate::feed::copies::{CopyScanner, Seat};
 use crate::feed::gap::GapSettings;
@@ -28,9 +28,6 @@ use crate::wire::framing::marks::Point;
 use crate::wire::framing::segment::{Segment, SessionKey};
 use crate::wire::packet::{self, LinkType, PacketReason};
 
-/// Most groups whose load is measured, 256 KiB each.
-const BURSTS_MAX: usize = 64;
-
 /// A packet to a group of resent packets.
 pub struct Resent {
     pub group: SocketAddr,
@@ -47,7 +44,7 @@ struct Known {
     seat: Seat,
     /// Their places in the survey, among the bursts and among the checksums.
     heard: Option<usize>,
-    load: Option<usize>,
+    load: usize,
     summed: Option<u16>,
 }
 
@@ -67,7 +64,8 @@ pub struct Scan<'a> {
     pub survey: Survey,
     /// The first [`RANGES_MAX`] of them.
     pub resent: Vec<Resent>,
-    pub bursts: Vec<(SocketAddr, Bursts)>,
+    /// Of the asked time.
+    pub bursts: Load,
     /// Each end mark.
     pub marks: Vec<(SessionKey, Point)>,
     asked: RangeInclusive<i64>,
@@ -125,8 +123,8 @@ impl<'a> Scan<'a> {
                 if let Some(at) = heard {
                     survey.note_at(at, Side::A, &segment, capture_ns);
                 }
-                if let Some(at) = load.filter(|_| packet.stamped) {
-                    bursts[at].1.packet(capture_ns, segment.count, packet.original_bytes);
+                if packet.stamped && asked.contains(&capture_ns) {
+                    bursts.packet(load, capture_ns, segment.count, packet.original_bytes);
                 }
                 segment.session = segment.session.in_group(place);
                 scanner.on_seated(seat, &segment, capture_ns);
@@ -168,7 +166,7 @@ impl<'a> Scan<'a> {
             let (to, session) = (view.to(), segment.session);
             messages += segment.count;
             if packet.stamped {
-                group = bursts.iter().position(|(known, _)| *known == to).or_else(|| add_bursts(bursts, to));
+                group = Some(bursts.place(to));
             }
             if lane > 0 || lanes.is_empty() {
                 lanes.entry(lane).or_insert(file);
@@ -185,16 +183,15 @@ impl<'a> Scan<'a> {
             } else if let Some(seat) = scanner.seat(segment.session, &route(view, packet.interface, lane)) {
                 scanner.on_seated(seat, &segment, capture_ns);
                 note_mark(marks, &segment, capture_ns);
-                if packet.stamped {
-                    let known =
-                        Known { place, seat, heard, load: group, summed: checksums.place(lane as usize, &packet) };
+                if let Some(load) = group {
+                    let known = Known { place, seat, heard, load, summed: checksums.place(lane as usize, &packet) };
                     paths.learn(view, (packet.interface, lane), &session, known);
                 }
             }
             Ok(())
         });
-        if let Some(group) = group {
-            bursts[group].1.packet(capture_ns, messages, packet.original_bytes);
+        if let Some(group) = group.filter(|_| self.asked.contains(&capture_ns)) {
+            bursts.packet(group, capture_ns, messages, packet.original_bytes);
         }
         let is_cut = || matches!(packet::udp(packet.data, packet.link), Err(PacketReason::Truncated));
         let counts = messages > 0 && self.asked.contains(&capture_ns);
@@ -217,13 +214,4 @@ fn note_mark(marks: &mut Vec<(SessionKey, Point)>, segment: &Segment<'_>, at_ns:
     if segment.is_end_mark() {
         marks.extend(segment.end().map(|next| (segment.session, Point { next, at_ns })));
     }
-}
-
-/// Begins to measure the load of a group, unless there are too many. Returns its place.
-#[cold]
-fn add_bursts(bursts: &mut Vec<(SocketAddr, Bursts)>, group: SocketAddr) -> Option<usize> {
-    (bursts.len() < BURSTS_MAX).then(|| {
-        bursts.push((group, Bursts::default()));
-        bursts.len() - 1
-    })
 }

@@ -213,14 +213,44 @@ impl Session<'_> {
             let times = GapTimes::of(edges.chain(self.resent.get(&run).filter(|_| copy.is_none())));
             gaps.iter().try_for_each(|&gap| rows.row(&source, gap, times.around(gap, i64::MIN)))
         };
+        let by_run = self.rows_by_run();
         for (nth, at) in order.into_iter().enumerate() {
             let side = &('A'..='Z').nth(nth).map_or_else(|| (nth + 1).to_string(), String::from);
-            for run in copies[at].streams.iter().filter(|run| !run.gaps.is_empty()) {
-                write(Source { group: &self.labels[at], side, stream, run: run.run }, &run.gaps, Some(at))?;
+            for (run, gaps) in self.lacks_of(at, &by_run) {
+                write(Source { group: &self.labels[at], side, stream, run }, &gaps, Some(at))?;
             }
         }
         let group = &listed(&self.joined.groups);
         self.lost.iter().try_for_each(|(&run, gaps)| write(Source { group, side: ALL, stream, run }, gaps, None))
+    }
+
+    /// By run: the gaps of one copy, and what the others have before its first message and behind its last one.
+    fn lacks_of(&self, copy: usize, by_run: &BTreeMap<usize, Vec<&StreamGaps>>) -> BTreeMap<usize, Vec<Range>> {
+        let span = |row: &StreamGaps| {
+            (row.messages > 0).then_some(Range { first: row.first_sequence, last: row.last_sequence })
+        };
+        let CopyGaps { streams, twin, .. } = &self.joined.gaps.copies[copy];
+
+        // A twin has only the packets that came twice. After a merge, only a whole side has the same runs as the others.
+        let is_line = *twin == 0 && self.sides.get(copy).is_none_or(Option::is_some);
+        let mut lacks = BTreeMap::<usize, Vec<Range>>::new();
+        for (&run, rows) in by_run.iter().filter(|_| is_line) {
+            let spans = rows.iter().copied().filter_map(span);
+            lacks
+                .entry(run)
+                .or_default()
+                .extend(spans.reduce(|a, b| Range { first: a.first.min(b.first), last: a.last.max(b.last) }));
+        }
+
+        for row in streams {
+            let own = lacks.entry(row.run).or_default();
+            *own = intervals::difference(own, span(row).as_slice());
+            own.extend(&row.gaps);
+            own.sort_by_key(|gap| gap.first);
+            *own = intervals::joined(std::mem::take(own));
+        }
+        lacks.retain(|_, gaps| !gaps.is_empty());
+        lacks
     }
 
     fn full_name(&self) -> String {

@@ -19,6 +19,7 @@ use crate::store::read::known_channels;
 use crate::store::repair::difference::runs::{Run, Runs, Stretch, common, count, widened};
 use crate::store::repair::difference::window::{OVERLAP, Overlap};
 use crate::store::streams::descriptions;
+use crate::store::streams::undescribed;
 use crate::units::NANOS_PER_SECOND;
 use crate::wire::framing::segment::{Protocol, SessionKey};
 
@@ -173,7 +174,7 @@ pub(super) fn pair(
             Some(own)
                 if offered.sessions().all(|session| Some(session.protocol) == named)
                     && own.numbers.keys().chain(&named).all(|&protocol| own_form(protocol).is_none())
-                    && !own.runs.all().iter().any(|run| descriptions::is_undescribed(&run.key)) =>
+                    && !own.runs.all().iter().any(|run| undescribed::is_undescribed(&run.key)) =>
             {
                 paired.pairs.push(Pair::unchanged(offered));
             }

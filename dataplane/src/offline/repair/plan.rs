@@ -15,8 +15,8 @@ use crate::store::repair::difference::runs::{
 };
 use crate::store::repair::difference::window::{MESSAGES_PER_REQUEST, Overlap, Window, join_near, missing_in};
 use crate::store::repair::import::RunEnd;
-use crate::store::streams::descriptions::is_undescribed;
 use crate::store::streams::number_set::NumberSet;
+use crate::store::streams::undescribed::is_undescribed;
 use crate::store::{parse_key, some_keys};
 use crate::units::counted;
 use crate::values::day::DAY_NS;

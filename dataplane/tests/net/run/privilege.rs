@@ -265,7 +265,8 @@ fn sighup_reloads_limits_and_names_keys_that_need_a_restart() {
         let feed = "link = 1024\nhold = \"300ms\"";
         Config { store: bounded, feed, control: &few, ..config.clone() }.write(directory);
         run.signal(Signal::SIGHUP);
-        told("hold = \\\"300ms\\\" (before: \\\"200ms\\\"): needs a restart");
+        told("hold = \\\"300ms\\\" (before: \\\"200ms\\\")");
+        told("SIGHUP: this change needs a restart");
         told("ledger.serve: retention = 3 (before: 10000): now in use");
         run.until("older ledgers go", |status| {
             let number = |key: &str| status["ledger"][key].as_u64().expect("a number");

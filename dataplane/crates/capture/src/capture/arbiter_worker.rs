@@ -337,7 +337,7 @@ impl ArbiterWorker {
             return;
         }
         self.arbiter.count_groups();
-        self.reports.put_last(self.report());
+        self.reports.put_last(self.report(), self.beside_report());
         self.finished = true;
     }
 
@@ -444,6 +444,7 @@ impl Worker for ArbiterWorker {
                 self.arbiter.compare_sides();
                 self.arbiter.count_groups();
             }
+            self.settle_if_due(turn.now);
             self.show_findings();
             self.pass_marks(turn.now);
         }

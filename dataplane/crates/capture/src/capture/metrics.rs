@@ -233,19 +233,40 @@ const BURSTS: [OfPeak; 3] = [
     OfPeak::gauge("", |peak| peak.messages).metric(
         "sluice_capture_burst_messages",
         SIDE_WINDOW,
-        "The most messages that arrived within the window",
+        "The most messages that arrived within the window, on the busiest core",
     ),
     OfPeak::gauge("", |peak| peak.packets).metric(
         "sluice_capture_burst_packets",
         SIDE_WINDOW,
-        "The most packets that arrived within the window",
+        "The most packets that arrived within the window, on the busiest core",
     ),
     OfPeak::gauge("", |peak| peak.bytes).metric(
         "sluice_capture_burst_bytes",
         SIDE_WINDOW,
-        "The most bytes that arrived within the window",
+        "The most bytes that arrived within the window, on the busiest core",
     ),
 ];
+
+pub(crate) const BURST_AT_MOST: Metric = Metric::gauge(
+    "sluice_capture_burst_packets_at_most",
+    SIDE_WINDOW,
+    "The sum of each core's most packets within the window: a bound for the whole side",
+);
+/// A delay can be negative, so its sum is no counter. The number of packets is a gauge too, so that `delta` treats both alike.
+pub(crate) const LEAD_SUM: Metric = Metric::gauge(
+    "sluice_capture_lead_sum_seconds",
+    &["feed", "stream"],
+    "The sum of the times by which side A was before side B. Divide its delta by that of the packets for a mean",
+);
+pub(crate) const LEAD_PACKETS: Metric =
+    Metric::gauge("sluice_capture_lead_packets", &["feed", "stream"], "Packets in the sum of the leads");
+pub(crate) const LATENCY_SUM: Metric = Metric::gauge(
+    "sluice_capture_latency_sum_seconds",
+    STREAM_SIDE,
+    "The sum of capture time minus send time. Divide its delta by that of the packets for a mean",
+);
+pub(crate) const LATENCY_PACKETS: Metric =
+    Metric::gauge("sluice_capture_latency_packets", STREAM_SIDE, "Packets in the sum of the latencies");
 
 /// Every metric of the job.
 pub fn metrics() -> Vec<Metric> {
@@ -260,6 +281,7 @@ pub fn metrics() -> Vec<Metric> {
         counter_table::metrics(&STREAMS),
         counter_table::metrics(&STREAM_SIDES),
         counter_table::metrics(&BURSTS),
+        vec![BURST_AT_MOST, LEAD_SUM, LEAD_PACKETS, LATENCY_SUM, LATENCY_PACKETS],
         vec![UNPLACED, NOT_STORED, FEED_UNIQUE, FEED_GAP, CORE_FRAMES, HANDED_OVER],
         vec![FEED_LOST, FEED_FILLED, RING_MISSED, FEED_OPEN, SIDE_ENDED, SIDE_WEAK],
         vec![GROUP_SILENT, GROUP_PACKETS, GROUP_LOST, GROUP_AGE],

@@ -36,6 +36,24 @@ pub struct Peak {
     pub bytes_at_ns: i64,
 }
 
+impl Peak {
+    /// Takes each value of `other` that is higher, with its time.
+    #[doc(hidden)]
+    pub fn raise(&mut self, other: &Peak) {
+        (self.messages, self.messages_at_ns) =
+            (self.messages, self.messages_at_ns).max((other.messages, other.messages_at_ns));
+        (self.packets, self.packets_at_ns) =
+            (self.packets, self.packets_at_ns).max((other.packets, other.packets_at_ns));
+        (self.bytes, self.bytes_at_ns) = (self.bytes, self.bytes_at_ns).max((other.bytes, other.bytes_at_ns));
+    }
+
+    /// Whether the window had more packets than can be counted.
+    #[doc(hidden)]
+    pub fn is_cut(&self) -> bool {
+        self.packets >= WINDOW_PACKETS_MAX
+    }
+}
+
 /// For each packet: its time, and 0 minus the messages and bytes up to it. These two share one word, and wrap.
 type Packets = [[u64; PACKETS_MAX]; 2];
 
@@ -61,6 +79,10 @@ struct Window {
 }
 
 impl Window {
+    fn new(window_ns: i64) -> Window {
+        Window { peak: Peak { window_ns, ..Peak::default() }, ..Window::default() }
+    }
+
     /// Notes the peaks of the windows that end with these packets.
     ///
     /// A window without a new peak has at most `peak.packets` packets. So one old packet usually shows that there is none.
@@ -123,6 +145,7 @@ impl Window {
 }
 
 /// Finds the peaks of one side while its packets go by. Its memory is fixed: 256 KiB.
+#[derive(Clone)]
 pub struct Bursts {
     packets: Box<Packets>,
     /// The number of the next packet. The first one has 1.
@@ -135,12 +158,11 @@ pub struct Bursts {
 
 impl Default for Bursts {
     fn default() -> Self {
-        let window = |window_ns| Window { peak: Peak { window_ns, ..Peak::default() }, ..Window::default() };
         let Ok(mut packets) = Box::<Packets>::try_from(vec![[0; PACKETS_MAX]; 2]) else {
             unreachable!("the lengths are equal")
         };
         packets[0].fill(i64::MIN as u64);
-        Bursts { packets, next: 1, last_ns: i64::MIN, left: 0, windows: WINDOWS_NS.map(window) }
+        Bursts { packets, next: 1, last_ns: i64::MIN, left: 0, windows: WINDOWS_NS.map(Window::new) }
     }
 }
 
@@ -168,6 +190,15 @@ impl Bursts {
             let first = first as usize % PACKETS_MAX;
             self.packets.iter().for_each(|values| prefetch_from(&values[first], BATCH));
         }
+    }
+
+    /// Forgets all packets and peaks. It allocates nothing.
+    #[doc(hidden)]
+    pub fn clear(&mut self) {
+        // Only the place before the first packet is read before it is written.
+        [self.packets[0][0], self.packets[1][0]] = [i64::MIN as u64, 0];
+        (self.next, self.last_ns, self.left) = (1, i64::MIN, 0);
+        self.windows = WINDOWS_NS.map(Window::new);
     }
 
     /// The peaks so far, the shortest window first.
@@ -233,5 +264,17 @@ mod tests {
         assert_eq!(bursts.peaks()[1].packets, WINDOW_PACKETS_MAX);
         bursts.packet(2_000_000, 7, 100);
         assert_eq!(bursts.peaks()[1].packets_at_ns, 5);
+    }
+
+    #[test]
+    fn a_cleared_counter_is_like_a_new_one() {
+        let (mut used, mut new) = (Bursts::default(), Bursts::default());
+        (0..20_001).for_each(|at| used.packet(at * 100, 9, 900));
+        used.clear();
+
+        for at in 0..1_000 {
+            [&mut used, &mut new].into_iter().for_each(|own| own.packet(at * at * 10, 1 + at as u32 % 3, 60));
+            assert_eq!(used.peaks(), new.peaks());
+        }
     }
 }

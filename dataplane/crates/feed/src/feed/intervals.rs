@@ -100,6 +100,11 @@ impl Intervals {
         self.ranges.iter().copied()
     }
 
+    /// The remembered ranges, descending.
+    pub(in crate::feed) fn newest_first(&self) -> impl Iterator<Item = Range> + '_ {
+        self.ranges.iter().rev().copied()
+    }
+
     /// The remembered ranges, copied as blocks of memory.
     pub(in crate::feed) fn to_vec(&self) -> Vec<Range> {
         <[_; 2]>::from(self.ranges.as_slices()).concat()

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::identity::protocol_of;
 use super::ring_key;
-use crate::store::streams::descriptions::{is_undescribed, undescribed_text};
+use crate::store::streams::undescribed::{is_undescribed, undescribed_text};
 use crate::store::{Selection, StoreError, parse_key, selects, without_run};
 use crate::wire::framing::segment::{Protocol, SessionId, SessionKey};
 
@@ -67,13 +67,13 @@ impl StreamName {
     /// # Errors
     /// The text is a group, and the store has no stream that shows its channel.
     pub(super) fn new(store: &Path, text: &str) -> Result<StreamName, StoreError> {
-        let Ok(group) = text.parse() else {
+        let Some(group) = Selection::group_in(text) else {
             return Ok(StreamName::Text { text: text.into(), key: parse_key(text).and_then(|_| ring_key(text)) });
         };
         let [own, others] = Selection::keys_by_group(store, group)?.map(Stored::new);
         if own.sessions.is_empty() {
             return Err(StoreError::Unsupported(format!(
-                "the group {group} has no stream yet: give a part of a stream name"
+                "the group {text} has no stream yet: give a part of a stream name"
             )));
         }
         Ok(StreamName::Group { own, others })

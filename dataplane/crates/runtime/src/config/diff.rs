@@ -21,12 +21,31 @@ pub struct Change {
 impl std::fmt::Display for Change {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Change { section, key, from, to } = self;
+        if let Some(difference) = list_difference(from, to).filter(|_| !key.is_empty()) {
+            return write!(f, "{section}: {key}: {}", without_secrets(&difference));
+        }
+
         match (key.is_empty(), from.as_str()) {
             (true, "null") => write!(f, "{section}: is new"),
             (true, _) => write!(f, "{section}: was removed or replaced"),
             (false, _) => write!(f, "{section}: {key} = {} (before: {})", without_secrets(to), without_secrets(from)),
         }
     }
+}
+
+/// A longer list is not printed whole. That of OPRA's groups takes 2,300 characters.
+const ITEMS_SHOWN: usize = 4;
+
+/// What has changed in a long list. Both values are JSON.
+fn list_difference(from: &str, to: &str) -> Option<String> {
+    let [from, to] = [from, to].map(|text| serde_json::from_str::<Vec<Value>>(text).ok());
+    let (from, to) = from.zip(to).filter(|(from, to)| from.len().max(to.len()) > ITEMS_SHOWN)?;
+
+    let parts = [("added", &to, &from), ("removed", &from, &to)].into_iter().filter_map(|(verb, own, other)| {
+        let only = Vec::from_iter(own.iter().filter(|item| !other.contains(item)).map(Value::to_string));
+        (!only.is_empty()).then(|| format!("{verb} {}", only.join(", ")))
+    });
+    Some(parts.reduce(|added, removed| format!("{added}; {removed}")).unwrap_or_else(|| "the order has changed".into()))
 }
 
 /// Every change from one configuration to another. Several sections of one kind are compared by their names.

@@ -83,6 +83,15 @@ pub fn ahead_or_behind(ns: i64) -> String {
     format!("{} {}", nanos(ns.saturating_abs()), if ns < 0 { "behind" } else { "ahead of" })
 }
 
+/// The rate of so many bytes within a time, such as `1.25 Gbit/s`.
+#[doc(hidden)]
+pub fn bit_rate(bytes: u64, within_ns: i64) -> String {
+    match 8.0 * bytes as f64 / within_ns as f64 {
+        gigabits @ 1.0.. => format!("{gigabits:.2} Gbit/s"),
+        gigabits => format!("{:.1} Mbit/s", 1e3 * gigabits),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

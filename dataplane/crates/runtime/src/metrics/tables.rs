@@ -281,15 +281,24 @@ fn feed(feed: &Value, text: &mut String) {
         items(&feed["sides"]).iter().zip(items(&feed["sides_live"])).enumerate().map(live).collect();
     let sides = if sides.is_empty() { String::new() } else { format!(": {}", sides.join(", ")) };
     let _ = writeln!(text, "feed {}{sides}", word(&feed["feed"]));
-    for side in items(&feed["report"]["bursts"]) {
+    let cores = items(&feed["parts"]).len();
+    for (at, side) in items(&feed["report"]["bursts"]).iter().enumerate() {
         let peaks: Vec<String> = items(&side["peaks"]).iter().filter_map(lines::burst).collect();
-        if !peaks.is_empty() {
-            let _ = writeln!(text, "  side {}: {}", word(&side["side"]), peaks.join("; "));
+        if peaks.is_empty() {
+            continue;
+        }
+
+        let (letter, whose) = (word(&side["side"]), if cores > 1 { "; on one core" } else { "" });
+        let _ = writeln!(text, "  side {letter}: {}{whose}", peaks.join("; "));
+        if let (2.., [short, long]) = (cores, items(&feed["bursts_at_most"][at]["peaks"])) {
+            let (short, long) = (counted(number(&short["packets"]), "packet"), number(&long["packets"]));
+            let _ = writeln!(text, "  side {letter}, all {cores} cores: at most {short} in 100 µs, and {long} in 1 ms");
         }
     }
     let streams = items(&feed["report"]["streams"]);
     if streams.len() > STREAMS_SHOWN {
-        return many_streams(streams, text);
+        many_streams(streams, text);
+        return delays(streams, text);
     }
     let mut streams = Vec::from_iter(streams);
     streams.sort_by_key(|stream| is_replaced(stream));
@@ -384,6 +393,32 @@ fn many_streams(streams: &[Value], text: &mut String) {
         let (name, run, gap) = (word(&stream["stream"]), &stream["run"], lost_on_every_side(stream));
         let groups = groups_of(stream).map_or(String::new(), |groups| format!("; groups: {groups}"));
         let _ = writeln!(text, "  {name} (run {run}): {gap} lost on every side; on each side {sides}{groups}");
+    }
+}
+
+/// One row for the current stream of each channel.
+fn delays(streams: &[Value], text: &mut String) {
+    let current = || streams.iter().filter(|stream| !is_replaced(stream) && stream["closed"] != true);
+    let width = current().map(|stream| word(&stream["stream"]).len()).max().unwrap_or(0);
+    let mut write_row = |name: &str, cells: [String; 6], groups: &str| {
+        let _ = writeln!(text, "  {name:<width$}{}  {groups}", cells.map(|cell| format!(" {cell:>13}")).concat());
+    };
+
+    let heads = ["A leads now", "A leads, p50", "A latency p50", "p99", "B latency p50", "p99"];
+    write_row("stream", heads.map(String::from), "groups");
+    for stream in current() {
+        let shown = |ns: &Value| ns.as_i64().map_or("–".into(), bucketed);
+        let percentile = |of: &Value, key| shown(if number(&of["samples"]) > 0 { &of[key] } else { &Value::Null });
+        let [a, b] = [0, 1].map(|side| &stream["sides"][side]["capture_minus_send"]);
+        let cells = [
+            shown(&stream["recent_lead"]["mean_ns"]),
+            percentile(&stream["lead_a_over_b"], "p50_ns"),
+            percentile(a, "p50_ns"),
+            percentile(a, "p99_ns"),
+            percentile(b, "p50_ns"),
+            percentile(b, "p99_ns"),
+        ];
+        write_row(word(&stream["stream"]), cells, &groups_of(stream).unwrap_or_default());
     }
 }
 

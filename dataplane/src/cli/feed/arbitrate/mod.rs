@@ -176,6 +176,15 @@ pub fn run(args: Args) -> Outcome {
         summary::print(&merged, out);
     }
 
+    // A host's store has both lines, so "side" means something else here than in its groups.
+    if !args.json && !settings.paths[1].is_empty() && merged.stores_read.iter().any(Option::is_some) {
+        eprintln!(
+            "sluice: side A is the input {}, and side B is {}",
+            settings.paths[0].name(),
+            settings.paths[1].name()
+        );
+    }
+
     let exit = ending::of_merge(&merged, &settings, !args.json && !args.csv)?;
     Ok(if lists_all { exit } else { Exit::Damage })
 }

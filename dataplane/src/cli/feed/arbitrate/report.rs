@@ -24,7 +24,8 @@ pub fn print_report(merged: &Merged, out: Option<&Path>) {
     let sides = 1 + usize::from(merged.has_side_b);
     match &report.streams[..] {
         streams if streams.len() > STREAMS_SHOWN || report.ended_streams > 0 => {
-            print_streams(streams, report.ended_streams)
+            print_streams(streams, report.ended_streams);
+            print_latencies(streams);
         }
         streams => streams.iter().for_each(|stream| print_stream(stream, sides)),
     }
@@ -81,6 +82,31 @@ fn print_leads(leads: &[ChannelLead]) {
         rows.push([&[lead.channel.clone()][..], &groups, &[lead.compared.to_string()], &shares, &means].concat());
     }
     if !leads.is_empty() {
+        segments::print_rows(&rows);
+    }
+}
+
+/// One row for each channel, from its longest run.
+fn print_latencies(streams: &[NamedStream]) {
+    let mut timed = Vec::from_iter(
+        streams.iter().filter(|named| named.stream.sides.iter().any(|side| side.capture_minus_send.samples > 0)),
+    );
+    let channel = |named: &NamedStream| {
+        (named.stream.key.group(), named.stream.key.channel, listed(named.groups.iter().flatten()))
+    };
+    timed.sort_by_cached_key(|named| (channel(named), std::cmp::Reverse(named.stream.counts.unique)));
+    timed.dedup_by_key(|named| channel(named));
+
+    let mut rows =
+        vec![["stream", "A latency p50", "p99", "B latency p50", "p99", "groups"].map(String::from).to_vec()];
+    for NamedStream { stream, groups, .. } in &timed {
+        let [a, b] = [0, 1].map(|side| match stream.sides.get(side).map(|side| side.capture_minus_send) {
+            Some(Summary { samples: 1.., p50_ns, p99_ns, .. }) => [p50_ns, p99_ns].map(bucketed),
+            _ => ["–", "–"].map(String::from),
+        });
+        rows.push([&[stream.stream.clone()][..], &a, &b, &[listed(groups.iter().flatten())]].concat());
+    }
+    if !timed.is_empty() {
         segments::print_rows(&rows);
     }
 }

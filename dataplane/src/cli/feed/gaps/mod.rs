@@ -76,6 +76,12 @@ struct Json<'a> {
 }
 
 pub fn run(args: Args) -> Outcome {
+    // The reading then fails for a store as for any other input that is no capture.
+    if let Some(store) = super::play::store_among(&args.files) {
+        let command = crate::store::coverage::verdict_command(store.as_ref());
+        eprintln!("sluice: {store} is a store, and feed gaps reads captures: run \"{command}\", also with --csv");
+    }
+
     let settings = Settings {
         files: CaptureList::of(&args.files)?,
         live: args.live.interface.as_ref().map(|interface| format!("interface {interface}")),

@@ -4,14 +4,17 @@ use std::collections::HashMap;
 use std::io::IsTerminal;
 
 use crate::feed::gap::StreamGaps;
+use crate::metrics::number_text::{bit_rate, grouped};
 use crate::metrics::text;
 use crate::offline::gap_rows::ranges;
 use crate::offline::gaps::Report;
+use crate::offline::gaps::load::GROUPS_MAX;
 use crate::offline::gaps::sessions::Stream;
 use crate::offline::gaps::verdict::Verdict;
 use crate::offline::segments::print_rows;
 use crate::offline::sides::listed;
 use crate::units::{NANOS_PER_SECOND, counted};
+use crate::values::day::instant;
 
 /// Most streams with a row of their own. If there are more, each group has a row with the sums of its streams.
 const STREAMS_SHOWN: usize = 20;
@@ -42,9 +45,31 @@ pub(super) fn print(verdict: &Verdict, report: &Report) {
     if let Some(line) =
         busiest.and_then(|group| Some((group, text::burst(&serde_json::to_value(group.peaks[1]).ok()?)?)))
     {
-        println!("{} to {}", line.1, line.0.group);
+        let limit =
+            if report.bursts_truncated { format!(", among the first {GROUPS_MAX} groups") } else { String::new() };
+        println!("{} to {}{limit}", line.1, line.0.group);
     }
+    print_feed_bursts(verdict, report);
     println!("{}", report.frames.told());
+}
+
+/// The most packets and the most bytes can be of different moments.
+fn print_feed_bursts(verdict: &Verdict, report: &Report) {
+    let sides = match verdict.sessions().iter().map(|session| session.sides).max() {
+        None | Some(..=1) => "one side",
+        Some(2) => "both sides together",
+        Some(_) => "all sides together",
+    };
+
+    for (peak, window) in report.feed_bursts.iter().flatten().zip(["100 µs", "1 ms"]) {
+        let bound = if peak.is_cut() { "at least " } else { "" };
+        let rate = grouped(peak.packets * (NANOS_PER_SECOND / peak.window_ns) as u64);
+        let packets = format!("{bound}{}, {rate}/s", counted(peak.packets, "packet"));
+        let bits = format!("{} (at {})", bit_rate(peak.bytes, peak.window_ns), instant(peak.bytes_at_ns));
+        let own_time =
+            (peak.packets_at_ns != peak.bytes_at_ns).then(|| format!(" (at {})", instant(peak.packets_at_ns)));
+        println!("whole feed, {sides}, busiest {window}: {packets}{}, {bits}", own_time.unwrap_or_default());
+    }
 }
 
 fn name(stream: &Stream) -> String {

@@ -110,8 +110,8 @@ pub(super) fn parse<T: Parser>(query: &str) -> Result<T, Refusal> {
             return Err(Refusal::new(400, format!("\"{pair}\": write % as %25")));
         };
         match (&*name, &*value) {
-            (TOKEN, _) | ("unplaced" | "partial" | "fields" | "gaps", "false" | "0") => {}
-            ("unplaced" | "partial" | "fields" | "gaps", "" | "true" | "1") => flags.push(format!("--{name}")),
+            (TOKEN, _) | ("unplaced" | "raw" | "partial" | "fields" | "gaps", "false" | "0") => {}
+            ("unplaced" | "raw" | "partial" | "fields" | "gaps", "" | "true" | "1") => flags.push(format!("--{name}")),
             _ => flags.push(format!("--{name}={value}")),
         }
     }

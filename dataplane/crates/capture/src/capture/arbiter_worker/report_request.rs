@@ -8,15 +8,24 @@ use std::time::Duration;
 
 use super::unplaced::FeedFindings;
 use crate::config::capture::hours::Hours;
+use crate::feed::arbiter::delays::Delays;
 use crate::feed::arbiter::draft::ReportDraft;
 use crate::feed::arbiter::findings::Notice;
-use crate::feed::arbiter::{ArbiterReport, SUM_OF_ENDED, StreamReport};
+use crate::feed::arbiter::{ArbiterReport, SUM_OF_ENDED, SideBursts, StreamReport};
 use crate::sys::clock;
 use crate::units::SIDES_MAX;
 use crate::wire::framing::segment::{Protocol, SessionKey};
 
 /// By side, the group on which a stream arrived when it began.
 pub(super) type StreamGroups = [Option<SocketAddr>; SIDES_MAX];
+
+/// What the frozen `ArbiterReport` cannot take.
+#[derive(Clone, Default)]
+pub(super) struct BesideReport {
+    pub delays: Vec<(String, Delays)>,
+    #[cfg_attr(not(feature = "cli"), allow(dead_code, reason = "only the program has a daily report"))]
+    pub day_bursts: Vec<SideBursts>,
+}
 
 /// A request for an arbiter's report. The arbiter copies its numbers, and the reader makes the report from them.
 #[derive(Default)]
@@ -27,13 +36,16 @@ pub struct ReportRequest {
     done: AtomicBool,
     draft: Mutex<Option<ReportDraft>>,
     report: Mutex<Option<Arc<ArbiterReport>>>,
+    beside: Mutex<BesideReport>,
+    /// The next report begins the bursts of a new day.
+    is_new_day: AtomicBool,
     findings: Mutex<FeedFindings>,
     /// They are here because `StreamReport` is frozen.
     groups: Mutex<Vec<(SessionKey, StreamGroups)>>,
     heard: Mutex<Vec<(SessionKey, i64)>>,
     /// The request of a whole feed has no arbiter of its own. It asks those of the feed's parts, and compares and joins their answers.
     parts: Vec<Arc<ReportRequest>>,
-    /// When the parts are asked again without a reader, to compare their sessions.
+    /// When the parts are asked again without a reader, to compare their sessions and their sides.
     compare_at: AtomicI64,
     /// The feed's trading hours. They are here because `FeedView` is frozen.
     pub(crate) hours: Option<Hours>,
@@ -104,9 +116,52 @@ impl ReportRequest {
         let draft = self.draft.lock().expect("another thread panicked while it held this lock").take();
         // A draft can have begun before the final report.
         if let Some(draft) = draft.filter(|_| !self.done.load(Ordering::Acquire)) {
+            *self.beside() = BesideReport { delays: draft.delays(), day_bursts: draft.day_bursts.clone() };
             *report = Some(Arc::new(draft.finish()));
         }
         report.clone()
+    }
+
+    fn beside(&self) -> std::sync::MutexGuard<'_, BesideReport> {
+        self.beside.lock().expect("another thread panicked while it held this lock")
+    }
+
+    /// Asks for new reports without a wait, unless that was done a few seconds ago. A report costs the core some time.
+    pub(crate) fn ask_sometimes(&self) {
+        let now = clock::monotonic_ns();
+        if now >= self.compare_at.load(Ordering::Relaxed) {
+            self.compare_at.store(now + COMPARE_EVERY_NS, Ordering::Relaxed);
+            self.arbiters().for_each(|part| _ = part.ask());
+        }
+    }
+
+    /// By the names of the streams, as of the last report.
+    pub(crate) fn delays(&self) -> BTreeMap<String, Delays> {
+        self.arbiters().flat_map(|part| part.own_report().map(|_| part.beside().delays.clone())).flatten().collect()
+    }
+
+    /// Those of each core since the start, as of the last report.
+    pub(crate) fn bursts(&self) -> Vec<Vec<SideBursts>> {
+        self.arbiters().filter_map(|part| Some(part.own_report()?.bursts.clone())).collect()
+    }
+
+    /// The same since [`ReportRequest::begin_day`].
+    #[cfg(feature = "cli")]
+    pub(crate) fn day_bursts(&self) -> Vec<Vec<SideBursts>> {
+        self.arbiters().map(|part| part.beside().day_bursts.clone()).collect()
+    }
+
+    #[cfg(feature = "cli")]
+    pub(crate) fn begin_day(&self) {
+        for part in self.arbiters() {
+            part.is_new_day.store(true, Ordering::Release);
+            part.ask();
+            part.beside().day_bursts.clear();
+        }
+    }
+
+    pub(super) fn take_new_day(&self) -> bool {
+        self.is_new_day.swap(false, Ordering::Acquire)
     }
 
     /// The last report; asks for no new one.
@@ -191,10 +246,8 @@ impl ReportRequest {
         // A report costs the core some time. With one part, only MoldUDP64 can show something.
         let may_show =
             reports.len() > 1 || streams.clone().all(|(_, stream)| stream.key.protocol == Protocol::MoldUdp64);
-        let now = clock::monotonic_ns();
-        if may_show && now >= self.compare_at.load(Ordering::Relaxed) {
-            self.compare_at.store(now + COMPARE_EVERY_NS, Ordering::Relaxed);
-            self.parts.iter().for_each(|part| _ = part.ask());
+        if may_show {
+            self.ask_sometimes();
         }
         in_two_parts(streams.clone()).or_else(|| at_two_places(streams.map(|(_, stream)| stream)))
     }
@@ -212,9 +265,10 @@ impl ReportRequest {
     }
 
     /// Stores the final report of a run.
-    pub(super) fn put_last(&self, report: ArbiterReport) {
+    pub(super) fn put_last(&self, report: ArbiterReport, beside: BesideReport) {
         let mut last = self.report.lock().expect("another thread panicked while it held this lock");
         *last = Some(Arc::new(report));
+        *self.beside() = beside;
         self.done.store(true, Ordering::Release);
     }
 }

@@ -1,8 +1,9 @@
 //! Answers a request for a report, one short step in each turn.
 
-use super::ArbiterWorker;
+use super::report_request::BesideReport;
+use super::{ArbiterWorker, TimeSource};
 use crate::feed::arbiter::draft::ReportDraft;
-use crate::feed::arbiter::{ArbiterReport, SideBursts};
+use crate::feed::arbiter::{ArbiterReport, SideBursts, settled};
 use crate::feed::bursts::Bursts;
 use crate::runtime::worker::TURN_ITEMS;
 use crate::units::Side;
@@ -17,6 +18,10 @@ pub(super) struct Reporting {
     /// The number of the last request before its beginning. It is too old for later ones.
     request: u64,
     next_at: i64,
+    /// The next check for settled losses.
+    settle_at: i64,
+    /// The bursts before the day of the daily report.
+    earlier_bursts: Vec<SideBursts>,
 }
 
 /// The work of the next turn.
@@ -34,7 +39,7 @@ impl ArbiterWorker {
     /// Returns the work for the core: enough to prevent a nap while steps are left.
     #[inline]
     pub(super) fn report_if_wanted(&mut self, now: i64) -> usize {
-        let Reporting { step, request, next_at } = &self.reporting;
+        let Reporting { step, request, next_at, .. } = &self.reporting;
         if matches!(step, Step::Wait) && (now < *next_at || self.reports.last_request() == *request) {
             return 0;
         }
@@ -53,7 +58,12 @@ impl ArbiterWorker {
             Step::CopyStream => self.arbiter.continue_draft().map_or(Step::CopyStream, Step::CountGroups),
             Step::CountGroups(mut draft) => {
                 self.arbiter.count_groups();
+                if self.reports.take_new_day() {
+                    self.reporting.earlier_bursts = self.bursts();
+                    self.outlet.bursts.iter_mut().for_each(Bursts::clear);
+                }
                 draft.bursts = self.bursts();
+                draft.day_bursts = self.day_bursts();
                 Step::Answer(draft)
             }
             Step::Answer(mut draft) => {
@@ -72,7 +82,27 @@ impl ArbiterWorker {
         ArbiterReport { bursts: self.bursts(), ..self.arbiter.report() }
     }
 
+    pub(super) fn beside_report(&self) -> BesideReport {
+        BesideReport { delays: self.arbiter.delays(), day_bursts: self.day_bursts() }
+    }
+
+    #[inline(never)]
+    pub(super) fn settle_if_due(&mut self, now: i64) {
+        if self.time == TimeSource::Live && now >= self.reporting.settle_at {
+            self.reporting.settle_at = now + settled::CHECK_EVERY_NS;
+            self.arbiter.settle_losses();
+        }
+    }
+
+    /// Since the start.
     fn bursts(&self) -> Vec<SideBursts> {
+        let mut all = self.day_bursts();
+        let earlier = self.reporting.earlier_bursts.iter().flat_map(|side| &side.peaks);
+        all.iter_mut().flat_map(|side| &mut side.peaks).zip(earlier).for_each(|(peak, earlier)| peak.raise(earlier));
+        all
+    }
+
+    fn day_bursts(&self) -> Vec<SideBursts> {
         let side = |(at, bursts): (usize, &Bursts)| SideBursts { side: Side(at as u8).letter(), peaks: bursts.peaks() };
         self.outlet.bursts.iter().enumerate().map(side).collect()
     }

@@ -4,6 +4,7 @@
 
 mod day;
 mod ends;
+mod loss_log;
 mod losses;
 mod minute;
 mod pace;
@@ -20,6 +21,7 @@ use serde::Serialize;
 
 use self::day::TradingDay;
 use self::ends::{NewDay, Session};
+use self::loss_log::{Entry, LossLog};
 pub(crate) use self::minute::Share;
 use self::minute::{InHours, LastMinute};
 use self::pace::Pace;
@@ -37,6 +39,8 @@ use crate::sys::clock;
 
 /// The most groups that one line names.
 const NAMED_MAX: usize = 4;
+/// A group counts as losing for so long after a loss.
+const LOSING_NS: i64 = 60 * crate::units::NANOS_PER_SECOND;
 
 /// The worst first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize)]
@@ -60,7 +64,11 @@ pub(crate) enum State {
 pub(crate) struct GroupRow<'a> {
     pub side: &'a str,
     pub address: SocketAddr,
+    /// The position of its channel in the configuration, from 1.
+    pub channel: usize,
     pub state: State,
+    /// It has lost messages in the last minute.
+    pub losing: bool,
     /// Its channel is silent on all sides. `None` if the sides' lists do not show which groups are copies.
     pub channel_silent: Option<bool>,
     /// Why its latest packets were refused, and the next step.
@@ -106,6 +114,7 @@ struct Watched {
     pace: Pace,
     day: TradingDay,
     tails: Tails,
+    lost_on_every_side: LossLog,
 }
 
 struct WatchedSide {
@@ -113,6 +122,7 @@ struct WatchedSide {
     silences: Silences,
     totals: LastMinute,
     last_minute: Share,
+    lost: LossLog,
 }
 
 struct Group {
@@ -130,6 +140,8 @@ struct Group {
     last: Option<(i64, i64)>,
     session: Session,
     in_hours: InHours,
+    /// The check that found its last loss (monotonic).
+    lost_ns: Option<i64>,
     /// The length of its present silence, and of all earlier ones.
     silence_ns: Option<i64>,
     earlier_ns: i64,
@@ -152,6 +164,7 @@ impl GroupWatch {
                 groups,
                 totals: LastMinute::new(clock::monotonic_ns()),
                 last_minute: Share::default(),
+                lost: LossLog::default(),
             }
         };
         let watched = Watched {
@@ -163,6 +176,7 @@ impl GroupWatch {
             pace: Pace::default(),
             day: TradingDay::default(),
             tails: Tails::new(channels.listed.len(), feed.silent_after_ns(), feed.hours.is_some()),
+            lost_on_every_side: LossLog::default(),
         };
         GroupWatch { feed: feed.clone(), watched: Mutex::new(watched) }
     }
@@ -202,6 +216,7 @@ impl GroupWatch {
                 side.check_losses(&self.feed.name, &config.name, now_ns, is_open);
             }
         }
+        watched.log_losses(&self.feed, now_ns);
         (watched.channels.clone(), watched.last_ns)
     }
 
@@ -296,7 +311,9 @@ impl GroupWatch {
             GroupRow {
                 side: &self.feed.sides[group.side].name,
                 address: group.address,
+                channel: group.channel + 1,
                 state,
+                losing: group.lost_ns.is_some_and(|lost_ns| now_ns - lost_ns < LOSING_NS),
                 channel_silent: is_paired.then_some(watched.channels[group.channel].is_silent),
                 refused: group.refused().map(|(cause, _)| cause.text()),
                 packets: group.counters.iter().map(packets).sum(),
@@ -326,6 +343,28 @@ impl Watched {
     fn sides_since(&self, from_ns: i64) -> u64 {
         let heard = self.groups().filter(|group| group.last.is_some_and(|(found_ns, _)| found_ns > from_ns));
         heard.fold(0, |sides, group| sides | 1 << group.side)
+    }
+
+    fn log_losses(&mut self, config: &Feed, now_ns: i64) {
+        let feed = config.name.as_str();
+        for (watched, side) in self.sides.iter_mut().zip(&config.sides) {
+            for group in &mut watched.groups {
+                let new = std::mem::take(&mut *group.counts().new_losses.lock().expect("no holder panics"));
+                group.lost_ns = (new.own.messages > 0).then_some(now_ns).or(group.lost_ns);
+                watched.lost.add(group.address, new.own);
+                self.lost_on_every_side.add(group.address, new.on_every_side);
+            }
+
+            // The losses of an only side are those of the feed.
+            let due = watched.lost.take_due(now_ns).filter(|_| config.sides.len() > 1);
+            if let Some(Entry { messages, channels, newest }) = due {
+                crate::log::warn!(feed, side = side.name, messages, channels, newest, "side lost messages");
+            }
+        }
+
+        if let Some(Entry { messages, channels, newest }) = self.lost_on_every_side.take_due(now_ns) {
+            crate::log::warn!(feed, messages, channels, newest, "messages lost on every side");
+        }
     }
 
     /// Only the times of new packets are compared: the clock can step back.
@@ -445,6 +484,7 @@ impl Group {
             last: None,
             session: Session::default(),
             in_hours: InHours::default(),
+            lost_ns: None,
             silence_ns: None,
             earlier_ns: 0,
         })

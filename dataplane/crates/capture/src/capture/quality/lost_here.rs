@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::clock_errors::ClockErrors;
 use super::groups::{self, GroupDay};
+use super::lines::{self, LineDay};
 use super::losses::{self, DayLoss};
 use super::restart::{NotRunning, Restart};
 use super::unplaced::UnplacedPackets;
@@ -30,6 +31,8 @@ pub struct FullReport {
     /// Of the live feeds.
     #[serde(default)]
     pub groups: Vec<GroupDay>,
+    #[serde(default)]
+    pub lines: Vec<LineDay>,
     /// The losses of all jobs, as the verdict has named them.
     #[serde(default)]
     pub losses: Vec<DayLoss>,
@@ -55,6 +58,7 @@ impl FullReport {
     pub fn text(&self) -> String {
         let mut text = text::render(&self.day, &self.lost_here, &self.not_running, &self.unplaced);
         self.clock_errors.render(&mut text);
+        self.day.feeds.iter().for_each(|feed| lines::render(&feed.feed, &self.lines, &mut text));
         self.day.feeds.iter().for_each(|feed| groups::render(&feed.feed, &self.groups, &mut text));
         losses::render(&self.losses, &mut text);
         for DayCoverage { store, lines, .. } in &self.coverage {
@@ -84,6 +88,7 @@ pub struct LossRecorder {
     /// The same two for the list of all losses.
     earlier_list: Vec<DayLoss>,
     base_list: Vec<Loss>,
+    earlier_lines: Vec<LineDay>,
     /// Of the whole day, with its earlier processes.
     pub clock_errors: ClockErrors,
 }
@@ -116,6 +121,7 @@ impl LossRecorder {
         self.earlier_stops = report.not_running;
         self.earlier_groups = report.groups;
         self.earlier_list = report.losses;
+        self.earlier_lines = report.lines;
         self.clock_errors.join(report.clock_errors);
     }
 
@@ -137,6 +143,11 @@ impl LossRecorder {
     /// The day's groups, from their totals since the start of the process.
     pub fn groups_of_day(&self, totals: &[GroupDay]) -> Vec<GroupDay> {
         groups::of_day(totals, &self.base_groups, &self.earlier_groups)
+    }
+
+    /// The day's sides, from those of this process on that day.
+    pub fn lines_of_day(&self, own: Vec<LineDay>) -> Vec<LineDay> {
+        lines::of_day(own, &self.earlier_lines)
     }
 
     /// The day's unplaced packets, from those since the start of the process.
@@ -201,6 +212,7 @@ mod tests {
             not_running: Vec::new(),
             unplaced: UnplacedPackets::default(),
             groups: Vec::new(),
+            lines: Vec::new(),
             losses: Vec::new(),
             coverage: Vec::new(),
         }

@@ -12,10 +12,14 @@ use crate::feed::arbiter::{ArbiterReport, SUM_OF_ENDED};
 use crate::metrics::table::StoredCounts;
 use crate::units::Side;
 
+pub(crate) mod bursts;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod clock_errors;
 pub(crate) mod groups;
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub mod lines;
 #[cfg(feature = "cli")]
 mod losses;
 #[cfg(feature = "cli")]

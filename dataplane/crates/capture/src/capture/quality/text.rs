@@ -88,6 +88,9 @@ fn feed(feed: &FeedDay, lost_here: &[&HostLoss], stops: &[&NotRunning], text: &m
             terms.dropped_here
         );
     }
+    if !lost_here.is_empty() {
+        text.push_str("  \"dropped here\" counts only full links between the cores, and not the frames that this host lost before\n");
+    }
     for stop in stops {
         let (messages, from, to) =
             (crate::units::counted(stop.messages, "message"), instant(stop.from_ns), instant(stop.to_ns));

@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use super::CaptureStatus;
+use super::drop_times::DropTimes;
 use crate::capture::arbiter_worker::unplaced::FeedFindings;
 use crate::capture::host_loss::HostLoss;
 use crate::capture::plan::FeedView;
@@ -17,6 +18,8 @@ use crate::values::day::instant;
 
 /// The least time between two requests for reports. A report costs the core some time.
 const REPORT_EVERY_NS: i64 = 5 * NANOS_PER_SECOND;
+/// The section of the manual.
+const ON_THIS_HOST: &str = "lost-on-this-host";
 /// Most places of damage in one line. The status has all.
 const DAMAGE_LINES_MAX: usize = 3;
 /// The first words of the next steps in the lines of findings.
@@ -26,9 +29,15 @@ impl CaptureStatus {
     /// All losses since the start. `here` has those before the arbiters.
     pub(super) fn list_losses(&self, here: &[HostLoss]) -> Vec<Loss> {
         let mut losses = Vec::new();
-        for feed in &self.feeds {
+        for (feed, drops) in self.feeds.iter().zip(&self.drops) {
+            let drops = {
+                let mut drops = drops.lock().expect("another thread panicked while it held this lock");
+                drops.look(here.iter().filter(|dropped| dropped.feeds.contains(&feed.name)), clock::utc_ns());
+                *drops
+            };
+
             let findings = feed.desk.findings();
-            self.gaps(feed, &findings, here, &mut losses);
+            self.gaps(feed, &findings, here, drops, &mut losses);
             if let Some(watch) = self.watch(&feed.name) {
                 watch.losses(&mut losses);
             }
@@ -50,14 +59,25 @@ impl CaptureStatus {
     }
 
     /// The messages that no side has delivered in time.
-    fn gaps(&self, feed: &FeedView, findings: &FeedFindings, here: &[HostLoss], out: &mut Vec<Loss>) {
+    fn gaps(&self, feed: &FeedView, findings: &FeedFindings, here: &[HostLoss], drops: DropTimes, out: &mut Vec<Loss>) {
         let gaps = &findings.gaps;
         let Some(times) = gaps.first_ns.zip(gaps.iter().next_back().map(|gap| gap.time_ns)) else { return };
         let open = gaps.lost.saturating_sub(gaps.filled);
         let has_missed = findings.found.resumed.iter().any(|resumed| resumed.missed.is_some());
         let stop = if has_missed { self.not_running(feed, open) } else { NotRunning::default() };
         let lost = Loss::new(LossKind::FeedGap, &feed.name, open.saturating_sub(stop.messages));
-        out.push(Loss { times: Some(times), ..self.with_likely_cause(lost, feed, &findings.found, here) });
+        let mut lost = self.with_likely_cause(lost, feed, &findings.found, here);
+
+        // The gaps of a restart come first, and have their own cause. Those of a file have the times of its packets.
+        let missed = Vec::from_iter(findings.found.resumed.iter().filter_map(|resumed| Some(resumed.missed?.last)));
+        let first_other = gaps.iter().find(|gap| !missed.contains(&gap.last));
+        let first_ns = if has_missed { first_other.map_or(times.1, |gap| gap.time_ns) } else { times.0 };
+        if lost.anchor == ON_THIS_HOST && !feed.from_files && drops.leaves_gaps_open((first_ns, times.1)) {
+            let cause =
+                "probably both this host and the network or the venue: some gaps came when this host dropped no frame";
+            lost = lost.because(cause, "stop the drops, and report the other gaps: the log has their times");
+        }
+        out.push(Loss { times: Some(times), ..lost });
         if feed.publish.is_some() {
             out.push(Loss { times: Some(times), ..Loss::new(LossKind::RingMissed, &feed.name, gaps.filled) });
         }
@@ -92,7 +112,7 @@ impl CaptureStatus {
         let live_sides = (0..feed.sides.len()).filter(|side| live >> side & 1 == 1).count();
         if here.iter().any(|dropped| dropped.feeds.contains(&feed.name)) {
             let cause = "probably this host, because it dropped frames of this feed";
-            Loss { anchor: "lost-on-this-host", ..loss.because(cause, "stop these drops first") }
+            Loss { anchor: ON_THIS_HOST, ..loss.because(cause, "stop these drops first") }
         } else if has_refused || found.notices.iter().any(|notice| notice.is_fault()) {
             let cause = "probably the packets that sluice could not place in a stream";
             Loss { anchor: "unplaced-packets", ..loss.because(cause, "run \"sluice stat\" for the reason") }

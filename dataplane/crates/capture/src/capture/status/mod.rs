@@ -32,11 +32,14 @@ use crate::wire::packet::trailer::TrailerFaults;
 
 mod balance;
 mod current;
+mod drop_times;
 mod findings;
 mod groups;
 mod host_losses;
+mod lines;
 mod losses;
 mod parts;
+mod recent_lead;
 
 /// The most loss ranges in `/status`: the oldest ones, 3 MiB. Later losses are only in the counters, and `/status` has their
 /// number.
@@ -49,6 +52,8 @@ pub struct CaptureStatus {
     feeds: Vec<FeedView>,
     /// For each feed.
     parts: Vec<Vec<parts::Part>>,
+    lines: Vec<Mutex<lines::Lines>>,
+    drops: Vec<Mutex<drop_times::DropTimes>>,
     damage: Arc<Mutex<Vec<String>>>,
     /// With the feed and its part.
     losses: Mutex<Vec<(String, usize, Loss)>>,
@@ -79,6 +84,8 @@ impl CaptureStatus {
     ) -> CaptureStatus {
         let (feeds, parts) = parts::join(feeds);
         CaptureStatus {
+            lines: feeds.iter().map(|_| Mutex::default()).collect(),
+            drops: feeds.iter().map(|_| Mutex::default()).collect(),
             queues,
             sides,
             feeds,
@@ -254,6 +261,7 @@ impl Source for CaptureStatus {
         for (feed, (_, report)) in self.feeds.iter().zip(&reports) {
             metrics::feed(feed, out);
             self.group_samples(feed, out);
+            lines::samples(feed, out);
             findings::samples(feed, report.as_deref(), out);
         }
         for (feed, side, live) in self.sides_live() {
@@ -294,6 +302,8 @@ impl Source for CaptureStatus {
     }
 
     fn health(&self, now: i64, out: &mut Vec<Sign>) {
+        self.watch_leads();
+
         let losses = self.host_losses();
         loss::signs(&self.list_losses(&losses), out);
         for feed in &self.feeds {
@@ -360,6 +370,7 @@ impl CaptureStatus {
             .map(|(feed, (_, report))| feed_json(feed, self.live_sides(feed), report.as_deref()))
             .collect();
         feeds.iter_mut().enumerate().for_each(|(feed, json)| self.add_parts_json(feed, json));
+        feeds.iter_mut().enumerate().for_each(|(feed, json)| self.add_lines_json(feed, json));
         self.feeds.iter().zip(&mut feeds).for_each(|(feed, json)| self.add_groups_json(feed, json));
         let xdp: Vec<Value> = (self.xdp)()
             .iter()

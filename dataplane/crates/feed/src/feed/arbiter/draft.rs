@@ -4,6 +4,7 @@
 //! The numbers of one stream are of one moment. Another thread can finish the draft.
 
 use super::Arbiter;
+use super::delays::Delays;
 use super::report::{ArbiterReport, SideBursts, StreamDraft, StreamReport, Unattributed};
 
 /// A stream of the draft.
@@ -27,9 +28,16 @@ pub struct ReportDraft {
     unattributed: Unattributed,
     /// The arbiter does not count these: its owner adds them.
     pub bursts: Vec<SideBursts>,
+    /// Those of the day of the daily report.
+    pub day_bursts: Vec<SideBursts>,
 }
 
 impl ReportDraft {
+    /// By the names of the streams that still have their slot.
+    pub fn delays(&self) -> Vec<(String, Delays)> {
+        self.entries.iter().flat_map(|entry| &entry.copy).map(|copy| copy.named_delays()).collect()
+    }
+
     /// Takes time in proportion to the gaps.
     pub fn finish(self) -> ArbiterReport {
         let finish = |entry: Entry| entry.copy.expect("only a complete draft leaves the arbiter").finish();

@@ -1,12 +1,13 @@
 //! The losses and the end marks of each configured group. They are summed from the streams, so a usual packet pays nothing.
 
 use core::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
 use foldhash::HashMap;
 
 use super::report::Lack;
+use super::settled::NewLoss;
 use super::{Arbiter, Stream};
 use crate::units::{SIDES_MAX, Side};
 
@@ -28,6 +29,15 @@ pub struct GroupCounts {
     pub has_new_end: AtomicBool,
     /// Its streams since the start.
     pub streams: AtomicU64,
+    /// The reader takes these. The arbiter never waits for the lock.
+    pub new_losses: Mutex<NewLosses>,
+}
+
+#[derive(Clone, Copy, Default)]
+pub struct NewLosses {
+    pub own: NewLoss,
+    /// Only the first group of a stream gets it.
+    pub on_every_side: NewLoss,
 }
 
 /// The counts of a channel's groups, by side.
@@ -40,6 +50,7 @@ struct Channel {
     former: [Lack; SIDES_MAX],
     all: [Lack; SIDES_MAX],
     end_ns: [i64; SIDES_MAX],
+    unshown: [NewLosses; SIDES_MAX],
 }
 
 #[derive(Default)]
@@ -91,6 +102,36 @@ impl Arbiter {
             self.tally.channels[at].end_ns[side] = now;
             self.tally.channels[at].shown[side].has_ended.store(true, Ordering::Relaxed);
             self.tally.channels[at].shown[side].has_new_end.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Gives each group its [settled](super::settled) losses. It allocates nothing.
+    #[doc(hidden)]
+    pub fn settle_losses(&mut self) {
+        self.count_all_lanes();
+        let (tally, sides) = (&mut self.tally, self.settings.speaking_sides());
+        for live in &self.sessions {
+            for run in live.session.runs.as_slice() {
+                let stream = &mut self.streams[run.handle as usize];
+                let mut on_every_side = stream.settle();
+                for (side, at) in tally.places(&live.groups).filter(|(side, _)| *side < sides) {
+                    let unshown = &mut tally.channels[at].unshown[side];
+                    unshown.own.add(stream.settled_loss(Side(side as u8)));
+                    if live.groups[side].is_some() {
+                        unshown.on_every_side.add(std::mem::take(&mut on_every_side));
+                    }
+                }
+            }
+        }
+
+        let groups =
+            tally.channels.iter_mut().flat_map(|channel| channel.shown.iter().zip(&mut channel.unshown[..sides]));
+        for (shown, unshown) in groups.filter(|(_, new)| new.own.newest.or(new.on_every_side.newest).is_some()) {
+            if let Ok(mut shown) = shown.new_losses.try_lock() {
+                let NewLosses { own, on_every_side } = std::mem::take(unshown);
+                shown.own.add(own);
+                shown.on_every_side.add(on_every_side);
+            }
         }
     }
 

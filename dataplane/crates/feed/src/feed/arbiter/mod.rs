@@ -11,6 +11,8 @@
 //! - A message is a duplicate only if it has the fingerprint of its original. A packet with any other message is *unplaced*.
 
 #[doc(hidden)]
+pub mod delays;
+#[doc(hidden)]
 pub mod draft;
 #[doc(hidden)]
 pub mod findings;
@@ -28,6 +30,8 @@ mod report;
 mod resent;
 mod resumed;
 mod settings;
+#[doc(hidden)]
+pub mod settled;
 #[doc(hidden)]
 pub mod short_path;
 mod sides;

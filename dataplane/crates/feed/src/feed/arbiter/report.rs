@@ -1,5 +1,6 @@
 //! Reports of an arbiter, and the check of its message balance. Not for the hot path.
 
+use super::delays::{Delays, LATE_NS, Total};
 use super::stream::StreamCounts;
 use super::{Arbiter, Stream};
 use crate::feed::bursts::Peak;
@@ -128,9 +129,14 @@ pub(super) struct StreamDraft {
     spans: [[u64; 3]; SIDES_MAX],
     /// The last side answers requests.
     recovers: bool,
+    delays: Delays,
 }
 
 impl StreamDraft {
+    pub fn named_delays(&self) -> (String, Delays) {
+        (self.report.stream.clone(), self.delays)
+    }
+
     pub fn finish(self) -> StreamReport {
         let mut report = self.report;
         let StreamCounts { next, frontier, gap, .. } = report.counts;
@@ -205,20 +211,12 @@ impl ArbiterReport {
                 all.bursts.clone_from(&part.bursts);
             }
             let peaks = all.bursts.iter_mut().flat_map(|side| &mut side.peaks);
-            peaks.zip(part.bursts.iter().flat_map(|side| &side.peaks)).for_each(|(peak, other)| raise(peak, other));
+            peaks.zip(part.bursts.iter().flat_map(|side| &side.peaks)).for_each(|(peak, other)| peak.raise(other));
         }
         all.streams.sort_by_key(|stream| (stream.key, stream.run));
         all.streams.splice(..0, ended);
         all
     }
-}
-
-/// Takes each value of `other` that is higher, with its time.
-fn raise(peak: &mut Peak, other: &Peak) {
-    (peak.messages, peak.messages_at_ns) =
-        (peak.messages, peak.messages_at_ns).max((other.messages, other.messages_at_ns));
-    (peak.packets, peak.packets_at_ns) = (peak.packets, peak.packets_at_ns).max((other.packets, other.packets_at_ns));
-    (peak.bytes, peak.bytes_at_ns) = (peak.bytes, peak.bytes_at_ns).max((other.bytes, other.bytes_at_ns));
 }
 
 impl StreamReport {
@@ -322,11 +320,11 @@ impl Stream {
             lead_buckets: self.lead.buckets().collect(),
             send_minus_message: self.send_minus_message.summary(),
         };
-        StreamDraft { report, spans, recovers }
+        StreamDraft { delays: Delays::of(self, &report), report, spans, recovers }
     }
 
     /// The first sequence that a side should have, its own first one, and its next one.
-    fn side_span(&self, side: Side) -> [u64; 3] {
+    pub(super) fn side_span(&self, side: Side) -> [u64; 3] {
         let (frontier, detector) = (self.counts.frontier, &self.sides[side.index()].detector);
         // No side has lost the messages that were sent while no process ran.
         let base = self.missed.map_or(self.counts.base, |missed| frontier.min(missed.last + 1));
@@ -355,5 +353,19 @@ impl Stream {
             capture_minus_send: state.capture_minus_send.summary(),
             capture_minus_send_buckets: state.capture_minus_send.buckets().collect(),
         }
+    }
+}
+
+impl Delays {
+    /// `report` is of the same moment.
+    fn of(stream: &Stream, report: &StreamReport) -> Delays {
+        let mut delays = Delays { lead: Total::of(&stream.lead, report.lead_a_over_b.samples), ..Delays::default() };
+        for &(edge_ns, packets) in report.lead_buckets.iter().filter(|(edge_ns, _)| edge_ns.abs() >= LATE_NS) {
+            delays.late[usize::from(edge_ns > 0)] += packets;
+        }
+        for ((total, own), reported) in delays.latency.iter_mut().zip(&*stream.sides).zip(&report.sides) {
+            *total = Total::of(&own.capture_minus_send, reported.capture_minus_send.samples);
+        }
+        delays
     }
 }

@@ -10,6 +10,10 @@ use crate::metrics::rates::emitted;
 
 const CLOSED: &str = "silent outside the trading hours";
 const ENDED: &str = "ended";
+/// A side that is always late has a longer way, which is no fault. One that has become later by so much has a new route or a queue.
+const CHANGE_NS: i64 = 2_000_000;
+/// With fewer packets, a pause of the sender can look the same.
+const CHANGED_PACKETS_MIN: u64 = 20;
 
 pub(super) fn answer(status: &Value) -> Option<Answer> {
     let feeds = items(&status["capture"]["feeds"]);
@@ -35,11 +39,38 @@ pub(super) fn answer(status: &Value) -> Option<Answer> {
     (!rows.is_empty()).then(|| Answer::of("sides", question, rows, if_good))
 }
 
-/// Which of the first two sides is earlier, the other one, and by how many ns. It is the median of the streams' medians, by packets.
+/// The state of a side whose copies have become late, in comparison with the median of their runs.
+fn newly_late(feed: &Value, side: usize) -> Option<String> {
+    let (letter, sign) = *[("A", -1), ("B", 1)].get(side)?;
+    let behind_ns = |lead: &Value| lead.as_i64().unwrap_or(0).saturating_mul(sign);
+    let has_changed = |stream: &&Value| {
+        let [now_ns, usual_ns] = [&stream["recent_lead"]["mean_ns"], &stream["lead_a_over_b"]["p50_ns"]].map(behind_ns);
+        stream["recent_lead"]["late"] == letter && now_ns.saturating_sub(usual_ns) >= CHANGE_NS
+    };
+    let streams = items(&feed["report"]["streams"]).iter().filter(has_changed);
+    let mut late = Vec::from_iter(streams.map(|stream| &stream["recent_lead"]));
+    if late.iter().map(|lead| number(&lead["packets"])).sum::<u64>() < CHANGED_PACKETS_MIN {
+        return None;
+    }
+
+    late.sort_by_key(|lead| behind_ns(&lead["mean_ns"]));
+    let median = late[late.len() / 2];
+    let (by, channels) = (bucketed(behind_ns(&median["mean_ns"])), amount(late.len() as u64, "channel"));
+    Some(format!("live, but {by} behind in {channels} in the last {} s", median["seconds"]))
+}
+
+/// Which of the first two sides is earlier, the other one, and by how many ns. It is the median of the streams' leads, by packets:
+/// those of the last seconds, or else of the whole runs.
 fn lead(feed: &Value) -> Option<(usize, usize, i64)> {
-    let leads = items(&feed["report"]["streams"]).iter().map(|stream| &stream["lead_a_over_b"]);
-    let mut leads: Vec<(i64, u64)> =
-        leads.filter_map(|lead| Some((lead["p50_ns"].as_i64()?, number(&lead["samples"])))).collect();
+    let leads_in = |key: &str, value: &str, weight: &str| {
+        let leads = items(&feed["report"]["streams"]).iter().map(|stream| &stream[key]);
+        Vec::from_iter(leads.filter_map(|lead| Some((lead[value].as_i64()?, number(&lead[weight])))))
+    };
+    let mut leads = leads_in("recent_lead", "mean_ns", "packets");
+    if leads.is_empty() {
+        leads = leads_in("lead_a_over_b", "p50_ns", "samples");
+    }
+
     leads.sort_unstable();
     let (half, mut seen) = (leads.iter().map(|(_, samples)| samples).sum::<u64>() / 2, 0);
     let (median_ns, _) = leads.into_iter().find(|(_, samples)| {
@@ -59,13 +90,15 @@ fn sides(feed: &Value) -> impl Iterator<Item = Row> {
         let weak = weak_percent(number(&minute["lost"]), number(&minute["messages"])).map(|percent| {
             format!("live, but missing {percent:.1} % of the messages of the last {} s", minute["seconds"])
         });
+        let late = newly_late(feed, at).filter(|_| weak.is_none() && feed["expects_packets"] != false);
+        let is_late = late.is_some();
         let is_live = feed["sides_live"][at] == true;
         let (level, mut state) = match (is_live, feed["from_files"] == true) {
             _ if feed["sides_ended"][at] == true && feed["link_down"][at] == true => {
                 (Level::Warn, "its link is down".into())
             }
             _ if feed["sides_ended"][at] == true => (Level::Good, ENDED.into()),
-            (true, false) => weak.map_or((Level::Good, "live".into()), |state| (Level::Warn, state)),
+            (true, false) => weak.or(late).map_or((Level::Good, "live".into()), |state| (Level::Warn, state)),
             (true, true) => (Level::Good, "live".to_string()),
             (false, true) => (Level::Good, "at its end".into()),
             (false, false) if feed["expects_packets"] == false => match feed["link_down"][at] == true {
@@ -93,6 +126,7 @@ fn sides(feed: &Value) -> impl Iterator<Item = Row> {
         let is_silent = |group: &Value| group["side"] == *name && group["state"] == "silent";
         let advice = match is_live {
             true if items(&feed["groups"]).iter().any(is_silent) => Advice("", "bring its silent groups back", ""),
+            true if is_late => Advice("", "ask the carrier whether this side's route has changed", "a-late-side"),
             true => Advice("", "check this side's NIC, cable and switch port for errors", "gaps-on-one-side"),
             false => Advice("", "check this side's link, and its joins at the switch", "no-packets"),
         };

@@ -39,7 +39,9 @@
     const same = node.childNodes.length === next.childNodes.length && [...node.childNodes].every((old, index) => old.isEqualNode(next.childNodes[index]));
     if (same) return;
     const scrolled = node.querySelector(".rows")?.scrollTop;
+    const focused = node.contains(document.activeElement) && document.activeElement.dataset.focus;
     node.replaceChildren(...next.childNodes);
+    if (focused) [...node.querySelectorAll("[data-focus]")].find((own) => own.dataset.focus === focused)?.focus({ preventScroll: true });
     if (scrolled) node.querySelector(".rows")?.scrollTo(0, scrolled);
   }
 
@@ -265,6 +267,61 @@
     section("charts", all.filter(Boolean));
   }
 
+  // --- channels ------------------------------------------------------------------------------------------------------
+
+  // The states of a channel's side, each with a sign that needs no colour.
+  const SIGNS = { fine: "✓", late: "◷", losing: "▲", silent: "✕", idle: "–" };
+
+  function sideState(feed, group, late) {
+    const side = feed.sides.indexOf(group.side);
+    // A group is only called silent beside live ones of its side.
+    const isSideSilent = feed.expects_packets && !feed.sides_live[side] && !feed.sides_ended[side] && group.state !== "ended";
+    if (group.state === "silent" || isSideSilent) return "silent";
+    if (group.losing) return "losing";
+    if (late.has(`${side} ${group.address}`)) return "late";
+    return group.state === "live" ? "fine" : "idle";
+  }
+
+  // The configured channels of a feed, each as its groups with their states.
+  function channelsOf(feed) {
+    const late = new Set(streamsOf(feed).filter((stream) => stream.recent_lead?.late).map((stream) => {
+      const side = "AB".indexOf(stream.recent_lead.late);
+      return `${side} ${stream.groups[side]}`;
+    }));
+    const all = [];
+    for (const side of list(feed.sides)) {
+      for (const group of list(feed.groups).filter((own) => own.side === side)) (all[group.channel] ??= []).push({ ...group, shown: sideState(feed, group, late) });
+    }
+    return all.filter(Boolean);
+  }
+
+  function channelCell(own) {
+    const text = `Channel ${own[0].channel}: ${own.map(({ side, address, shown }) => `side ${side} (${address}) is ${shown}`).join(", ")}`;
+    const heard = own.find((group) => group.packets > 0) ?? own[0];
+    return make("button", { class: "cell", value: heard.address, title: text, "aria-label": text, "data-focus": own[0].address },
+      make("span", { class: "dim" }, String(own[0].channel)), ...own.map(({ shown }) => make("span", { "data-state": shown }, SIGNS[shown])));
+  }
+
+  // One cell for each channel, always at the same place.
+  function channels(feeds) {
+    const live = feeds.map((feed) => [feed, channelsOf(feed)]).filter(([, own]) => own.length);
+    const all = live.flatMap(([, own]) => own);
+    const faults = ["silent", "losing", "late"].map((state) => [all.filter((own) => own.some(({ shown }) => shown === state)).length, state]);
+    fill("channel-count", [`${count(all.length)} channel${all.length === 1 ? "" : "s"}`, ...faults.filter(([some]) => some).map((fault) => fault.join(" "))].join(", "));
+    fill("channel-key", "Each side, A first:", ...Object.entries(SIGNS).flatMap(([state, sign]) => [" ", make("span", { "data-state": state }, `${sign} ${state}`)]));
+    section("channels", live.flatMap(([feed, own]) => [...(live.length > 1 ? [make("h3", {}, feed.feed)] : []), ...own.map(channelCell)]), "channel-cells");
+  }
+
+  // Filters both tables by a group. A second click shows all rows again.
+  function showChannel(address) {
+    const wanted = at("filter").value === address ? "" : address;
+    for (const filter of ["filter", "group-filter"]) at(filter).value = wanted;
+    streams(feedsOf(latest));
+    groups(latest);
+    // A channel without any packet has no stream.
+    if (wanted) at(at("stream-rows").querySelector("tbody tr") ? "streams" : "group-list").scrollIntoView({ block: "nearest" });
+  }
+
   // --- groups --------------------------------------------------------------------------------------------------------
 
   // One row for each group and side. Each feed has its worst groups first.
@@ -284,18 +341,23 @@
 
   // --- streams -------------------------------------------------------------------------------------------------------
 
-  const byName = new Intl.Collator("en", { numeric: true });
-
-  // One row for each stream. The current ones come first, and among them those that lost most.
+  // One row for each stream, in the order of "sluice top": the current ones first, and among them the worst.
   function streams(feeds) {
-    const all = feeds.flatMap((feed) => streamsOf(feed).map((stream) => ({ feed, stream })));
-    all.sort((a, b) => b.stream.current - a.stream.current || b.stream.gap - a.stream.gap
+    const all = feeds.flatMap((feed) => {
+      const silent = new Set(list(feed.groups).filter(({ state }) => state === "silent").map(({ address }) => address));
+      return streamsOf(feed).map((stream) => ({
+        feed, stream, isSilent: addresses(stream).some((address) => silent.has(address)), missing: sum(stream.sides, (side) => side.lost),
+      }));
+    });
+    all.sort((a, b) => b.stream.current - a.stream.current || b.stream.gap - a.stream.gap || b.isSilent - a.isSilent || b.missing - a.missing
       || a.stream.closed - b.stream.closed || byName.compare(a.stream.stream, b.stream.stream));
     const wanted = at("filter").value.trim();
     const shown = all.filter(({ feed, stream }) => `${feed.feed} ${stream.stream} ${addresses(stream).join(" ")}`.includes(wanted));
     const letters = Array.from({ length: Math.max(0, ...feeds.map((feed) => list(feed.sides).length)) }, (_, index) => String.fromCharCode(65 + index));
     // Many protocols have no send time.
     const hasLatency = all.some(({ stream }) => stream.sides.some((side) => side.capture_minus_send.samples));
+    const hasRecent = all.some(({ stream }) => stream.recent_lead);
+    const recent = ({ recent_lead: lead }) => (lead ? [nanos(lead.mean_ns), lead.late ? { class: "warn" } : {}] : "–");
     const row = ({ feed, stream }) => {
       const name = `stream/${stream.stream}`;
       const ofSides = (cell) => letters.map((letter, index) => (index < feed.sides.length && stream.sides[index] ? cell(stream.sides[index], letter) : "–"));
@@ -303,12 +365,12 @@
         feed.feed, `${stream.stream}${stream.closed ? " (closed)" : ""}`, groupCell(stream), field(`${name}/emitted`, stream.unique + stream.late_fill),
         loss(`${name}/gap`, stream.gap - (stream.not_running ?? 0)), `${count(list(stream.gaps).length)}${stream.truncated ? "+" : ""}`,
         ...ofSides((side, letter) => field(`${name}/${letter}/lost`, side.lost)), count(stream.late),
-        percentile(stream.lead_a_over_b, stream.lead_a_over_b.p50_ns),
+        ...(hasRecent ? [recent(stream)] : []), percentile(stream.lead_a_over_b, stream.lead_a_over_b.p50_ns),
         ...(hasLatency ? ofSides((side) => percentile(side.capture_minus_send, side.capture_minus_send.p99_ns)) : []),
       ];
     };
     const columns = ["feed", "stream", "groups", "#messages", "#lost", "#gaps", ...letters.map((letter) => `#missing on ${letter}`), "#late",
-      "#A leads, p50", ...(hasLatency ? letters.map((letter) => `#${letter} latency, p99`) : [])];
+      ...(hasRecent ? ["#A leads now"] : []), "#A leads, p50", ...(hasLatency ? letters.map((letter) => `#${letter} latency, p99`) : [])];
     const losing = all.filter(({ stream }) => stream.gap > 0).length;
     fill("stream-count", `${count(all.length)} stream${all.length === 1 ? "" : "s"}${losing && all.length > 1 ? `, ${count(losing)} with losses` : ""}`);
     at("filter").hidden = all.length < FILTER_FROM && !wanted;
@@ -431,6 +493,7 @@
     summary(status);
     answers(status);
     gaps(list(status.overview.gaps));
+    channels(feedsOf(status));
     charts(status, rates);
     groups(status);
     streams(feedsOf(status));
@@ -498,17 +561,19 @@
     asking = false;
     if (both === null) return;
     remember(both[0]);
-    show(...both);
+    // A button that is replaced while it is pressed gets no click.
+    if (!document.querySelector("button:active")) show(...both);
   }
 
   addEventListener("resize", draw);
   at("topology").addEventListener("toggle", draw);
   at("gaps").addEventListener("click", ({ target }) => {
-    if (!target.closest("button")) return;
+    if (!target.closest("button.link")) return;
     chosenCommand = target.closest("button").value;
     getSelection().removeAllRanges();
     gaps(list(latest.overview.gaps));
   });
+  at("channels").addEventListener("click", ({ target }) => target.closest("button") && showChannel(target.closest("button").value));
   at("group-filter").addEventListener("input", () => groups(latest));
   at("filter").addEventListener("input", () => streams(feedsOf(latest)));
   document.addEventListener("visibilitychange", () => {

@@ -10,11 +10,46 @@ function make(tag, attributes = {}, ...children) {
   return node;
 }
 
-// columns: names; a name that begins with "#" is of numbers. rows: arrays of text, or of [text, attributes].
-function table(columns, rows, rowsMax = 200) {
+const byName = new Intl.Collator("en", { numeric: true });
+// The factors of the units in cells.
+const UNITS = new Map(Object.entries({
+  ns: 1e-9, µs: 1e-6, ms: 1e-3, min: 60, h: 3600, days: 86400, KiB: 2 ** 10, MiB: 2 ** 20, GiB: 2 ** 30, TiB: 2 ** 40, PiB: 2 ** 50,
+}));
+// By the columns of a table: the order that the user has chosen. A table is built again each second.
+const orders = new Map();
+
+// Sorts by the text of a column, or by the numbers in it. A cell without a number comes last.
+function sorted(rows, columns, { at, sign }) {
+  const keyed = rows.map((row) => {
+    const [content] = [row[at]].flat();
+    const text = content instanceof Node ? content.textContent : String(content);
+    const [, digits, unit] = text.replaceAll(",", "").match(/(-?\d+(?:\.\d+)?) ?(\S*)/) ?? [];
+    return { row, text, number: Number(digits) * (UNITS.get(unit) ?? 1) };
+  });
+  const byNumber = (a, b) => Number.isNaN(a.number) - Number.isNaN(b.number) || sign * (a.number - b.number);
+  keyed.sort((a, b) => (columns[at].startsWith("#") && byNumber(a, b)) || sign * byName.compare(a.text, b.text));
+  return keyed.map(({ row }) => row);
+}
+
+// columns: names; a name that begins with "#" is of numbers. given: arrays of text, or of [text, attributes].
+// A click on a heading sorts, a second one reverses the order, and a third one restores the given order.
+function table(columns, given, rowsMax = 200) {
   const label = (column) => column.replace(/^#/, "");
   const kind = (column) => (column.startsWith("#") ? "number" : "text");
-  const head = make("tr", {}, ...columns.map((column) => make("th", { class: kind(column) }, label(column))));
+  const order = orders.get(String(columns));
+  const heading = (column, at) => {
+    const button = make("button", { class: "sort", "data-focus": `${at} ${columns}` }, label(column));
+    button.addEventListener("click", () => {
+      const first = kind(column) === "number" ? -1 : 1;
+      orders.set(String(columns), order?.at !== at ? { at, sign: first } : order.sign === first ? { at, sign: -first } : undefined);
+      const next = table(columns, given, rowsMax);
+      shown.replaceWith(next);
+      next.querySelectorAll(".sort")[at].focus();
+    });
+    return make("th", { class: kind(column), ...(order?.at === at ? { "aria-sort": order.sign > 0 ? "ascending" : "descending" } : {}) }, button);
+  };
+  const head = make("tr", {}, ...columns.map(heading));
+  const rows = order ? sorted(given, columns, order) : given;
   const body = rows.slice(0, rowsMax).map((row) =>
     make("tr", {}, ...row.map((cell, at) => {
       const [text, attributes] = Array.isArray(cell) ? cell : [cell, {}];
@@ -23,8 +58,8 @@ function table(columns, rows, rowsMax = 200) {
       return make("td", { ...attributes, class: classes, "data-label": label(columns[at]) }, words);
     })));
   const whole = make("table", {}, make("thead", {}, head), make("tbody", {}, ...body));
-  if (rows.length <= rowsMax) return whole;
-  return make("div", {}, whole, make("p", { class: "dim" }, `and ${rows.length - rowsMax} more: see /status`));
+  const shown = rows.length <= rowsMax ? whole : make("div", {}, whole, make("p", { class: "dim" }, `and ${rows.length - rowsMax} more: see /status`));
+  return shown;
 }
 
 // The search box of a store. Each field has the name of its parameter in `GET /records`. `search` gets the fields that are not empty.

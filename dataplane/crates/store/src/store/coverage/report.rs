@@ -41,6 +41,10 @@ pub struct Report {
     #[serde(skip)]
     #[doc(hidden)]
     pub protocol_warnings: Vec<String>,
+    /// The names of the channels that are only the raw frames of other channels.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub frame_channels: Vec<String>,
     /// False for [`State::NotProved`], and if records can be missing behind the last one.
     pub end_proved: bool,
     /// Lines for the user that do not change the verdict.

@@ -16,3 +16,5 @@ pub mod number_set;
 #[doc(hidden)]
 pub mod renames;
 pub(super) mod seen_ranges;
+#[doc(hidden)]
+pub mod undescribed;

@@ -77,7 +77,7 @@ function timeLine(report, link) {
 
   const isEmpty = !report.times_ns && !report.causes.length;
   const isGood = report.complete && !report.causes.length;
-  const verdict = make("p", { class: `answer ${report.state === "incomplete" ? "bad" : isGood ? "good" : "warn"}` }, report.verdict);
+  const verdict = make("p", { class: `answer ${report.state === "incomplete" ? "bad" : isGood ? "good" : "warn"}` }, "headline" in report ? report.headline : report.verdict);
   if (isEmpty) return [verdict];
   const channels = report.channels.length ? report.channels : [{ channel: "all channels", groups: "", spans: [] }];
   const rows = channels.map(withFaults).sort((a, b) => a.named[0] - b.named[0]).slice(0, CHANNELS_MAX).map(channelRow);

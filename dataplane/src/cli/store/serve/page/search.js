@@ -181,5 +181,7 @@
     search(asked);
   }
 
+  // The link of a gap leads to its records, so these come before the panels about all channels.
+  if (location.search.length > 1) at("coverage").before(at("records"));
   begin(new URLSearchParams(location.search));
 })();

@@ -9,7 +9,6 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::dates::{self, Archive};
 use super::fact::{Fact, Kind, put, words};
-use super::stored_descriptions;
 use crate::store::StoreError;
 use crate::store::coverage::ranges::around;
 pub(crate) use crate::store::segments::file_list::MANIFEST_NAME as NAME;
@@ -72,15 +71,7 @@ pub(crate) enum ManifestState {
 }
 
 impl ManifestState {
-    /// Read it before the segments: then they have all that it names. Fails only if the host lacks descriptors or memory.
-    ///
-    /// Each reader and writer of a store begins here. So this also makes the store's own protocols known to the process.
-    pub(crate) fn read(directory: &Path) -> Result<ManifestState, StoreError> {
-        let found = ManifestState::read_files(directory)?;
-        found.whole().inspect(|manifest| stored_descriptions::adopt(directory, manifest));
-        Ok(found)
-    }
-
+    /// As [`ManifestState::read`], without any effect on the process.
     pub(super) fn read_files(directory: &Path) -> Result<ManifestState, StoreError> {
         let plain = ManifestState::read_file(&directory.join(NAME))?;
         let days = directory.join(dates::FOLDER);

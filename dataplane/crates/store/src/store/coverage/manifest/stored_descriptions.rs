@@ -9,10 +9,21 @@ use super::evidence::Evidence;
 use super::fact::Fact;
 use super::file::{Manifest, ManifestState};
 use super::spans::Spans;
-use crate::store::parts;
 use crate::store::streams::descriptions::{self, Description};
+use crate::store::{StoreError, parts};
 use crate::sys::clock;
 use crate::wire::framing::segment::Protocol;
+
+impl ManifestState {
+    /// Read it before the segments: then they have all that it names. Fails only if the host lacks descriptors or memory.
+    ///
+    /// Each reader and writer of a store begins here. So this also makes the store's own protocols known to the process.
+    pub(crate) fn read(directory: &Path) -> Result<ManifestState, StoreError> {
+        let found = ManifestState::read_files(directory)?;
+        found.whole().inspect(|manifest| adopt(directory, manifest));
+        Ok(found)
+    }
+}
 
 impl Description {
     pub(crate) fn of_fact(fact: &Fact<'_>) -> Option<Description> {
@@ -63,7 +74,7 @@ pub(super) fn of_manifest(manifest: &Manifest) -> Vec<Description> {
 }
 
 /// Makes the descriptions of a part known to this process. Another part can have a newer one, so all parts count.
-pub(super) fn adopt(part: &Path, manifest: &Manifest) {
+fn adopt(part: &Path, manifest: &Manifest) {
     let mut all = of_manifest(manifest);
     if all.iter().any(Description::is_new) {
         all.extend(stored_descriptions(parts::number_of(part).and(part.parent()).unwrap_or(part)));

@@ -25,6 +25,7 @@ use crate::store::segments::segment::read_summary;
 use crate::store::streams::descriptions::{self, Description};
 use crate::store::streams::groups;
 use crate::store::streams::keys::protocol_of;
+use crate::store::streams::undescribed;
 use crate::store::{RAW_PREFIX, StoreError, UNPLACED_PREFIX, parse_key};
 use crate::sys::clock;
 use crate::units::counted;
@@ -231,6 +232,8 @@ impl StoreFacts {
         self.add_asked(judge.asked(), &mut judge.facts);
         let unnamed = self.unnamed.iter().filter(|(span, _)| span.touches(judge.asked())).map(|&(_, times)| times);
         let mut report = Report { unnamed: unnamed.collect(), ..judge.report() };
+        let names = report.channels.iter().map(|channel| &channel.channel);
+        report.frame_channels = names.filter(|name| self.raw_feeds.only_warns(name)).cloned().collect();
         report.protocol_warnings = self.protocol_warnings.into_iter().chain(undescribed_warnings(&report)).collect();
         report.warnings.extend_from_slice(&report.protocol_warnings);
         report.warnings.extend(self.unreadable_hours);
@@ -508,8 +511,8 @@ impl StoreFacts {
 /// One line for each protocol of a report that has no description.
 fn undescribed_warnings(report: &Report) -> Vec<String> {
     let keys = BTreeSet::from_iter(report.all_spans().filter_map(|span| span.stream.as_deref()));
-    let names = BTreeSet::from_iter(keys.into_iter().filter(|key| descriptions::is_undescribed(key)).map(protocol_of));
-    names.into_iter().map(descriptions::undescribed_text).collect()
+    let names = BTreeSet::from_iter(keys.into_iter().filter(|key| undescribed::is_undescribed(key)).map(protocol_of));
+    names.into_iter().map(undescribed::undescribed_text).collect()
 }
 
 /// The lines for the silences that a report has.

@@ -1,13 +1,14 @@
 //! Turns a trading day or a multicast group into the streams and the times that it selects. Only the store's coverage knows these.
 
 use std::collections::HashMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use super::Selection;
 use crate::store::coverage::judge::Scope;
 use crate::store::coverage::{self, ALL_TIMES, FileNotes, Question, addresses};
-use crate::store::{StoreError, is_unplaced, selects, some_keys, without_run};
+use crate::store::{RAW_PREFIX, StoreError, is_unplaced, selects, some_keys, without_run};
+use crate::wire::packet::{self, LinkType};
 
 /// No record has a time in this range.
 pub(crate) const NO_TIMES: (i64, i64) = (i64::MAX, i64::MIN);
@@ -17,10 +18,35 @@ pub(super) struct StreamTimes {
     by_key: HashMap<String, (i64, i64)>,
     /// For the streams of no channel, such as unplaced packets.
     others: (i64, i64),
+    /// If set, only raw frames are selected.
+    pub frames: Option<Frames>,
+}
+
+/// The destinations of the selected raw frames. An empty list selects all.
+pub(super) struct Frames(Vec<SocketAddr>);
+
+impl Frames {
+    /// Two VLAN tags and an IPv6 header end within so many bytes.
+    const HEADER_BYTES: usize = 14 + 2 * 4 + 40;
+
+    pub(super) fn has(&self, frame: &[u8]) -> bool {
+        // A carrier also needs the frames that are cut or damaged. Their port is unknown.
+        let header = &frame[..frame.len().min(Frames::HEADER_BYTES)];
+        let has_address = |group: &SocketAddr| match group.ip() {
+            IpAddr::V4(address) => header.windows(4).any(|bytes| bytes == address.octets()),
+            IpAddr::V6(address) => header.windows(16).any(|bytes| bytes == address.octets()),
+        };
+        self.0.is_empty()
+            || packet::udp(frame, LinkType::Ethernet)
+                .map_or_else(|_| self.0.iter().any(has_address), |view| self.0.contains(&view.to()))
+    }
 }
 
 impl StreamTimes {
     pub(super) fn of(&self, key: &str) -> (i64, i64) {
+        if self.frames.is_some() && !key.starts_with(RAW_PREFIX) {
+            return NO_TIMES;
+        }
         self.by_key.get(key).copied().unwrap_or(self.others)
     }
 }
@@ -40,7 +66,48 @@ impl Selection {
     }
 
     pub(super) fn group(&self) -> Option<SocketAddr> {
-        self.stream.as_deref()?.parse().ok()
+        Selection::group_in(self.stream.as_deref()?)
+    }
+
+    /// The group in a user's text. A multicast address alone gets the port 0.
+    #[doc(hidden)]
+    pub fn group_in(text: &str) -> Option<SocketAddr> {
+        text.parse().ok().or_else(|| Some(SocketAddr::new(text.parse().ok().filter(IpAddr::is_multicast)?, 0)))
+    }
+
+    /// As [`Selection::resolved`], for raw frames. A side has one stream for all channels, so each frame is tested.
+    fn resolved_frames(&self, store: &Path, notes: &FileNotes) -> Result<(Selection, Option<StreamTimes>), StoreError> {
+        if self.unplaced || self.sequence.is_some() || !self.runs.is_empty() {
+            return Err(StoreError::Unsupported("select raw frames only by their channel and their time".into()));
+        }
+
+        let (of_messages, times) = Selection { raw: false, ..self.clone() }.resolved(store, notes)?;
+        let side = self.stream.clone().filter(|name| name.starts_with(RAW_PREFIX));
+        let mut groups = Vec::new();
+        if let Some(name) = self.stream.as_deref().filter(|_| side.is_none()) {
+            let mut scopes = coverage::scopes(store, notes, &Question::default())?.0;
+            match self.group() {
+                Some(group) => [scopes, _] = by_group(scopes, group)?,
+                None => scopes.retain(|scope| scope.keys.iter().any(|key| selects(key, name))),
+            }
+            groups.extend(
+                scopes
+                    .iter()
+                    .flat_map(|scope| addresses(&scope.groups))
+                    .filter_map(|own| own.parse::<SocketAddr>().ok()),
+            );
+            if groups.is_empty() {
+                return Err(StoreError::Unsupported(format!(
+                    "the store knows no group of {name:?}: give a multicast group"
+                )));
+            }
+        }
+
+        let has_no_day =
+            times.is_some_and(|times| !times.by_key.is_empty() && times.by_key.values().all(|&own| own == NO_TIMES));
+        let others = if has_no_day { NO_TIMES } else { ALL_TIMES };
+        let times = StreamTimes { by_key: HashMap::new(), others, frames: Some(Frames(groups)) };
+        Ok((Selection { raw: true, stream: side, ..of_messages }, Some(times)))
     }
 
     /// The same selection with a key or nothing in `stream`, and with the times of all channels in `time`.
@@ -49,9 +116,12 @@ impl Selection {
         store: &Path,
         notes: &FileNotes,
     ) -> Result<(Selection, Option<StreamTimes>), StoreError> {
+        if self.raw {
+            return self.resolved_frames(store, notes);
+        }
         if !self.runs.is_empty() {
             let by_key = self.runs.iter().map(|key| (key.clone(), ALL_TIMES)).collect();
-            return Ok((self.clone(), Some(StreamTimes { by_key, others: NO_TIMES })));
+            return Ok((self.clone(), Some(StreamTimes { by_key, others: NO_TIMES, frames: None })));
         }
         let group = self.group();
         if group.is_none() && self.day.is_none() {
@@ -86,7 +156,7 @@ impl Selection {
             .into_iter()
             .flat_map(|Scope { keys, times, .. }| keys.into_iter().map(move |key| (key, times.unwrap_or(NO_TIMES))));
         let others = if group.is_some() { NO_TIMES } else { of_all };
-        Ok((resolved, Some(StreamTimes { by_key: by_key.collect(), others })))
+        Ok((resolved, Some(StreamTimes { by_key: by_key.collect(), others, frames: None })))
     }
 
     /// The key of a group's only run. Sequences need one numbering, so they can also get the common part of its keys.
@@ -100,14 +170,22 @@ impl Selection {
                 let has_one_session = keys.iter().all(|key| without_run(key) == session);
                 if has_one_session { Ok(Some(format!("{session}/r"))) } else { Err(several_runs(group, &keys)) }
             }
-            0 if self.sequence.is_some() => Err(StoreError::Unsupported(format!("the group {group} has no message"))),
+            0 if self.sequence.is_some() => {
+                Err(StoreError::Unsupported(format!("the group {} has no message", group_text(group))))
+            }
             _ => Ok(None),
         }
     }
 }
 
+/// As the user has written it.
+fn group_text(group: SocketAddr) -> String {
+    if group.port() == 0 { group.ip().to_string() } else { group.to_string() }
+}
+
 /// The refusal of sequence numbers for a group.
 pub(super) fn several_runs(group: SocketAddr, keys: &[String]) -> StoreError {
+    let group = group_text(group);
     StoreError::Unsupported(format!(
         "the group {group} has {} runs, each with its own sequence numbers: give one of them as the stream: {}",
         keys.len(),
@@ -117,9 +195,19 @@ pub(super) fn several_runs(group: SocketAddr, keys: &[String]) -> StoreError {
 
 /// The channels that have a group, and the others.
 fn by_group(scopes: Vec<Scope>, group: SocketAddr) -> Result<[Vec<Scope>; 2], StoreError> {
-    let text = group.to_string();
-    let (own, others): (Vec<_>, Vec<_>) =
-        scopes.into_iter().partition(|scope| addresses(&scope.groups).any(|own| own == text));
+    let is_meant = |own: &str| {
+        own.parse::<SocketAddr>().is_ok_and(|own| own.ip() == group.ip() && [0, own.port()].contains(&group.port()))
+    };
+    let (own, others): (Vec<_>, Vec<_>) = scopes.into_iter().partition(|scope| addresses(&scope.groups).any(is_meant));
+    let has_port = group.port() != 0;
+    let group = group_text(group);
+    if !has_port && own.iter().any(|scope| scope.groups != own[0].groups) {
+        let groups = own.iter().flat_map(|scope| addresses(&scope.groups)).filter(|own| own.contains(&group));
+        let groups = some_keys(&Vec::from_iter(groups.map(String::from)));
+        return Err(StoreError::Unsupported(format!(
+            "several channels have the address {group}: give one of: {groups}"
+        )));
+    }
     if !own.is_empty() {
         return Ok([own, others]);
     }

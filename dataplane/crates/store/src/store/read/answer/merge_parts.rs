@@ -2,8 +2,8 @@
 
 use super::tournament::Tournament;
 use super::{Answer, Part};
-use crate::store::StoreError;
 use crate::store::read::query::Next;
+use crate::store::{RecordKind, StoreError};
 
 /// The parts by the times of their next results.
 #[derive(Default)]
@@ -24,7 +24,9 @@ impl Answer {
     #[inline(always)]
     pub(super) fn take_next(&mut self) -> Result<Option<(usize, Next)>, StoreError> {
         // The only part needs no comparison, so its record is not written to memory and read again.
-        while let [Part { next: None, search: Some(search), reader, .. }] = &mut self.parts[..] {
+        while let [Part { next: None, search: Some(search), reader, .. }] = &mut self.parts[..]
+            && self.stream_times.as_ref().is_none_or(|times| times.frames.is_none())
+        {
             match search.next(reader)? {
                 Some(Next::Damage(damage)) if damage.records == Some(0) => self.harmless.push(*damage),
                 next => return Ok(next.map(|next| (0, next))),
@@ -37,11 +39,16 @@ impl Answer {
     ///
     /// Until the next call, the caller may change only that part.
     pub(super) fn earliest(&mut self) -> Result<Option<usize>, StoreError> {
+        let frames = self.stream_times.as_ref().and_then(|times| times.frames.as_ref());
         while let Some(&index) = self.merge.changed.last() {
             let part = &mut self.parts[index];
             while let (None, Some(search)) = (&part.next, &mut part.search) {
                 match search.next(&mut part.reader)? {
                     Some(Next::Damage(damage)) if damage.records == Some(0) => self.harmless.push(*damage),
+                    Some(Next::Record(record))
+                        if frames.is_some_and(|frames| {
+                            record.header.kind != RecordKind::Raw || !frames.has(search.body(&record))
+                        }) => {}
                     None => break,
                     next => part.next = next,
                 }

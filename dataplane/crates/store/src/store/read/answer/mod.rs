@@ -200,6 +200,11 @@ impl Answer {
             part.reader.selected_times =
                 self.stream_times.iter().flat_map(|times| keys().map(|key| times.of(key))).collect();
         }
+        if selection.raw && !self.streams.iter().any(|stream| stream.key.starts_with(crate::store::RAW_PREFIX)) {
+            let remedy = "a capture keeps them with record = \"both\" in its [[feed]]";
+            return Err(StoreError::Unsupported(format!("the store has no raw frames: {remedy}")));
+        }
+
         let selected = self.find_selected(selection).map_err(|error| self.unknown_stream(error, &of_parts));
         self.selected = selected.map_err(|error| match (group, error) {
             (Some(group), StoreError::Stream { candidates, .. }) if candidates.len() > 1 => {

@@ -44,6 +44,9 @@ pub struct Selection {
     pub arrival: Option<(u64, u64)>,
     /// The unplaced packets instead of the messages.
     pub unplaced: bool,
+    /// The original frames of all sides instead of the messages. `stream` then selects those that were sent to its channel.
+    #[doc(hidden)]
+    pub raw: bool,
     /// A trading day, in place of `time`. Each channel gets its own range for it.
     #[doc(hidden)]
     pub day: Option<AskedDay>,

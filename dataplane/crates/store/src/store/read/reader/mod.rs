@@ -24,7 +24,7 @@ use crate::store::segments::segment::{LoadedIndex, Segment, retry_on_shortage};
 pub use crate::store::segments::stream_totals::StreamInfo;
 use crate::store::segments::stream_totals::{SkippedTotals, add_segment, count, discount, merge, span, stream_place};
 use crate::store::segments::summary::SegmentSummary;
-use crate::store::streams::descriptions::is_undescribed;
+use crate::store::streams::undescribed::is_undescribed;
 use crate::store::{StoreError, is_unplaced, parts, reported_name, selects};
 use crate::sys::file;
 use crate::wire::tri::{BlockEntry, BlockError};

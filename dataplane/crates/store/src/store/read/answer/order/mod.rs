@@ -89,7 +89,7 @@ impl Answer {
     }
 
     fn order_by(&mut self, scope: Scope) -> Result<(), StoreError> {
-        let Some(selection) = &self.selection else { return Ok(()) };
+        let Some(selection) = self.selection.as_ref().filter(|selection| !selection.raw) else { return Ok(()) };
         let Answer { parts, streams, selected, stream_times, .. } = self;
         let is_selected = |key: &str| {
             let is_named = selected.is_empty() || selected.iter().any(|&stream| streams[stream].key == key);
