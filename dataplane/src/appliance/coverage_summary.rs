@@ -122,6 +122,12 @@ impl<'a> Summary<'a> {
         [vec![self.headline.as_ref().unwrap_or(&self.verdict).clone()], self.details()].concat()
     }
 
+    /// A further line for a closed market, because the user may have meant local time.
+    pub fn closed_time(&self) -> Option<String> {
+        let times = self.asked.filter(|_| self.report.is_closed && self.report.day.is_none())?;
+        Some(format!("The selected time is {} UTC.", range_text(times)))
+    }
+
     /// The lines below the verdict.
     pub fn details(&self) -> Vec<String> {
         let cut = |times| {
@@ -131,10 +137,6 @@ impl<'a> Summary<'a> {
             )
         };
         let mut lines = Vec::from_iter(self.report.proved_ns.map(cut));
-        // The user may have meant local time.
-        let closed = self.asked.filter(|_| self.report.is_closed && self.report.day.is_none());
-        lines.extend(closed.map(|times| format!("The selected time is {} UTC.", range_text(times))));
-
         for CauseTotal { name, total, next_step, spans, .. } in &self.causes {
             lines.push(format!("{name}: {total}"));
             lines.extend(

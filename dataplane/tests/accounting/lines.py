@@ -13,7 +13,7 @@ from pathlib import Path
 from struct import pack
 from typing import Any
 
-from capture import PORT, RING_FRAMES, STORE, Capture
+from capture import PORT, RING_FRAMES, STORE, Capture, section
 from exchange import SIDES, group
 from fast_capture import fast_settings, let_core_turn
 from host import Host
@@ -126,6 +126,11 @@ def _dead_side(host: Host) -> None:
     rows = _printed(host, "feed", "gaps", "A.pcap", "B.pcap", "--protocol", PROTOCOL, "--csv", "--check", covered)
     _require_in(rows, f"{group(0, 'A')},.,1,10,10,", f"{group(0, 'B')},.,201,1000,800,")
 
+    (host.folder / "hours.toml").write_text(section("[feed.hours]", zone="UTC", open=["Mon-Fri 13:30-20:00"]))
+    local_time = "A.pcap", "--protocol", PROTOCOL, "--hours=hours.toml", "--time=2024-03-15T09:30..09:31"
+    _require_in(_printed(host, *local_time), "Closed", "09:30.* UTC")
+    require(len(json.loads(host.run(*local_time, "--json").stdout)["verdict"]["lines"]) == 1, "the JSON has changed")
+
 
 def _frames(host: Host) -> None:
     """Hold the bursts of two cores, and the frames of one channel, against the sent frames."""
@@ -179,7 +184,7 @@ def _late_side(host: Host) -> None:
 def _log(host: Host) -> None:
     lines = Lines(host, 12)
     lines.trade()
-    lines.trade(1, lag_seconds=0.3)
+    lines.trade(1, lag_seconds=0.15)
     with lines.capture.paused():
         lines.send(5, "A")
         lines.send(1)

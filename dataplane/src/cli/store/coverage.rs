@@ -58,7 +58,7 @@ pub(super) fn run(args: &Args) -> Outcome {
     let mut lines = if args.json {
         vec![serde_json::to_string(&summary).expect("a report is plain data")]
     } else {
-        summary.lines()
+        summary.lines().into_iter().chain(summary.closed_time()).collect()
     };
     // Each cause of a loss has its own next step.
     if report.complete && !args.json {

@@ -122,6 +122,7 @@ pub(super) fn run(args: &Args) -> Outcome {
         summary.note_repair();
     }
     let mut lines = summary.lines();
+    lines.extend(summary.closed_time());
     if args.source.is_none() && report.all_spans().any(|span| plan::is_missing(span) && span.cause.is_incomplete()) {
         let store = quoted(&args.path.to_string_lossy());
         lines.push(format!("next: sluice store repair {store} SOURCE  # add the missing messages from another copy"));

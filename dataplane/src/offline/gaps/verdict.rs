@@ -87,6 +87,8 @@ pub struct Verdict {
     pub state: State,
     /// The headline, then one line for each finding.
     pub lines: Vec<String>,
+    #[serde(skip)]
+    pub closed_time: Option<String>,
     sessions: Vec<Totals>,
 }
 
@@ -135,7 +137,8 @@ impl Verdict {
             }
             lines.extend(summary.warning_lines());
         }
-        Ok((Verdict { state: report.state, lines, sessions }, report))
+        let closed_time = summary.closed_time();
+        Ok((Verdict { state: report.state, lines, closed_time, sessions }, report))
     }
 
     pub fn sessions(&self) -> &[Totals] {

@@ -68,7 +68,7 @@ fn reported_everywhere(run: Run, directory: &Path, health: &str, [reason, cause]
     let label = &format!("({reason})");
     let line = ["lost on this host: ", label, cause];
     has_line("stat", &stat(directory), &line);
-    has_line("stat", &stat(directory), &["it may have caused these losses, not the network"]);
+    has_line("stat", &stat(directory), &["that can explain the losses of the same time"]);
     let today = done(directory, &["report", "config.toml"]);
     has_line("the report", &today, &line);
     has_line("the report", &today, &["lost on every side; this host lost frames"]);

@@ -86,7 +86,7 @@ pub(super) fn feed_notes<'a>(
         let _ = writeln!(text, "  {}", word(&finding["line"]));
     }
     if items(&capture["lost_here"]).iter().any(|loss| items(&loss["feeds"]).contains(&feed["feed"])) {
-        text.push_str("  this host lost frames (see above): it may have caused these losses, not the network\n");
+        text.push_str("  this host lost frames (see above): that can explain the losses of the same time\n");
     }
 }
 

@@ -20,7 +20,8 @@ use crate::values::day::instant;
 const STREAMS_SHOWN: usize = 20;
 
 pub(super) fn print(verdict: &Verdict, report: &Report) {
-    println!("{}\n", verdict.lines.join("\n"));
+    verdict.lines.iter().chain(&verdict.closed_time).for_each(|line| println!("{line}"));
+    println!();
     let mut lossy: Vec<&Stream> = report.streams.iter().filter(|stream| !stream.gaps.gaps.is_empty()).collect();
     if report.streams.len() > STREAMS_SHOWN {
         print_sums(&report.streams);

@@ -131,7 +131,8 @@ pub(super) fn render(feed: &str, lines: &[LineDay], text: &mut String) {
     }
 
     for LineDay { side, latency, lag, bursts, cores, .. } in own {
-        for (name, delay) in [("latency from the send time", latency), ("delay behind the other side", lag)] {
+        let lag_name = if *side == 'A' { "capture time minus side B's" } else { "capture time minus side A's" };
+        for (name, delay) in [("latency from the send time", latency), (lag_name, lag)] {
             if let (Some(p50_ns), Some(p99_ns)) = (delay.p50_ns, delay.p99_ns) {
                 let _ = writeln!(text, "  side {side}  {name}: p50 {}, p99 {}", bucketed(p50_ns), bucketed(p99_ns));
             }

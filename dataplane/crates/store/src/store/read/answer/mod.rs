@@ -201,7 +201,7 @@ impl Answer {
                 self.stream_times.iter().flat_map(|times| keys().map(|key| times.of(key))).collect();
         }
         if selection.raw && !self.streams.iter().any(|stream| stream.key.starts_with(crate::store::RAW_PREFIX)) {
-            let remedy = "a capture keeps them with record = \"both\" in its [[feed]]";
+            let remedy = "only a live capture stores them, with record = \"both\" in its [[feed]]";
             return Err(StoreError::Unsupported(format!("the store has no raw frames: {remedy}")));
         }
 
