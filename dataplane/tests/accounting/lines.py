@@ -1,4 +1,4 @@
-"""An operator's questions about the lines: how high was the burst, which side is late, and whose loss was it?"""
+"""The bursts, delays and losses of each side, as an operator asks for them."""
 
 import json
 import os

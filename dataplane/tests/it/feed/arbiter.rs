@@ -262,7 +262,7 @@ fn gaps_json_has_the_stated_shape() {
     assert_eq!(output.status.code(), Some(3), "the file ends inside a record");
     let report = json(&output);
     let keys = |value: &serde_json::Value| value.as_object().unwrap().keys().cloned().collect::<Vec<_>>();
-    assert_eq!(keys(&report), ["bursts", "coverage", "damage", "frames", "streams", "verdict"]);
+    assert_eq!(keys(&report), ["bursts", "coverage", "damage", "feed_bursts", "frames", "streams", "verdict"]);
     assert_eq!(keys(&report["frames"]), ["matched", "read", "skipped"]);
     assert_eq!(keys(&report["damage"][0]), ["file", "offset", "what"]);
     let stream = &report["streams"][0];

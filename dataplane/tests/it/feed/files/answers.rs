@@ -99,6 +99,8 @@ fn each_of_nine_real_channels_has_a_row_of_leads() {
         list.lines().skip(1).map(|row| row.split(',').take(3).collect::<Vec<_>>().join(" ")).collect();
     gaps.sort();
     let lost = [
+        // At an edge of the file, only side A has this message.
+        "224.0.28.130:15312 B 427158",
         "224.0.28.156:15348 B 579465",
         "224.0.28.19:14360 A 911523",
         "224.0.28.20:14361 A 1028099",
