@@ -108,7 +108,12 @@ class Account:
         is_pruned_time = Cause.PRUNED in self._exchange.harm and row.body in self._answer.fills_without_gap
         if self._answer.proved is not None and not is_pruned_time:
             spans = self._answer.proved + self._answer.spans
-            if not any(
+            # A healed message has its source's time, which can lie before the first one of this store's run.
+            is_healed = Cause.DAMAGED in message.repaired and any(
+                span.stream == row.stream and span.numbers != ALL and row.sequence in span.numbers
+                for span in self._answer.proved
+            )
+            if not is_healed and not any(
                 span.channel in (None, packet.run.channel) and row.capture_ns in span.times_ns for span in spans
             ):
                 yield "a message came back, but is in no span", f"{message} at {row.capture_ns}"
