@@ -8,6 +8,7 @@ use super::Selection;
 use crate::store::coverage::judge::Scope;
 use crate::store::coverage::{self, ALL_TIMES, FileNotes, Question, addresses};
 use crate::store::{RAW_PREFIX, StoreError, is_unplaced, selects, some_keys, without_run};
+#[cfg(feature = "capture")]
 use crate::wire::packet::{self, LinkType};
 
 /// No record has a time in this range.
@@ -30,15 +31,22 @@ impl Frames {
     const HEADER_BYTES: usize = 14 + 2 * 4 + 40;
 
     pub(super) fn has(&self, frame: &[u8]) -> bool {
+        if self.0.is_empty() {
+            return true;
+        }
+        // Only the command selects raw frames, and it has this feature.
+        #[cfg(feature = "capture")]
+        if let Ok(view) = packet::udp(frame, LinkType::Ethernet) {
+            return self.0.contains(&view.to());
+        }
+
         // A carrier also needs the frames that are cut or damaged. Their port is unknown.
         let header = &frame[..frame.len().min(Frames::HEADER_BYTES)];
         let has_address = |group: &SocketAddr| match group.ip() {
             IpAddr::V4(address) => header.windows(4).any(|bytes| bytes == address.octets()),
             IpAddr::V6(address) => header.windows(16).any(|bytes| bytes == address.octets()),
         };
-        self.0.is_empty()
-            || packet::udp(frame, LinkType::Ethernet)
-                .map_or_else(|_| self.0.iter().any(has_address), |view| self.0.contains(&view.to()))
+        self.0.iter().any(has_address)
     }
 }
 
