@@ -135,7 +135,7 @@ async function readable(page) {
     const ground = (node) => {
       for (let at = node; at; at = at.parentElement) {
         const colour = getComputedStyle(at).backgroundColor;
-        if (!/, 0\)|transparent/.test(colour)) return colour;
+        if (!/^rgba.*, 0\)|transparent/.test(colour)) return colour;
       }
       return "rgb(255, 255, 255)";
     };
