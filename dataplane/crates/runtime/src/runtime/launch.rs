@@ -65,8 +65,24 @@ pub struct LaunchError {
 
 enum Report {
     Started { core: usize, result: Result<cpu::Thread, String> },
-    Drained { worker: String, stage: u8 },
+    Drained(WorkerId),
     Fault { worker: String, reason: String },
+}
+
+/// A worker's core, and its place in that core's polling order. Its name need not be unique.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct WorkerId {
+    core: usize,
+    index: usize,
+}
+
+/// What the control thread knows of a worker.
+struct Planned {
+    id: WorkerId,
+    stage: u8,
+    /// One name, or one for each queue of a queue worker.
+    name: String,
+    core: String,
 }
 
 /// Shared by the control thread and all cores.
@@ -82,7 +98,7 @@ pub struct Launched {
     doorbells: Vec<Arc<Doorbell>>,
     reports: Receiver<Report>,
     gates: Vec<Sender<()>>,
-    stages: Vec<u8>,
+    workers: Vec<Planned>,
     pulses: Vec<LoopCounter>,
     pinned: Vec<Pinned>,
 }
@@ -92,7 +108,7 @@ pub struct Launched {
 pub fn launch(cores: Vec<CorePlan>) -> Result<Launched, LaunchError> {
     let shared = Arc::new(Shared { stop_stage: AtomicU8::new(NOT_STOPPING), finish: AtomicU8::new(0) });
     let (report, reports) = crossbeam_channel::unbounded();
-    let stages = cores.iter().flat_map(|core| core.workers.iter().map(|worker| worker.stage())).collect();
+    let workers = planned(&cores);
     let names: Vec<String> = cores.iter().map(|core| core.name.clone()).collect();
     let cpus: Vec<Option<usize>> = cores.iter().map(|core| core.cpu).collect();
     let doorbells = cores.iter().map(|core| core.doorbell.clone()).collect();
@@ -109,7 +125,7 @@ pub fn launch(cores: Vec<CorePlan>) -> Result<Launched, LaunchError> {
             .map_err(|error| LaunchError { core: names[index].clone(), what: format!("no thread: {error}") })?;
         threads.push(thread);
     }
-    let mut launched = Launched { shared, threads, doorbells, reports, gates, stages, pulses, pinned: Vec::new() };
+    let mut launched = Launched { shared, threads, doorbells, reports, gates, workers, pulses, pinned: Vec::new() };
     match launched.await_started(&names, &cpus) {
         Ok(()) => Ok(launched),
         Err(error) => {
@@ -117,6 +133,18 @@ pub fn launch(cores: Vec<CorePlan>) -> Result<Launched, LaunchError> {
             Err(error)
         }
     }
+}
+
+fn planned(cores: &[CorePlan]) -> Vec<Planned> {
+    let mut workers = Vec::new();
+    for (core, plan) in cores.iter().enumerate() {
+        for (index, worker) in plan.workers.iter().enumerate() {
+            let id = WorkerId { core, index };
+            let name = worker.names().join(", ");
+            workers.push(Planned { id, stage: worker.stage(), name, core: plan.name.clone() });
+        }
+    }
+    workers
 }
 
 impl Launched {
@@ -193,20 +221,19 @@ impl Launched {
     #[doc(hidden)]
     pub fn stop_with(self, bound: Duration, before_stage: impl Fn()) -> Result<(), Vec<String>> {
         let mut late = Vec::new();
-        let mut stages = self.stages.clone();
+        let mut stages: Vec<u8> = self.workers.iter().map(|worker| worker.stage).collect();
         stages.sort_unstable();
         stages.dedup();
         for &stage in &stages {
             before_stage();
-            let expected = self.stages.iter().filter(|&&s| s == stage).count();
             self.shared.stop_stage.store(stage, Ordering::Release);
             self.wake_all();
-            let drained = self.await_drained(stage, expected, bound, &mut late);
-            if drained < expected {
-                late.push(format!(
-                    "{} of {expected} workers of stage {stage} did not finish their data in {bound:?}",
-                    expected - drained
-                ));
+
+            let waiting = self.await_drained(stage, bound, &mut late);
+            if !waiting.is_empty() {
+                let named = |worker: &&Planned| format!("\"{}\" on core \"{}\"", worker.name, worker.core);
+                let names: Vec<String> = waiting.iter().map(named).collect();
+                late.push(format!("these workers did not finish their data in {bound:?}: {}", names.join(", ")));
             }
         }
         self.shared.finish.store(1, Ordering::Release);
@@ -234,25 +261,31 @@ impl Launched {
         }
     }
 
+    /// Returns the workers of `stage` that have not finished their data within `bound`.
+    ///
     /// Adds the faults meanwhile to `faults`. After a short input, the stop can come before a worker has reported its own.
-    fn await_drained(&self, stage: u8, expected: usize, bound: Duration, faults: &mut Vec<String>) -> usize {
+    fn await_drained(&self, stage: u8, bound: Duration, faults: &mut Vec<String>) -> Vec<&Planned> {
         let end = clock::monotonic_ns() + bound.as_nanos() as i64;
-        let mut drained = 0;
-        while drained < expected {
+        let mut waiting: Vec<&Planned> = self.workers.iter().filter(|worker| worker.stage == stage).collect();
+        let mut is_over = false;
+        while !waiting.is_empty() && !is_over {
             let left = end - clock::monotonic_ns();
-            if left <= 0 || self.threads.iter().any(JoinHandle::is_finished) {
-                break;
-            }
-            match self.reports.recv_timeout(Duration::from_nanos(left.min(PARK_NS_MAX) as u64)) {
-                Ok(Report::Drained { worker, stage: s }) if s == stage => {
-                    crate::log::debug!(worker, stage, "drained");
-                    drained += 1;
+            is_over = left <= 0 || self.threads.iter().any(JoinHandle::is_finished);
+
+            // The reports in the queue count even after the end: this thread may be the one that had no CPU.
+            let first = self.reports.recv_timeout(Duration::from_nanos(left.clamp(0, PARK_NS_MAX) as u64));
+            let queued = self.reports.try_iter().take(self.reports.len());
+            for report in first.into_iter().chain(queued) {
+                let Report::Drained(id) = report else {
+                    faults.extend(report.fault());
+                    continue;
+                };
+                for worker in waiting.extract_if(.., |worker| worker.id == id) {
+                    crate::log::debug!(worker = worker.name, stage, "drained");
                 }
-                Ok(report) => faults.extend(report.fault()),
-                Err(_) => {}
             }
         }
-        drained
+        waiting
     }
 }
 
@@ -272,7 +305,7 @@ fn core_main(
     opened: &Receiver<()>,
     rounds: &AtomicU64,
 ) {
-    let started = Core::start(plan).and_then(|core| {
+    let started = Core::start(index, plan).and_then(|core| {
         privilege::renounce().map_err(|error| format!("giving up capabilities: {error}"))?;
         Ok(core)
     });
@@ -300,6 +333,8 @@ struct Seat {
 }
 
 struct Core {
+    /// Its place among the cores of the launch.
+    index: usize,
     idle: Idle,
     doorbell: Arc<Doorbell>,
     ring: CoreRing,
@@ -325,7 +360,7 @@ impl Watched {
 }
 
 impl Core {
-    fn start(plan: CorePlan) -> Result<Core, String> {
+    fn start(index: usize, plan: CorePlan) -> Result<Core, String> {
         if let Some(cpu) = plan.cpu
             && !cpu::pin(cpu)
         {
@@ -334,6 +369,7 @@ impl Core {
         let mut ring = CoreRing::new(RING_ENTRIES).map_err(|error| error.to_string())?;
         ring.enable(&plan.io_cpus, IO_WORKERS_MAX).map_err(|error| error.to_string())?;
         let mut core = Core {
+            index,
             idle: plan.idle,
             doorbell: plan.doorbell,
             ring,
@@ -513,9 +549,74 @@ impl Core {
             let seat = &mut self.seats[index];
             if self.workers[index].drained() {
                 seat.drained = true;
-                let _ =
-                    report.send(Report::Drained { worker: self.workers[index].name().to_string(), stage: seat.stage });
+                let _ = report.send(Report::Drained(WorkerId { core: self.index, index }));
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A worker without work, which finishes its data at once or never.
+    struct Stub {
+        name: &'static str,
+        stage: u8,
+        finishes: bool,
+    }
+
+    impl Worker for Stub {
+        fn name(&self) -> &str {
+            self.name
+        }
+
+        fn stage(&self) -> u8 {
+            self.stage
+        }
+
+        fn start(&mut self, _: &mut Turn<'_>) -> Result<Vec<RawFd>, String> {
+            Ok(Vec::new())
+        }
+
+        fn turn(&mut self, _: &mut Turn<'_>) -> usize {
+            0
+        }
+
+        fn stop(&mut self, _: &mut Turn<'_>) {}
+
+        fn drained(&self) -> bool {
+            self.finishes
+        }
+    }
+
+    fn core(name: &str, workers: [Stub; 2]) -> CorePlan {
+        let workers = workers.map(|worker| Box::new(worker) as Box<dyn Worker>).into();
+        let doorbell = Doorbell::new().unwrap();
+        CorePlan { name: name.into(), cpu: None, idle: Idle::Park, io_cpus: Vec::new(), doorbell, workers }
+    }
+
+    #[test]
+    fn a_stop_that_runs_out_of_time_names_the_late_workers() {
+        let stub = |name, stage, finishes| Stub { name, stage, finishes };
+        let first = core("rx", [stub("queue", 0, true), stub("store", 0, false)]);
+        let second = core("work", [stub("queue", 0, false), stub("disk", 1, true)]);
+        let launched = launch(vec![first, second]).unwrap();
+        launched.go();
+
+        // The bound is over at once. So each stage begins only when its workers have sent the reports that they ever will.
+        let (shared, reports) = (launched.shared.clone(), launched.reports.clone());
+        let next_stage = AtomicU8::new(0);
+        let await_one_report = || {
+            shared.stop_stage.store(next_stage.fetch_add(1, Ordering::Relaxed), Ordering::Release);
+            while reports.is_empty() {
+                clock::sleep(JOIN_PAUSE);
+            }
+        };
+        let late = launched.stop_with(Duration::ZERO, await_one_report).unwrap_err();
+
+        let of_workers: Vec<&String> = late.iter().filter(|line| !line.starts_with("core ")).collect();
+        let names = r#""store" on core "rx", "queue" on core "work""#;
+        assert_eq!(of_workers, [&format!("these workers did not finish their data in 0ns: {names}")]);
     }
 }
