@@ -6,13 +6,15 @@ use std::process::{Command, Output, Stdio};
 
 use serde_json::Value;
 
+use super::Process;
+
 /// The program of this build.
 pub const SLUICE: &str = env!("CARGO_BIN_EXE_sluice");
 
 /// Its command line, to run in `folder` with the default log filter.
 pub fn command_in(folder: &Path, args: &[&str]) -> Command {
     let mut command = Command::new(SLUICE);
-    command.args(args).current_dir(folder).env_remove("SLUICE_LOG");
+    command.args(args).current_dir(folder).env_remove("SLUICE_LOG").stdin(Stdio::null());
     command
 }
 
@@ -35,7 +37,7 @@ pub fn with_service_umask(inner: &Command) -> Command {
     command.args(["-c", "umask 007 && exec \"$@\"", "sh"]).arg(inner.get_program()).args(inner.get_args());
     command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
     command.envs(inner.get_envs().filter_map(|(name, value)| Some((name, value?))));
-    command.current_dir(inner.get_current_dir().unwrap_or(Path::new(".")));
+    command.current_dir(inner.get_current_dir().unwrap_or(Path::new("."))).stdin(Stdio::null());
     command
 }
 
@@ -56,7 +58,7 @@ pub fn sluice(args: &[&str]) -> Output {
 
 /// Runs it to its end in `folder`.
 pub fn sluice_in(folder: &Path, args: &[&str]) -> Output {
-    command_in(folder, args).output().expect("sluice starts")
+    Process::run(&mut command_in(folder, args))
 }
 
 /// The same with the words of `line`.
@@ -66,7 +68,7 @@ pub fn sluice_line(folder: &Path, line: &str) -> Output {
 
 /// Runs it to its end with this standard output.
 pub fn sluice_to(args: &[&str], out: impl Into<Stdio>) -> Output {
-    command_in(Path::new("."), args).stdout(out).output().expect("sluice starts")
+    Process::start_to(&mut command_in(Path::new("."), args), out).finish()
 }
 
 /// An output for a child. Its lines become output of the test, which the harness shows only after a failure.

@@ -13,6 +13,7 @@ pub mod memory_queue;
 pub mod mold;
 pub mod netns;
 pub mod pipeline;
+pub mod process;
 pub mod promtool;
 pub mod ring;
 pub mod skipped;
@@ -21,7 +22,22 @@ pub mod wait;
 
 use std::path::PathBuf;
 
+pub use process::Process;
 pub use skipped::skip;
+
+/// The section `[control]` of a test's configuration, with these further lines.
+///
+/// The product ends a core that stalls for 10 s, and a stop that takes as long. An overloaded host can cause both, so these limits
+/// become an hour. Only a test of one of them gives its key.
+pub fn control(lines: &str) -> String {
+    let mut section = String::from("[control]\n");
+    for key in ["drain", "stall"] {
+        if !lines.lines().any(|line| line.starts_with(key)) {
+            section += &format!("{key} = \"1h\"\n");
+        }
+    }
+    section + lines + "\n"
+}
 
 /// The folder with real data. `None` if it is missing: the caller returns, and the test counts as skipped.
 ///

@@ -1,11 +1,12 @@
 //! Waits for conditions. Their limit only ends a test that hangs, so it is far above the time of a busy host.
 
+use std::fmt::Display;
 use std::time::Duration;
 
 use sluice::sys::clock;
 
 /// The longest wait for something that must come.
-pub const BOUND: Duration = Duration::from_secs(120);
+pub const BOUND: Duration = Duration::from_secs(300);
 
 /// The pause between two looks grows to this. Some looks start a process, and other tests need the CPU.
 const PAUSE_MAX: Duration = Duration::from_millis(20);
@@ -13,14 +14,41 @@ const PAUSE_MAX: Duration = Duration::from_millis(20);
 /// Waits until `look` gives something, at most [`BOUND`].
 #[track_caller]
 pub fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let begun = clock::monotonic_ns();
+    until_ok(what, || look().ok_or("nothing"))
+}
+
+/// The same until `look` gives `Ok`. A failure shows the last error, so give it the state that was seen.
+#[track_caller]
+pub fn until_ok<T, E: Display>(what: &str, mut look: impl FnMut() -> Result<T, E>) -> T {
+    let deadline = Deadline::new();
     loop {
-        if let Some(found) = look() {
-            return found;
-        }
-        let waited = Duration::from_nanos((clock::monotonic_ns() - begun) as u64);
-        assert!(waited < BOUND, "{what}: not within {BOUND:?}");
-        clock::sleep((waited / 16).clamp(Duration::from_millis(1), PAUSE_MAX));
+        let seen = match look() {
+            Ok(found) => return found,
+            Err(seen) => seen,
+        };
+        deadline.check(format_args!("{what}: the last look found {seen:#}"));
+        clock::sleep((deadline.waited() / 16).clamp(Duration::from_millis(1), PAUSE_MAX));
+    }
+}
+
+/// The end of [`BOUND`], for a loop that must not pause, because it does the work itself.
+pub struct Deadline {
+    begun_ns: i64,
+}
+
+impl Deadline {
+    pub fn new() -> Deadline {
+        Deadline { begun_ns: clock::monotonic_ns() }
+    }
+
+    /// Fails the test if the time is over.
+    #[track_caller]
+    pub fn check(&self, what: impl Display) {
+        assert!(self.waited() < BOUND, "not within {BOUND:?}: {what}");
+    }
+
+    fn waited(&self) -> Duration {
+        Duration::from_nanos((clock::monotonic_ns() - self.begun_ns) as u64)
     }
 }
 
