@@ -9,7 +9,8 @@ use serde_json::Value;
 use sluice::cli::stat::get;
 use sluice::store::Reader;
 
-use crate::support::ring::mirrors::{Shm, Sluice, tcp_address};
+use crate::support::Process;
+use crate::support::ring::mirrors::{Shm, tcp_address};
 use crate::support::wait::until;
 
 /// A feed's name that would be a program where it is taken for markup.
@@ -17,8 +18,8 @@ pub const NAME: &str = "<img src=x onerror=alert(1)>";
 
 /// A running appliance and what it leaves behind when dropped.
 pub struct Appliance {
-    pub sluice: Sluice,
-    _search: Sluice,
+    pub sluice: Process,
+    _search: Process,
     pub control: SocketAddr,
     pub folder: tempfile::TempDir,
     _rings: [Shm; 2],
@@ -47,11 +48,11 @@ impl Appliance {
         let (control, search) = (tcp_address(), tcp_address());
         let text = config(path, &rings, &control, &search);
         std::fs::write(path.join("page.toml"), text).expect("writable");
-        let sluice = Sluice::start(&["run", path.join("page.toml").to_str().expect("text")]);
+        let sluice = Process::sluice(&["run", path.join("page.toml").to_str().expect("text")]);
         let control = control.parse().expect("an address");
         let store = path.join("store");
         until("there is a store", || Reader::open(&store).ok().map(drop));
-        let _search = Sluice::start(&["store", "serve", store.to_str().expect("text"), "--listen", &search]);
+        let _search = Process::sluice(&["store", "serve", store.to_str().expect("text"), "--listen", &search]);
         let appliance = Appliance { sluice, _search, control, folder, _rings: rings };
         until("the files are read and stored, and the mirror has them", || {
             let status = appliance.status()?;

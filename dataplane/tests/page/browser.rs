@@ -12,8 +12,9 @@ use sluice::units::{Side, StreamId};
 use sluice::wire::framing::marks::{Marks, Point};
 
 use super::appliance::{Appliance, NAME};
+use crate::support::Process;
 use crate::support::command::captured;
-use crate::support::ring::mirrors::{Shm, Sluice, Tick, serve, tcp_address, tick};
+use crate::support::ring::mirrors::{Shm, Tick, serve, tcp_address, tick};
 use crate::support::skip;
 use crate::support::wait::until;
 
@@ -67,7 +68,7 @@ fn drive(chromium: PathBuf, part: &str, (url, process): (&str, u32), mut passed:
 fn the_page_shows_the_status_on_a_desk_and_on_a_phone() {
     let Some(chromium) = browser() else { return };
     let appliance = Appliance::start();
-    assert_eq!(drive(chromium, "appliance", (&appliance.url(), appliance.sluice.pid()), |_| ()), 12);
+    assert_eq!(drive(chromium, "appliance", (&appliance.url(), appliance.sluice.id()), |_| ()), 12);
 }
 
 #[test]
@@ -87,7 +88,7 @@ fn the_page_marks_a_reader_that_loses_records() {
     );
     let config = folder.path().join("mirror.toml");
     std::fs::write(&config, text).expect("writable");
-    let mirror = Sluice::start(&["run", config.to_str().expect("text")]);
+    let mirror = Process::sluice(&["run", config.to_str().expect("text")]);
     // A quarter of the ring at a time, so that the mirror itself loses nothing.
     let mut push_quarter = || {
         for _ in 0..CAPACITY / 4 {
@@ -101,7 +102,7 @@ fn the_page_marks_a_reader_that_loses_records() {
     push_quarter();
     let named = ConsumerSettings { name: "<b>risk</b>".into(), ..ConsumerSettings::default() };
     let _reader = RingConsumer::<Tick>::open(&copy, StartAt::Oldest, &named).expect("the mirror's ring");
-    let steps = drive(chromium, "reader", (&format!("http://{control}/"), mirror.pid()), |step| {
+    let steps = drive(chromium, "reader", (&format!("http://{control}/"), mirror.id()), |step| {
         if step == "keeps up" {
             (0..4).for_each(|_| push_quarter());
         }
@@ -136,7 +137,7 @@ fn the_page_of_a_store_draws_a_bar_for_each_channel() {
     let (folder, address) = (tempfile::tempdir().expect("a directory"), tcp_address());
     write_day(folder.path());
     std::fs::remove_file(&Reader::open(folder.path()).expect("a store").segments()[10].path).expect("there");
-    let server = Sluice::start(&["store", "serve", folder.path().to_str().expect("text"), "--listen", &address]);
+    let server = Process::sluice(&["store", "serve", folder.path().to_str().expect("text"), "--listen", &address]);
     until("the server answers", || get(address.parse().ok()?, "/").ok());
-    assert_eq!(drive(chromium, "store", (&format!("http://{address}/"), server.pid()), |_| ()), 3);
+    assert_eq!(drive(chromium, "store", (&format!("http://{address}/"), server.id()), |_| ()), 3);
 }

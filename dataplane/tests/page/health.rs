@@ -4,7 +4,8 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::{Command, Output};
 
-use crate::support::ring::mirrors::{Shm, Sluice, Source, serve, tcp_address};
+use crate::support::Process;
+use crate::support::ring::mirrors::{Shm, Source, serve, tcp_address};
 use crate::support::wait::until;
 
 /// The whole answer of one path.
@@ -38,7 +39,7 @@ fn a_mirror_and_a_relay_are_unhealthy_until_their_sources_come() {
     );
     let config = folder.path().join("health.toml");
     std::fs::write(&config, text).expect("writable");
-    let appliance = Sluice::start(&["run", config.to_str().expect("text")]);
+    let appliance = Process::sluice(&["run", config.to_str().expect("text")]);
 
     let told = until("it is started and its upstream unknown", || {
         ask(&control, "/readyz").filter(|answer| answer.contains("ledger_not_begun"))
@@ -61,7 +62,7 @@ fn a_mirror_and_a_relay_are_unhealthy_until_their_sources_come() {
     let data = folder.path().join("upstream");
     let data = data.to_str().expect("text");
     let served = ["ledger", "serve", "--listen", &upstream, "--source", "synthetic", "--data-dir", data];
-    let _upstream = Sluice::start(&served);
+    let _upstream = Process::sluice(&served);
     until("both are there, and 5 s are calm", || {
         let well = |path| ask(&control, path).is_some_and(|answer| answer.ends_with("\r\n\r\nok\n"));
         (well("/healthz") && well("/readyz")).then_some(())

@@ -9,7 +9,8 @@ use serde_json::Value;
 use sluice::cli::stat::get;
 
 use super::appliance::Appliance;
-use crate::support::ring::mirrors::{Sluice, tcp_address};
+use crate::support::Process;
+use crate::support::ring::mirrors::tcp_address;
 use crate::support::status_keys;
 use crate::support::wait::until;
 
@@ -68,7 +69,7 @@ fn status_of_a_relay() -> Value {
     );
     let config = folder.path().join("relay.toml");
     std::fs::write(&config, text).expect("writable");
-    let _relay = Sluice::start(&["run", config.to_str().expect("text")]);
+    let _relay = Process::sluice(&["run", config.to_str().expect("text")]);
     let status = until("the relay runs", || {
         let status: Value = serde_json::from_str(&get(control.parse().ok()?, "/status").ok()?).ok()?;
         (status["health"]["stage"] == "running" && status["ledger"].is_object()).then_some(status)
@@ -85,7 +86,7 @@ fn status_of_a_relay() -> Value {
 fn every_key_that_a_text_reads_is_in_a_real_status() {
     let appliance = Appliance::start();
     let ring = appliance.status().expect("it answers")["capture"]["feeds"][0]["publish"].clone();
-    let _reader = Sluice::start(&["ring", "tail", ring.as_str().expect("a path"), "--follow"]);
+    let _reader = Process::sluice(&["ring", "tail", ring.as_str().expect("a path"), "--follow"]);
     let status = until("the reader is listed", || appliance.status().filter(|it| it["ring"]["readers"][0].is_object()));
     let elsewhere = [
         status_keys::OF_HOST_LOSS,

@@ -132,7 +132,7 @@ fn top_shows_the_status_and_leaves_the_terminal_as_it_was() {
         format!("sluice on {}", status["process"]["host"].as_str().expect("a name")),
         format!("{} packets", grouped(received)),
         format!("{} records", grouped(stored)),
-        format!("process {}", appliance.sluice.pid()),
+        format!("process {}", appliance.sluice.id()),
     ] {
         terminal.until(&part, |text| text.contains(&part));
     }

@@ -11,7 +11,7 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, ExitStatus, Output, 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use super::command::text;
+use super::command::{command_in, text};
 use super::wait;
 
 /// A failed test shows this much of the end of each output: about 500 lines.
@@ -36,7 +36,19 @@ impl Process {
         Process::spawn(command, printed)
     }
 
-    /// The same with another standard output, such as a pipe for [`Process::output`].
+    /// Starts `sluice` with these words, and with the log level `debug`.
+    #[track_caller]
+    pub fn sluice(args: &[&str]) -> Process {
+        Process::sluice_in(Path::new("."), args)
+    }
+
+    /// The same in `folder`.
+    #[track_caller]
+    pub fn sluice_in(folder: &Path, args: &[&str]) -> Process {
+        Process::start(command_in(folder, args).env("SLUICE_LOG", "debug"))
+    }
+
+    /// As [`Process::start`], with another standard output, such as a pipe for [`Process::output`].
     #[track_caller]
     pub fn start_to(command: &mut Command, output: impl Into<Stdio>) -> Process {
         Process::spawn(command.stdout(output), memory_file())
@@ -173,10 +185,16 @@ impl Process {
         self.finish()
     }
 
+    /// Sends SIGTERM, and returns the exit code.
+    #[track_caller]
+    pub fn terminate(self) -> Option<i32> {
+        self.stop(Signal::SIGTERM).status.code()
+    }
+
     /// Ends it with SIGKILL, if it still runs.
-    pub fn kill(&mut self) {
+    pub fn kill(mut self) -> ExitStatus {
         self.child.kill().expect("our own child");
-        self.wait();
+        self.wait()
     }
 }
 

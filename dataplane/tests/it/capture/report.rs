@@ -12,10 +12,11 @@ use sluice::feed::split::SideSplit;
 use sluice::wire::framing::iextp;
 use sluice::wire::packet::{self, LinkType};
 
+use crate::support::Process;
 use crate::support::command::sluice;
 use crate::support::memory_queue::Scripted;
 use crate::support::pipeline::{Sides, number, sides, write_pcap};
-use crate::support::ring::mirrors::{Sluice, tcp_address};
+use crate::support::ring::mirrors::tcp_address;
 use crate::support::wait::until;
 
 const MESSAGES: u64 = 20_000;
@@ -138,7 +139,7 @@ fn a_running_process_serves_its_report_and_a_killed_one_leaves_a_complete_file()
     );
     let config = configuration(folder.path(), &lossy(), &more);
     let config = config.to_str().expect("ASCII");
-    let running = Sluice::start(&["run", config]);
+    let running = Process::sluice(&["run", config]);
     let address: SocketAddr = control.parse().expect("an address");
     let told = until("all messages", || {
         let told: Value = serde_json::from_str(&stat::get(address, "/report").ok()?).ok()?;
@@ -161,7 +162,7 @@ fn a_running_process_serves_its_report_and_a_killed_one_leaves_a_complete_file()
     assert!(file.path().exists());
     let (_, left) = written(folder.path());
     assert_eq!((&left["parts"][0]["end"], left["parts"].as_array().map(Vec::len)), (&"running".into(), Some(1)));
-    let after = Sluice::start(&["run", config]);
+    let after = Process::sluice(&["run", config]);
     until("it is back", || stat::get(address, "/report").ok());
     assert_eq!(after.terminate(), Some(0));
     let (_, report) = written(folder.path());
@@ -182,7 +183,7 @@ fn a_report_without_feeds_names_that() {
     );
     let config = folder.path().join("sluice.toml");
     std::fs::write(&config, text).expect("writes");
-    let running = Sluice::start(&["run", config.to_str().expect("ASCII")]);
+    let running = Process::sluice(&["run", config.to_str().expect("ASCII")]);
     let address: SocketAddr = control.parse().expect("an address");
     until("it runs", || stat::get(address, "/readyz").ok());
     let told = sluice(&["report", "--control", &control]);

@@ -7,7 +7,8 @@ use std::process::Command;
 
 use nix::sys::signal::Signal;
 
-use crate::support::ring::mirrors::{Sluice, tcp_address};
+use crate::support::Process;
+use crate::support::ring::mirrors::tcp_address;
 use crate::support::wait::until;
 
 /// A configuration with these lines in `[control]`. Its store has no feed, which is no reason not to run.
@@ -107,7 +108,7 @@ fn a_reload_reports_keys_that_the_environment_overrides() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = configuration(folder.path(), "log = \"info\"");
     // It is started with SLUICE_LOG = debug.
-    let running = Sluice::start(&["run", path.to_str().expect("ASCII")]);
+    let running = Process::sluice(&["run", path.to_str().expect("ASCII")]);
     until("it runs", || running.log().contains("running; stop with").then_some(()));
     let text = std::fs::read_to_string(&path).expect("reads").replace("log = \"info\"", "log = \"error\"");
     std::fs::write(&path, text).expect("writes");
@@ -121,7 +122,7 @@ fn a_reload_reports_keys_that_the_environment_overrides() {
 fn a_reload_refuses_a_bound_that_the_disk_cannot_hold() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = configuration(folder.path(), "");
-    let running = Sluice::start(&["run", path.to_str().expect("ASCII")]);
+    let running = Process::sluice(&["run", path.to_str().expect("ASCII")]);
     until("it runs", || running.log().contains("running; stop with").then_some(()));
     let text = std::fs::read_to_string(&path).expect("reads");
     let with = |bound: &str| text.replace("direct = false", &format!("direct = false\nfree_min = \"{bound}\""));

@@ -15,8 +15,9 @@ use sluice::feed::split::SideSplit;
 use sluice::metrics::counter::counters;
 use sluice::metrics::table::{Kind, Metric, Sources};
 
+use crate::support::Process;
 use crate::support::pipeline::{sides, write_pcap};
-use crate::support::ring::mirrors::{Shm, Sluice, tcp_address, udp_port};
+use crate::support::ring::mirrors::{Shm, tcp_address, udp_port};
 use crate::support::wait::until;
 
 /// What a scrape shows: each metric's kind and the sets of labels of its samples.
@@ -97,10 +98,10 @@ fn relay(folder: &Path, control: &str, ledgers: &str) -> String {
     )
 }
 
-fn start(folder: &Path, name: &str, text: &str) -> Sluice {
+fn start(folder: &Path, name: &str, text: &str) -> Process {
     let path = folder.join(name);
     std::fs::write(&path, text).expect("writes");
-    Sluice::start(&["run", path.to_str().expect("ASCII")])
+    Process::sluice(&["run", path.to_str().expect("ASCII")])
 }
 
 /// What only a captured interface and a feed with a request server have.

@@ -4,13 +4,14 @@ use nix::sys::signal::Signal;
 use serde_json::Value;
 use sluice::cli::stat::get;
 
-use crate::support::ring::mirrors::{Checker, Shm, Sluice, Source, mirror, tcp_address};
+use crate::support::Process;
+use crate::support::ring::mirrors::{Checker, Shm, Source, mirror, tcp_address};
 use crate::support::status_keys;
 use crate::support::wait::{stopped, until};
 
 struct Server {
     control: String,
-    _process: Sluice,
+    _process: Process,
     _folder: tempfile::TempDir,
 }
 
@@ -22,7 +23,7 @@ impl Server {
             "core = [{{ name = \"one\", cpu = {cpu} }}]\n[control]\nlisten = \"{control}\"\n{job}\ncore = \"one\"\n"
         );
         std::fs::write(folder.path().join("sluice.toml"), text).expect("writable");
-        Server { control, _process: Sluice::start_in(folder.path(), &["run", "sluice.toml"]), _folder: folder }
+        Server { control, _process: Process::sluice_in(folder.path(), &["run", "sluice.toml"]), _folder: folder }
     }
 
     /// The status, if the answer on readers and mirrors has these words.
@@ -42,7 +43,7 @@ fn a_stopped_mirror_is_shown_until_it_is_back() {
     let client = mirror(&bind, copy.path(), "oldest", &[]);
     until("the mirror is served", || server.says("serves 1 mirror").filter(|_| copy.path().exists()));
     client.signal(Signal::SIGSTOP);
-    stopped(client.pid());
+    stopped(client.id());
     // More than a new receive buffer takes, and much less than the ring.
     source.push(200_000, 0);
     let status = until("the mirror is disconnected", || {
@@ -62,10 +63,10 @@ fn a_stopped_subscriber_is_shown_until_it_reads_again() {
     let listen = tcp_address();
     let source = "synthetic_interval = \"50ms\"\nsynthetic_size = \"100KiB\"\ndata_dir = \"ledgers\"";
     let server = Server::start(&format!("[ledger.serve]\nlisten = \"{listen}\"\n{source}"));
-    let client = Sluice::start(&["ledger", "follow", &format!("ws://{listen}"), "--flows", "2"]);
+    let client = Process::sluice(&["ledger", "follow", &format!("ws://{listen}"), "--flows", "2"]);
     until("the subscriber is served", || server.says("1 connected"));
     client.signal(Signal::SIGSTOP);
-    stopped(client.pid());
+    stopped(client.id());
     let status = until("the subscriber is shown", || server.says("subscriber at 127.0.0.1:"));
     assert_ne!(status["overview"]["level"], "good");
     assert_eq!(status["ledger"]["slow_clients"].as_array().map(Vec::len), Some(1));

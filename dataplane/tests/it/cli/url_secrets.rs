@@ -5,8 +5,9 @@ use std::path::Path;
 
 use nix::sys::signal::Signal;
 
+use crate::support::Process;
 use crate::support::command::{command_in, text};
-use crate::support::ring::mirrors::{Sluice, tcp_address};
+use crate::support::ring::mirrors::tcp_address;
 use crate::support::wait::until;
 
 const SECRET: &str = "sesame";
@@ -38,7 +39,7 @@ fn explain_capture_and_reload_hide_the_token_of_an_upstream() {
     assert_hidden(&fs::read_to_string(folder.join("saved/sluice.toml")).expect("a copy"));
     assert_eq!(output(folder, "run saved/sluice.toml --explain"), output(folder, "run c.toml --explain"));
 
-    let relay = Sluice::start_in(folder, &["run", "c.toml"]);
+    let relay = Process::sluice_in(folder, &["run", "c.toml"]);
     until("the start", || relay.log().contains("refused").then_some(()));
     write_config(folder, &format!("source = 'follow'\nupstream = '{url}2, {url}3'"));
     relay.signal(Signal::SIGHUP);

@@ -5,10 +5,11 @@ use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
+use crate::support::Process;
 use crate::support::answers::Outcome::{Refused, Risky, Starts};
 use crate::support::answers::{Answers, Outcome};
 use crate::support::command::{sluice, sluice_in, text};
-use crate::support::ring::mirrors::{Sluice, tcp_address};
+use crate::support::ring::mirrors::tcp_address;
 use crate::support::skip;
 use crate::support::wait::until;
 
@@ -96,11 +97,11 @@ fn a_running_sluice_is_only_a_warning_of_the_doctor() {
     let jobs = format!("{LEDGERS}listen = \"{}\"\nsynthetic_size = \"64KiB\"\n", tcp_address());
     let (_other, path) = folder_with(&jobs.replace("disk", &folder.path().to_string_lossy()));
     let path = path.to_string_lossy();
-    let running = Sluice::start(&["run", &path]);
+    let running = Process::sluice(&["run", &path]);
     until("it runs", || running.log().contains("running; stop with").then_some(()));
     let report = text(&sluice(&["doctor", &path]).stdout);
     assert!(report.starts_with("judged: a start by hand, as user "), "{report}");
-    let holder = format!("process {} (sluice", running.pid());
+    let holder = format!("process {} (sluice", running.id());
     assert!(report.lines().any(|line| line.starts_with("  warn  run.start") && line.contains(&holder)), "{report}");
     assert!(!report.contains("FAIL  run.start"), "{report}");
     assert_eq!(sluice(&["check", "--here", &path]).status.code(), Some(2));

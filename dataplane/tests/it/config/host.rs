@@ -9,8 +9,9 @@ use std::process::Command;
 use serde_json::Value;
 use sluice::ring::{RingProducer, RingSettings};
 
+use crate::support::Process;
 use crate::support::command::{SLUICE, sluice, text};
-use crate::support::ring::mirrors::{Shm, Sluice, Source, Tick};
+use crate::support::ring::mirrors::{Shm, Source, Tick};
 use crate::support::skip;
 use crate::support::wait::until;
 
@@ -145,10 +146,10 @@ fn an_appliance_that_runs_with_the_same_file_is_one_line() {
     );
     let feed = format!("publish = \"{}\"\npublish_arena = \"1MiB\"", setup.publish.text());
     let path = setup.write(&feed, &ledger);
-    let running = Sluice::start(&["run", &path]);
+    let running = Process::sluice(&["run", &path]);
     until("it runs", || running.log().contains("running; stop with").then_some(()));
     let told = here(&path);
-    let own = format!("process {} (sluice", running.pid());
+    let own = format!("process {} (sluice", running.id());
     assert!(told.len() == 1 && told[0].contains(&own), "{told:?}");
     for key in ["control: listen", "ledger.serve: data_dir", "feed \"f\": publish"] {
         assert!(told[0].contains(key), "{key}: {told:?}");
@@ -312,12 +313,12 @@ fn check_and_doctor_have_the_same_sums() {
 #[test]
 fn a_following_reader_waits_for_its_writer() {
     let ring = Shm::new("late");
-    let mut tail = Sluice::start(&["ring", "tail", ring.text(), "--follow", "--count", "7"]);
+    let mut tail = Process::sluice(&["ring", "tail", ring.text(), "--follow", "--count", "7"]);
     until("it waits", || tail.log().contains("waiting for a writer to make the ring").then_some(()));
     let mut source = Source::create(&ring, 64, 1);
     source.push(4, 0);
     let records =
-        |tail: &Sluice| tail.log().lines().filter(|line| line.starts_with(|c: char| c.is_ascii_digit())).count();
+        |tail: &Process| tail.log().lines().filter(|line| line.starts_with(|c: char| c.is_ascii_digit())).count();
     until("the first writer's records", || (records(&tail) == 4).then_some(()));
     drop(source);
     let mut source = Source::create(&ring, 64, 2);

@@ -9,21 +9,22 @@ use serde_json::Value;
 use sluice::store::{FLAG_LATE_FILL, RecordKind, RecordMeta, SyncSettings, SyncStore};
 use sluice::units::{Side, StreamId};
 
+use crate::support::Process;
 use crate::support::command::{sluice, sluice_in, text};
 use crate::support::mold::{self, body, packet};
-use crate::support::ring::mirrors::{Shm, Sluice};
+use crate::support::ring::mirrors::Shm;
 use crate::support::wait::until;
 
 /// `sluice feed answer`, and a client of it.
 struct Server {
-    process: Sluice,
+    process: Process,
     client: UdpSocket,
 }
 
 impl Server {
     fn start(store: &Path, more: &[&str]) -> Server {
         let args = ["feed", "answer", store.to_str().expect("text"), "--listen", "127.0.0.1:0"];
-        let process = Sluice::start(&[&args, more].concat());
+        let process = Process::sluice(&[&args, more].concat());
         let address = until("it listens", || Some(process.log().split_once(" at ")?.1.split_once('\n')?.0.to_owned()));
         let client = UdpSocket::bind("127.0.0.1:0").expect("the loopback");
         client.connect(address).expect("an address");
@@ -103,7 +104,7 @@ fn other_body(sequence: u64) -> Vec<u8> {
 fn played(store: &Path, more: &[&str]) -> (Option<i32>, String, Vec<(String, u64, u64)>) {
     let ring = Shm::new("late-fills");
     let args = ["ring", "play", store.to_str().expect("text"), ring.text(), "--flat-out", "--arena", "1MiB"];
-    let mut player = Sluice::start(&[&args, more].concat());
+    let mut player = Process::sluice(&[&args, more].concat());
     until("the ring is there", || sluice(&["ring", "stat", ring.text()]).status.success().then_some(()));
     let tail = sluice(&["ring", "tail", ring.text(), "--from", "oldest", "--json"]);
     let mut ranges: Vec<(String, u64, u64)> = Vec::new();

@@ -21,8 +21,9 @@ use sluice::wire::framing::segment::{Protocol, SessionId, SessionKey};
 use zerocopy::IntoBytes;
 
 use crate::support;
+use crate::support::Process;
 use crate::support::command::{captured, json, sluice, text};
-use crate::support::ring::mirrors::{Shm, Sluice, mirror, serve, tcp_address};
+use crate::support::ring::mirrors::{Shm, mirror, serve, tcp_address};
 use crate::support::wait::{BOUND, until};
 
 /// A feed whose messages have the key of their stream as their body.
@@ -233,12 +234,12 @@ fn a_recorder_that_was_lapped_ends_with_3() {
         let (ring, store) = (Shm::new("lapped-recorder"), folder.path().display().to_string());
         let mut feed = Feed::begin(&ring, 64, 1 << 16, 1);
         feed.message(0);
-        let mut recorder = Sluice::start(&["ring", "record", ring.text(), "--out", &store]);
+        let mut recorder = Process::sluice(&["ring", "record", ring.text(), "--out", &store]);
         until("the first message", || {
             inspect(&ring).ok()?.readers.iter().any(|reader| reader.cursor == 3).then_some(())
         });
         recorder.signal(Signal::SIGSTOP);
-        let state = format!("/proc/{}/stat", recorder.pid());
+        let state = format!("/proc/{}/stat", recorder.id());
         until("the stop", || std::fs::read_to_string(&state).ok()?.contains(") T ").then_some(()));
         feed.streams.push((0, 0));
         feed.publisher.stream_begin(StreamId(1), &session(1), 0, 1, 0);

@@ -11,9 +11,10 @@ use sluice::ring::{
     StartAt, Wait,
 };
 
+use crate::support::Process;
 use crate::support::in_own_process;
 use crate::support::ring::lines::{Line, line, small};
-use crate::support::ring::mirrors::{Checker, Shm, Sluice, Source, tcp_address};
+use crate::support::ring::mirrors::{Checker, Shm, Source, tcp_address};
 use crate::support::wait::{BOUND, until};
 
 fn remove(ring: &Shm) {
@@ -29,7 +30,7 @@ fn an_idle_writer_makes_its_file_again() {
         source.push(10, 0);
         // It only polls, and never checks the producer.
         let mut polling = Checker::attach(&ring, 1);
-        let tail = Sluice::start(&["ring", "tail", ring.text(), "--from", "oldest"]);
+        let tail = Process::sluice(&["ring", "tail", ring.text(), "--from", "oldest"]);
         until("the first records", || (tail.log().lines().count() == 10).then_some(()));
         let inline = source.ring.reader();
         remove(&ring);
@@ -129,7 +130,7 @@ fn a_served_ring_and_its_mirror_are_made_again_and_reported() {
             copy.text()
         );
         std::fs::write(folder.path().join("sluice.toml"), config).expect("room");
-        let running = Sluice::start_in(folder.path(), &["run", "sluice.toml"]);
+        let running = Process::sluice_in(folder.path(), &["run", "sluice.toml"]);
         let page = |path: &str, text: &str| {
             std::thread::sleep(Duration::from_millis(20));
             stat::get(control.parse().expect("an address"), path).ok().filter(|page| page.contains(text))

@@ -8,11 +8,12 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 
 use crate::appliance::{Config, PORT, Publisher, Run, done, emitted, get, output, stored, streams, workspace};
+use crate::support::Process;
 use crate::support::command::tied_in;
 use crate::support::frames::Udp;
 use crate::support::mold;
 use crate::support::netns::{self, Raw, Veth};
-use crate::support::ring::mirrors::{Shm, Sluice};
+use crate::support::ring::mirrors::Shm;
 use crate::support::wait::until;
 
 const CHANNELS: u8 = 4;
@@ -223,7 +224,7 @@ fn readers_get_each_message_once_when_the_cores_change() {
         let (directory, feed) = (folder.path(), format!("publish = \"{}\"", ring.text()));
         let tail = ["ring", "tail", ring.text(), "--from", "oldest", "--json"];
         let followers = [&["--follow"][..], &["--follow", "--store", "store"]]
-            .map(|more| Sluice::start_in(directory, &[&tail[..], more].concat()));
+            .map(|more| Process::sluice_in(directory, &[&tail[..], more].concat()));
         let (mut with_cursor, mut expected) = (String::new(), Vec::new());
         let (none, two) = (&[][..], &["rx", "work"][..]);
         let layouts = [(none, ""), (two, ""), (two, "publish_core = 'work'"), (none, "")];

@@ -11,10 +11,11 @@ use serde_json::{Value, json};
 
 use super::clock_step::WallClock;
 use crate::appliance::{CONTROL, Config, PORT, Run, done, emitted, get, output, queues, streams, workspace};
+use crate::support::Process;
 use crate::support::command::tied_in;
 use crate::support::frames::{Udp, UdpV6};
 use crate::support::netns::{self, Raw, Veth};
-use crate::support::ring::mirrors::{Shm, Sluice};
+use crate::support::ring::mirrors::Shm;
 use crate::support::wait::{stopped, together, until};
 use crate::support::{mold, status_keys};
 
@@ -235,10 +236,10 @@ fn a_lapped_reader_with_a_store_has_lost_nothing() {
     let keys = format!("side_timeout = \"1h\"\npublish = \"{}\"\npublish_capacity = 256", ring.text());
     let run = exchange.capture(folder.path(), &keys, &[]);
     exchange.send(0, 1, BOTH);
-    let reader = Sluice::start_in(folder.path(), &["ring", "tail", ring.text(), "--store", "store", "--follow"]);
+    let reader = Process::sluice_in(folder.path(), &["ring", "tail", ring.text(), "--store", "store", "--follow"]);
     run.until("the reader", |status| status["ring"]["readers"][0].is_object());
     reader.signal(nix::sys::signal::Signal::SIGSTOP);
-    stopped(reader.pid());
+    stopped(reader.id());
     (0..6).for_each(|_| _ = exchange.send(0, 100, BOTH));
     run.until("the lap", |status| status["ring"]["readers"][0]["lag"].as_u64() >= Some(600));
     reader.signal(nix::sys::signal::Signal::SIGCONT);

@@ -1,16 +1,16 @@
-//! Rings and their mirrors on one host: files that clean up after themselves, processes that end with the test, producers
+//! Rings and their mirrors on one host: files that clean up after themselves, producers
 //! whose records tell their own sequence, and readers that check them.
 
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{self as unix, UnixDatagram};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{LazyLock, Mutex};
 use std::time::Duration;
 
 use sluice::ring::{ConsumerSettings, RingConsumer, RingProducer, RingSettings, StartAt};
 
+use crate::support::Process;
 #[allow(unused_imports)]
 pub use crate::support::wait::{BOUND, until};
 
@@ -102,83 +102,11 @@ pub fn group() -> String {
     format!("239.255.{}.{}:{}", pid >> 8 & 0xFF, NUMBER.fetch_add(1, Ordering::Relaxed) & 0xFF, udp_port())
 }
 
-/// A `sluice` process, killed at the end; its log is in a file, shown when the test fails.
-pub struct Sluice {
-    child: Child,
-    what: String,
-    log: Shm,
-}
-
-impl Sluice {
-    pub fn start(args: &[&str]) -> Sluice {
-        Sluice::start_in(Path::new("."), args)
-    }
-
-    pub fn start_in(folder: &Path, args: &[&str]) -> Sluice {
-        let log = Shm::new("log");
-        let file = std::fs::File::create(&*log).expect("a log");
-        let child = Command::new(env!("CARGO_BIN_EXE_sluice"))
-            .current_dir(folder)
-            .args(args)
-            .env("SLUICE_LOG", "debug")
-            .stdin(Stdio::null())
-            .stdout(file.try_clone().expect("a second handle"))
-            .stderr(file)
-            .spawn()
-            .expect("starts");
-        Sluice { child, what: args.join(" "), log }
-    }
-
-    pub fn pid(&self) -> u32 {
-        self.child.id()
-    }
-
-    /// Sends a signal.
-    pub fn signal(&self, signal: nix::sys::signal::Signal) {
-        nix::sys::signal::kill(nix::unistd::Pid::from_raw(self.pid() as i32), signal).expect("our own process");
-    }
-
-    /// Kills it as the kernel does.
-    pub fn kill(mut self) {
-        self.child.kill().expect("our own process");
-        self.child.wait().expect("ends");
-    }
-
-    /// Asks it to end; its exit code.
-    pub fn terminate(mut self) -> Option<i32> {
-        self.signal(nix::sys::signal::Signal::SIGTERM);
-        self.wait().code()
-    }
-
-    /// Asks one that was started with `--json` to end; what it told last.
-    pub fn terminate_json(mut self) -> serde_json::Value {
-        self.signal(nix::sys::signal::Signal::SIGTERM);
-        assert_eq!(self.wait().code(), Some(0));
-        let log = self.log();
-        // Lines of the log are JSON as well.
-        let told = log.lines().filter_map(|line| serde_json::from_str(line).ok());
-        told.into_iter().find(|told: &serde_json::Value| told["fields"].is_null()).expect("the status")
-    }
-
-    /// Waits for its end.
-    pub fn wait(&mut self) -> ExitStatus {
-        let what = format!("the end of {}", self.what);
-        until(&what, || self.child.try_wait().expect("our own process"))
-    }
-
-    pub fn log(&self) -> String {
-        std::fs::read_to_string(&*self.log).unwrap_or_default()
-    }
-}
-
-impl Drop for Sluice {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-        if std::thread::panicking() {
-            eprintln!("--- sluice {}\n{}", self.what, self.log());
-        }
-    }
+/// Ends a command that was started with `--json`, and returns its last status.
+pub fn terminate_json(process: Process) -> serde_json::Value {
+    let output = process.stop(nix::sys::signal::Signal::SIGTERM);
+    assert_eq!(output.status.code(), Some(0));
+    crate::support::command::json(&output)
 }
 
 /// A source ring and its history.
@@ -338,17 +266,17 @@ impl Way {
 }
 
 /// Starts `sluice ring serve`.
-pub fn serve(ring: &Path, bind: &str, more: &[String]) -> Sluice {
+pub fn serve(ring: &Path, bind: &str, more: &[String]) -> Process {
     let ring = ring.to_str().expect("ASCII");
     let mut args = vec!["ring", "serve", ring, "--bind", bind];
     args.extend(more.iter().map(String::as_str));
-    Sluice::start(&args)
+    Process::sluice(&args)
 }
 
 /// Starts `sluice ring mirror`, with reconnections every 10 ms.
-pub fn mirror(source: &str, ring: &Path, from: &str, more: &[&str]) -> Sluice {
+pub fn mirror(source: &str, ring: &Path, from: &str, more: &[&str]) -> Process {
     let ring = ring.to_str().expect("ASCII");
     let mut args = vec!["ring", "mirror", source, ring, "--from", from, "--reconnect-ms", "10"];
     args.extend(more);
-    Sluice::start(&args)
+    Process::sluice(&args)
 }

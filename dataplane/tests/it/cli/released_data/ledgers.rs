@@ -5,8 +5,9 @@ use std::process::Command;
 use sha2::{Digest, Sha256};
 
 use super::{FIFTH, FIRST, FOURTH, Released, SECOND, SIXTH, THIRD};
+use crate::support::Process;
 use crate::support::command::{sluice_in, text};
-use crate::support::ring::mirrors::{Sluice, tcp_address};
+use crate::support::ring::mirrors::tcp_address;
 use crate::support::wait::until;
 
 /// Compares files with the sums that the released version's files have.
@@ -31,7 +32,7 @@ fn released_ledgers_are_exported_and_served() {
     let mut serve = vec!["ledger", "serve", "--listen", &address, "--data-dir", directory.to_str().expect("text")];
     // The source continues where the released version's ended.
     serve.extend(["--start-ledger", "13", "--synthetic-size", "20480", "--synthetic-interval", "50ms"]);
-    let server = Sluice::start(&serve);
+    let server = Process::sluice(&serve);
     until("the server listens", || server.log().contains("serving ledgers").then_some(()));
     let url = format!("ws://{address}");
     released.output(&["ledger", "follow", &url, "--start", "1", "--end", "13", "--out", "followed"]);
@@ -52,7 +53,7 @@ fn real_ledgers_of_the_second_release_are_exported_and_served() {
     let address = tcp_address();
     let mut serve = vec!["ledger", "serve", "--listen", &address, "--data-dir", "ledgers", "--source", "pipe"];
     serve.extend(["--pipe-cmd", "cat ledgers.xdr >&3", "--network-passphrase", "(V) (;,,;) (V)"]);
-    let server = Sluice::start_in(released.folder.path(), &serve);
+    let server = Process::sluice_in(released.folder.path(), &serve);
     until("the server listens", || server.log().contains("serving ledgers").then_some(()));
     let url = format!("ws://{address}");
     released.output(&["ledger", "follow", &url, "--start", "2", "--end", "29", "--out", "followed"]);

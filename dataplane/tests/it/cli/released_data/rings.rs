@@ -2,7 +2,8 @@
 
 use super::{FIRST, Released, SECOND, SEVENTH, SIXTH, THIRD};
 use crate::support;
-use crate::support::ring::mirrors::{Shm, Sluice};
+use crate::support::Process;
+use crate::support::ring::mirrors::Shm;
 use crate::support::wait::until;
 
 #[test]
@@ -28,7 +29,7 @@ fn after_cursor(released: &Released, store: &str, count: &str) -> Vec<serde_json
     let (ring, store) = (Shm::new(&format!("released-{store}")), released.path(store));
     let store = store.to_str().expect("text");
     // The ring stays empty, because the player waits for more readers. So all messages come from the store.
-    let player = Sluice::start(&["ring", "play", store, ring.text(), "--readers", "2"]);
+    let player = Process::sluice(&["ring", "play", store, ring.text(), "--readers", "2"]);
     until("the ring exists", || {
         support::command::sluice(&["ring", "stat", ring.text()]).status.success().then_some(())
     });

@@ -8,7 +8,8 @@ use std::time::Duration;
 use sluice::ring::raw::RawWriter;
 use sluice::sys::clock::monotonic_ns;
 
-use crate::support::ring::mirrors::{Checker, Shm, Sluice, Source, Way, group, mirror, serve, tcp_address, udp_port};
+use crate::support::Process;
+use crate::support::ring::mirrors::{Checker, Shm, Source, Way, group, mirror, serve, tcp_address, udp_port};
 use crate::support::wait::until;
 
 const HELLO: u8 = 1;
@@ -37,7 +38,7 @@ fn hello(wanted: u64, flags: u8) -> Vec<u8> {
 }
 
 /// A configuration with one serve and these keys beside the required ones.
-fn appliance(ring: &Shm, bind: &str, more: &str) -> (Sluice, Shm) {
+fn appliance(ring: &Shm, bind: &str, more: &str) -> (Process, Shm) {
     let config = Shm::new("config");
     let text = format!(
         "[[core]]\nname = \"r\"\ncpu = 0\n[[ring.serve]]\nname = \"s\"\ncore = \"r\"\nring = \"{}\"\nbind = \"{bind}\"\n{more}\n\
@@ -46,7 +47,7 @@ fn appliance(ring: &Shm, bind: &str, more: &str) -> (Sluice, Shm) {
         tcp_address()
     );
     std::fs::write(&*config, text).expect("writes");
-    (Sluice::start(&["run", config.text()]), config)
+    (Process::sluice(&["run", config.text()]), config)
 }
 
 fn connect(bind: &str) -> TcpStream {
@@ -66,7 +67,7 @@ fn four_hundred_silent_sockets_use_no_thread_and_are_closed() {
     let bind = tcp_address();
     let (served, _config) = appliance(&ring, &bind, "hello_timeout = \"500ms\"\nconnections_per_address_max = 300");
     until("it runs", || served.log().contains("running; stop with").then_some(()));
-    let before = threads(served.pid());
+    let before = threads(served.id());
     let mut silent: Vec<TcpStream> = (0..400).map(|_| TcpStream::connect(&bind).expect("connects")).collect();
     // A mirror that comes afterwards is served all the same, as soon as there is room.
     let copy = Shm::new("copy");
@@ -74,7 +75,7 @@ fn four_hundred_silent_sockets_use_no_thread_and_are_closed() {
     source.push(100, 8);
     Checker::attach(&copy, 31).whole_until(100);
     // Without io_uring, one thread waits for the ring's writer.
-    assert!(threads(served.pid()) <= before + 1, "no thread for a connection");
+    assert!(threads(served.id()) <= before + 1, "no thread for a connection");
     for socket in &mut silent {
         socket.set_read_timeout(Some(Duration::from_secs(20))).expect("sets");
         let end = socket.read(&mut [0; 16]);
@@ -150,7 +151,7 @@ fn forged_data_from_elsewhere_is_not_written() {
     let more = ["--multicast".into(), group.clone(), "--iface".into(), "127.0.0.1".into()];
     let _served = serve(&ring, &bind, &more);
     let mut mirrored =
-        Sluice::start(&["ring", "mirror", &bind, copy.text(), "--from", "oldest", "--iface", "127.0.0.1", "--json"]);
+        Process::sluice(&["ring", "mirror", &bind, copy.text(), "--from", "oldest", "--iface", "127.0.0.1", "--json"]);
     source.push(4, 1);
     let mut reader = Checker::attach(&copy, 35);
     reader.whole_until(4);

@@ -2,14 +2,15 @@
 
 use sluice::ring::raw::RawWriter;
 
-use crate::support::ring::mirrors::{Checker, Shm, Sluice, Source, Way, mirror, serve, tcp_address};
+use crate::support::Process;
+use crate::support::ring::mirrors::{Checker, Shm, Source, Way, mirror, serve, tcp_address};
 use crate::support::wait::until;
 
 /// Starts `sluice ring mirror` with its defaults.
-fn mirror_by_default(source: &str, ring: &Shm, more: &[&str]) -> Sluice {
+fn mirror_by_default(source: &str, ring: &Shm, more: &[&str]) -> Process {
     let mut args = vec!["ring", "mirror", source, ring.text(), "--reconnect-ms", "10"];
     args.extend(more);
-    Sluice::start(&args)
+    Process::sluice(&args)
 }
 
 /// Waits until the copy holds all records up to `last`.

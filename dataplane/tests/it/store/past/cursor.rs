@@ -1,12 +1,13 @@
 //! A cursor file has one owner, can stand behind the returned records, and stays readable for the earlier release.
 
 use super::*;
-use crate::support::ring::mirrors::{Sluice, until};
+use crate::support::Process;
+use crate::support::ring::mirrors::until;
 
 #[test]
 fn a_cursor_has_one_owner_until_it_ends() {
     let site = Site::with_segments(1);
-    let owner = Sluice::start(&[
+    let owner = Process::sluice(&[
         "ring",
         "tail",
         NO_RING,
@@ -20,7 +21,7 @@ fn a_cursor_has_one_owner_until_it_ends() {
     ]);
     until("it has saved", || std::fs::read_to_string(&site.cursor).ok().filter(|saved| saved.contains(":100,")));
     let errors = site.expect(NO_RING, &["--cursor", &site.cursor], 2, "");
-    assert!(errors.contains(&format!("is in use by process {}", owner.pid())), "{errors}");
+    assert!(errors.contains(&format!("is in use by process {}", owner.id())), "{errors}");
     owner.kill();
     let open = || site.open(Path::new(""), Begin::Oldest, Save::EachSecond);
     let reader = open().expect("a crash frees the lock");

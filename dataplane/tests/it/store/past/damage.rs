@@ -1,7 +1,8 @@
 //! What the store cannot give becomes a gap or an error, and the exit code is 3.
 
 use super::*;
-use crate::support::ring::mirrors::{Sluice, until};
+use crate::support::Process;
+use crate::support::ring::mirrors::until;
 
 const OLDEST: [&str; 2] = ["--from", "oldest"];
 
@@ -9,7 +10,7 @@ const OLDEST: [&str; 2] = ["--from", "oldest"];
 fn played(site: &Site, more: &[&str]) -> (i32, i32, String) {
     let ring = Shm::new("past-played");
     let args = ["ring", "play", site.path(), ring.text(), "--flat-out", "--arena", "1MiB", "--capacity", "1024"];
-    let mut player = Sluice::start(&[&args, more].concat());
+    let mut player = Process::sluice(&[&args, more].concat());
     until("the ring is there", || sluice::ring::inspect::inspect(&ring).ok());
     let tail = sluice(&["ring", "tail", ring.text(), "--from", "oldest", "--json"]);
     (player.wait().code().expect("a code"), tail.status.code().expect("a code"), Ranges::of_lines(&text(&tail.stdout)))
@@ -181,7 +182,7 @@ fn the_request_server_reports_damage_that_a_request_meets() {
         let site = Site::with_segments(4);
         site.zero(3);
         site.delete(1..2);
-        let server = Sluice::start(&[&["feed", "answer", site.path(), "--listen", "127.0.0.1:0"], more].concat());
+        let server = Process::sluice(&[&["feed", "answer", site.path(), "--listen", "127.0.0.1:0"], more].concat());
         let address = until("it listens", || Some(server.log().split_once(" at ")?.1.split_once('\n')?.0.to_owned()));
         let client = std::net::UdpSocket::bind("127.0.0.1:0").expect("the loopback");
         client.connect(address).expect("an address");

@@ -3,7 +3,8 @@
 use sluice::ring::ConsumerSettings;
 
 use super::*;
-use crate::support::ring::mirrors::{Sluice, until};
+use crate::support::Process;
+use crate::support::ring::mirrors::until;
 
 #[test]
 fn the_past_is_read_without_a_ring() {
@@ -40,7 +41,7 @@ fn a_reader_that_follows_reads_the_store_and_waits_for_the_ring() {
 fn tail_waits_for_its_store() {
     let site = Site::new();
     let mut tail =
-        Sluice::start(&["ring", "tail", NO_RING, "--store", site.path(), "--follow", "--json", "--count", "5"]);
+        Process::sluice(&["ring", "tail", NO_RING, "--store", site.path(), "--follow", "--json", "--count", "5"]);
     until("it waits", || tail.log().contains("to make the store").then_some(()));
     site.segment(FIRST_DAY).messages(1..=9).close();
     assert_eq!((tail.wait().code(), Ranges::of_lines(&tail.log()).as_str()), (Some(0), "1..5"));
@@ -90,7 +91,7 @@ fn late_fills_that_come_after_their_gap_was_printed_are_counted() {
     site.segment(FIRST_DAY).messages(1..=10).gap(11, 12).messages(13..=15).close();
     let args =
         ["ring", "tail", NO_RING, "--store", site.path(), "--follow", "--from", "oldest", "--json", "--count", "15"];
-    let mut tail = Sluice::start(&args);
+    let mut tail = Process::sluice(&args);
     until("the gap is printed", || Ranges::of_lines(&tail.log()).ends_with("13..15").then_some(()));
     site.segment(FIRST_DAY).late(11, 15).messages(16..=16).close();
     assert_eq!(tail.wait().code(), Some(3));

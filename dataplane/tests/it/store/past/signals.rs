@@ -9,8 +9,9 @@ use sluice::ring::inspect::inspect;
 use sluice::ring::{ConsumerSettings, StartAt};
 
 use super::*;
+use crate::support::Process;
 use crate::support::command::SLUICE;
-use crate::support::ring::mirrors::{Sluice, until};
+use crate::support::ring::mirrors::until;
 
 fn long_store() -> Site {
     let site = Site::new();
@@ -24,7 +25,7 @@ fn a_signal_ends_a_replay_at_each_pace() {
     for (pace, head) in [(&["--rate", "200"][..], 5), (&["--speed", "0.2"], 5), (&["--flat-out"], 200)] {
         let ring = Shm::new("past-signal");
         let args = ["ring", "play", site.path(), ring.text(), "--capacity", "256", "--arena", "1MiB", "--readers", "1"];
-        let player = Sluice::start(&[&args, pace].concat());
+        let player = Process::sluice(&[&args, pace].concat());
         // This reader takes nothing, so it blocks a player that waits for it.
         let _reader = until("the ring is there", || {
             FeedFollower::open(&ring, StartAt::Oldest, &ConsumerSettings::default()).ok()
@@ -46,7 +47,7 @@ fn a_signal_ends_tail_with_3_only_while_it_is_in_the_past() {
     kill(nix::unistd::Pid::from_raw(tail.id() as i32), Signal::SIGINT).expect("our own process");
     until("it ends", || tail.try_wait().expect("our own process"));
     assert_eq!(tail.wait().expect("ended").code(), Some(3));
-    let tail = Sluice::start(&[&args[..], &["9990", "--json"]].concat());
+    let tail = Process::sluice(&[&args[..], &["9990", "--json"]].concat());
     until("it has printed all", || (Ranges::of_lines(&tail.log()) == "9990..10000").then_some(()));
     assert_eq!(tail.terminate(), Some(0));
 }

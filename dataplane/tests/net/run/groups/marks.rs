@@ -27,7 +27,7 @@ fn an_end_mark_reaches_store_ring_and_group_and_a_lost_morning_is_a_gap() {
         // Side B has lost that message, so it is listed first.
         run.until("the end mark", |status| with_state(status, "ended") == "0B 0A");
         metric("feed_lost_messages_total", &[], "0.0");
-        let recorder = Sluice::start_in(folder.path(), &["ring", "record", "./ring", "--out", "copy", "--follow"]);
+        let recorder = Process::sluice_in(folder.path(), &["ring", "record", "./ring", "--out", "copy", "--follow"]);
         assert_eq!(stored_end(&folder.path().join("copy"), "moldudp64/DAY1C00000/r0"), 705);
         drop(recorder);
 

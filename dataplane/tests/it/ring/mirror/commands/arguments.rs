@@ -12,7 +12,7 @@ fn a_serve_maps_the_ring_read_only() {
     let served = serve(&ring, &bind, &Way::Unicast.serve());
     let _mirrored = mirror(&bind, &copy, "oldest", &["--unicast"]);
     Checker::attach(&copy, 11).whole_until(10);
-    let (writable, readable) = mappings(served.pid(), &ring);
+    let (writable, readable) = mappings(served.id(), &ring);
     let bytes = std::fs::metadata(&*ring).expect("the ring").len().next_multiple_of(4_096);
     assert_eq!(readable, bytes, "the whole ring, to read");
     assert_eq!(writable, 4_096, "one page, to sleep");
@@ -23,9 +23,9 @@ fn a_serve_maps_the_ring_read_only() {
         tcp_address()
     );
     std::fs::write(&*config, text).expect("writes");
-    let appliance = Sluice::start(&["run", config.text()]);
-    until("it serves", || (mappings(appliance.pid(), &ring).1 == bytes).then_some(()));
-    assert_eq!(mappings(appliance.pid(), &ring).0, 0, "nothing to write without futex");
+    let appliance = Process::sluice(&["run", config.text()]);
+    until("it serves", || (mappings(appliance.id(), &ring).1 == bytes).then_some(()));
+    assert_eq!(mappings(appliance.id(), &ring).0, 0, "nothing to write without futex");
     assert_eq!(appliance.terminate(), Some(0));
 }
 
@@ -46,7 +46,7 @@ fn mappings(pid: u32, ring: &Path) -> (u64, u64) {
 #[test]
 fn flags_of_ringfire_are_accepted_and_wrong_ones_are_refused() {
     let refused = |args: &[&str], part: &str| {
-        let mut process = Sluice::start(args);
+        let mut process = Process::sluice(args);
         assert_eq!(process.wait().code(), Some(2), "{args:?}: {}", process.log());
         assert!(process.log().contains(part), "{args:?}: {}", process.log());
     };
@@ -64,7 +64,7 @@ fn flags_of_ringfire_are_accepted_and_wrong_ones_are_refused() {
     refused(&with(&["--key-file", "/nonexistent"]), "--key-file");
     refused(&["ring", "mirror", "127.0.0.1:1", "/dev/shm/none", "--from", "newest"], "--from");
     refused(&["ring", "mirror", "127.0.0.1", "/dev/shm/none"], "the source");
-    let mut nobody = Sluice::start(&["ring", "mirror", &tcp_address(), "/dev/shm/none", "--once"]);
+    let mut nobody = Process::sluice(&["ring", "mirror", &tcp_address(), "/dev/shm/none", "--once"]);
     assert_eq!(nobody.wait().code(), Some(4), "{}", nobody.log());
 }
 
@@ -74,13 +74,13 @@ fn once_is_one_mirror_and_one_connection() {
     let mut source = Source::create(&ring, CAPACITY, 12);
     source.push(100, 0);
     let bind = tcp_address();
-    let mut served = Sluice::start(&["ring", "serve", ring.text(), "--bind", &bind, "--once"]);
+    let mut served = Process::sluice(&["ring", "serve", ring.text(), "--bind", &bind, "--once"]);
     let mirrored = mirror(&bind, &copy, "oldest", &[]);
     Checker::attach(&copy, 12).whole_until(100);
     mirrored.kill();
     assert_eq!(served.wait().code(), Some(0), "{}", served.log());
     // One that only knocks is none.
-    let mut served = Sluice::start(&["ring", "serve", ring.text(), "--bind", &bind, "--once"]);
+    let mut served = Process::sluice(&["ring", "serve", ring.text(), "--bind", &bind, "--once"]);
     drop(until("it listens", || std::net::TcpStream::connect(&bind).ok()));
     std::thread::sleep(Duration::from_millis(50));
     let copy = Shm::new("copy");
@@ -92,7 +92,7 @@ fn once_is_one_mirror_and_one_connection() {
     // And the other way round: the mirror ends with its source.
     let again = serve(&ring, &bind, &[]);
     until("it listens", || std::net::TcpStream::connect(&bind).ok());
-    let mut mirrored = Sluice::start(&["ring", "mirror", &bind, copy.text(), "--from", "oldest", "--once", "--json"]);
+    let mut mirrored = Process::sluice(&["ring", "mirror", &bind, copy.text(), "--from", "oldest", "--once", "--json"]);
     Checker::attach(&copy, 12).whole_until(100);
     assert_eq!(again.terminate(), Some(0));
     assert_eq!(mirrored.wait().code(), Some(0), "{}", mirrored.log());
@@ -113,7 +113,7 @@ fn the_recipes_run() {
     let (ring, copy) = (Shm::new("ticks"), Shm::new("copy"));
     let mut source = Source::create(&ring, CAPACITY, 13);
     let (bind, group) = (tcp_address(), crate::support::ring::mirrors::group());
-    let _serve = Sluice::start(&[
+    let _serve = Process::sluice(&[
         "ring",
         "serve",
         ring.text(),
@@ -125,7 +125,7 @@ fn the_recipes_run() {
         "127.0.0.1",
         "--spin",
     ]);
-    let _mirror = Sluice::start(&["ring", "mirror", &bind, copy.text(), "--iface", "127.0.0.1", "--spin"]);
+    let _mirror = Process::sluice(&["ring", "mirror", &bind, copy.text(), "--iface", "127.0.0.1", "--spin"]);
     joins(&mut source, &copy, 13);
 
     // Anywhere: unicast, sent twice. And the hub of a site.
@@ -134,11 +134,11 @@ fn the_recipes_run() {
     let (bind, site) = (tcp_address(), tcp_address());
     let (wan, lan) =
         (crate::support::ring::mirrors::udp_port().to_string(), crate::support::ring::mirrors::udp_port().to_string());
-    let _serve = Sluice::start(&["ring", "serve", ring.text(), "--bind", &bind, "--udp", &wan, "--dup", "2"]);
-    let _mirror = Sluice::start(&["ring", "mirror", &bind, copy.text(), "--unicast"]);
+    let _serve = Process::sluice(&["ring", "serve", ring.text(), "--bind", &bind, "--udp", &wan, "--dup", "2"]);
+    let _mirror = Process::sluice(&["ring", "mirror", &bind, copy.text(), "--unicast"]);
     joins(&mut source, &copy, 14);
-    let _site = Sluice::start(&["ring", "serve", copy.text(), "--bind", &site, "--udp", &lan]);
-    let _leaf = Sluice::start(&["ring", "mirror", &site, leaf.text(), "--unicast"]);
+    let _site = Process::sluice(&["ring", "serve", copy.text(), "--bind", &site, "--udp", &lan]);
+    let _leaf = Process::sluice(&["ring", "mirror", &site, leaf.text(), "--unicast"]);
     joins(&mut source, &leaf, 14);
 }
 
@@ -176,7 +176,7 @@ fn an_appliance_of_rings_shows_its_counters() {
         hub.text()
     );
     std::fs::write(&*config, text).expect("writes");
-    let appliance = Sluice::start(&["run", config.text()]);
+    let appliance = Process::sluice(&["run", config.text()]);
     let leaf = Shm::new("leaf");
     let _leaf = mirror(&site, &leaf, "oldest", &[]);
     source.push(1_000, 8);
@@ -201,7 +201,7 @@ fn an_appliance_of_rings_shows_its_counters() {
     });
     assert_eq!(status["ring"]["mirror"][0]["next"], 1_001, "{status}");
     assert_eq!(status["ring"]["serve"][0]["sessions"][0]["delivery"], "udp", "{status}");
-    let mut stat = Sluice::start(&["stat", "--control", &control]);
+    let mut stat = Process::sluice(&["stat", "--control", &control]);
     assert_eq!(stat.wait().code(), Some(0));
     assert!(stat.log().contains("mirror hub: ") && stat.log().contains("serve site: "), "{}", stat.log());
     assert_eq!(appliance.terminate(), Some(0));

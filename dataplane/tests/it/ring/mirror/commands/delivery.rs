@@ -20,7 +20,7 @@ fn every_transport_copies_the_ring() {
         reader.whole_until(10_500);
         source.push(1, 0);
         reader.whole_until(10_501);
-        way.assert_delivered(&mirrored.terminate_json(), 1_000);
+        way.assert_delivered(&terminate_json(mirrored), 1_000);
         assert_eq!(served.terminate(), Some(0), "{way:?}");
     }
 }
@@ -38,7 +38,7 @@ fn two_copies_of_each_datagram_are_one_record() {
         until("it is there", || mirrored.log().contains(way.told()).then_some(()));
         source.push(2_000, 8);
         Checker::attach(&copy, 2).whole_until(2_000);
-        let told = mirrored.terminate_json();
+        let told = terminate_json(mirrored);
         way.assert_delivered(&told, 500);
         let again = told["duplicate_records"].as_u64().max(told["replayed"].as_u64());
         assert!(again > Some(20), "the second copies came: {told}");
@@ -62,8 +62,8 @@ fn a_hub_passes_on_what_it_mirrors() {
         source.push(3_000, 16);
         let mut reader = Checker::attach(&leaf, 3);
         reader.whole_until(3_000);
-        second.assert_delivered(&leaf_mirror.terminate_json(), 500);
-        first.assert_delivered(&hub_mirror.terminate_json(), 500);
+        second.assert_delivered(&terminate_json(leaf_mirror), 500);
+        first.assert_delivered(&terminate_json(hub_mirror), 500);
         assert_eq!(reader.first, Some(1), "{first:?} {second:?}");
     }
 }

@@ -28,7 +28,7 @@ fn overwritten_bodies_are_one_gap() {
         await_head(&copy, 10);
 
         server.signal(Signal::SIGSTOP);
-        let state = || std::fs::read_to_string(format!("/proc/{}/stat", server.pid())).ok();
+        let state = || std::fs::read_to_string(format!("/proc/{}/stat", server.id())).ok();
         until("the server is paused", || state().filter(|state| state.contains(") T ")));
         push(10_000);
         server.signal(Signal::SIGCONT);
@@ -37,7 +37,7 @@ fn overwritten_bodies_are_one_gap() {
         let late = mirror(&bind, &late_copy, "oldest", &flags);
         for (mirrored, copy, gaps) in [(mirrored, &copy, 1), (late, &late_copy, 0)] {
             await_head(copy, 10_010);
-            let status = mirrored.terminate_json();
+            let status = terminate_json(mirrored);
             assert!(status["gaps"] == gaps && status["records"].as_u64() >= Some(1_024), "{way:?}: {status}");
         }
     });
@@ -56,8 +56,8 @@ fn a_restarted_mirror_copies_a_new_ring_from_its_beginning_or_counts_it() {
         await_head(&copy, early + 100);
 
         drop(source);
-        assert_eq!(server.terminate_json()["accepts_failed"], 0);
-        let status = mirrored.terminate_json();
+        assert_eq!(terminate_json(server)["accepts_failed"], 0);
+        let status = terminate_json(mirrored);
         assert!(status["records"] == early + 100 - lost && status["gap_records"] == lost, "day {day}: {status}");
     }
 }
@@ -72,7 +72,7 @@ fn the_end_that_a_stopped_mirror_has_missed_is_a_gap_in_its_old_copy() {
         let mirrored = mirror(&bind, &copy, "oldest", &["--json"]);
         await_head(&copy, 10);
         let old_copy = RawReader::open(&copy, false).expect("a ring");
-        mirrored.terminate_json();
+        terminate_json(mirrored);
 
         source.push(5, 0);
         drop(source);
@@ -85,7 +85,7 @@ fn the_end_that_a_stopped_mirror_has_missed_is_a_gap_in_its_old_copy() {
 
         let mirrored = mirror(&bind, &copy, from, &["--json"]);
         await_head(&copy, 3);
-        assert_eq!((old_copy.head(), mirrored.terminate_json()["gap_records"].as_u64()), (15, Some(5)), "{from}");
+        assert_eq!((old_copy.head(), terminate_json(mirrored)["gap_records"].as_u64()), (15, Some(5)), "{from}");
     });
 }
 
@@ -96,9 +96,9 @@ fn the_first_new_connections_come_soon() {
     let [quick, slow] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").expect("a port"));
     let address = |listener: &TcpListener| listener.local_addr().expect("bound").to_string();
 
-    let _default = Sluice::start(&["ring", "mirror", &address(&quick), quick_copy.text()]);
+    let _default = Process::sluice(&["ring", "mirror", &address(&quick), quick_copy.text()]);
     let first = quick.accept().expect("a connection");
-    let _slow = Sluice::start(&["ring", "mirror", &address(&slow), slow_copy.text(), "--reconnect-ms", "2500"]);
+    let _slow = Process::sluice(&["ring", "mirror", &address(&slow), slow_copy.text(), "--reconnect-ms", "2500"]);
     drop((slow.accept().expect("a connection"), first));
 
     quick.incoming().take(4).for_each(drop);
@@ -137,7 +137,7 @@ fn a_played_feed_has_a_slot_for_each_body() {
     for (flags, slots) in [(&[][..], 1 << 17), (&["--capacity", "65536"], 1 << 16)] {
         let ring = Shm::new("played");
         let words = ["ring", "play", "store", ring.text(), "--readers", "1", "--arena", "8MiB"];
-        let _player = Sluice::start_in(folder.path(), &[&words, flags].concat());
+        let _player = Process::sluice_in(folder.path(), &[&words, flags].concat());
         assert_eq!(until("the ring", || RawReader::open(&ring, false).ok()).geometry().capacity, slots);
     }
 }

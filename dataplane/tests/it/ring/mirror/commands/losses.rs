@@ -26,7 +26,7 @@ fn a_gap_fails_once_and_a_timed_run_but_no_stop_by_a_signal() {
     );
     std::fs::write(folder.path().join("sluice.toml"), text).expect("writable");
     let (code, log) = until("a timed run has reached the source", || {
-        let mut timed = Sluice::start_in(folder.path(), &["run", "sluice.toml", "--for", "500ms", "--json"]);
+        let mut timed = Process::sluice_in(folder.path(), &["run", "sluice.toml", "--for", "500ms", "--json"]);
         let code = timed.wait().code();
         Some((code, timed.log())).filter(|(_, log)| log.contains("Losing data: mirror m: "))
     });

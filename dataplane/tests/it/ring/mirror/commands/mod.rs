@@ -15,7 +15,8 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use sluice::ring::RingSettings;
 
-use crate::support::ring::mirrors::{Checker, Shm, Sluice, Source, Way, mirror, serve, tcp_address};
+use crate::support::Process;
+use crate::support::ring::mirrors::{Checker, Shm, Source, Way, mirror, serve, tcp_address};
 use crate::support::wait::until;
 
 /// Slots of most rings here.

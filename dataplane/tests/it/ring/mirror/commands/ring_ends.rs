@@ -7,7 +7,7 @@ use crate::support::wait::together;
 /// Mirrors 100 records. `outage` ends the server and the producer, and then both start again.
 /// With `heartbeat`, the idle producer counts as stalled.
 /// Returns the mirror's gaps, their records, and the `lapped` of a reader of the old copy.
-fn losses_after(way: Way, heartbeat: bool, outage: impl FnOnce(Source, Sluice, &Sluice)) -> [u64; 3] {
+fn losses_after(way: Way, heartbeat: bool, outage: impl FnOnce(Source, Process, &Process)) -> [u64; 3] {
     let ring = Shm::new("source");
     let copy = Shm::new("copy");
     let mut source =
@@ -24,12 +24,12 @@ fn losses_after(way: Way, heartbeat: bool, outage: impl FnOnce(Source, Sluice, &
     let _server = serve(&ring, &bind, &way.serve());
     Checker::attach_new(&copy, 2).whole_until(50);
     until("the end of the old copy", || (reader.take() == 0 && reader.ring.lag() == 0).then_some(()));
-    let status = mirrored.terminate_json();
+    let status = terminate_json(mirrored);
     let count = |key: &str| status[key].as_u64().expect("a counter");
     [count("gaps"), count("gap_records"), reader.lapped()]
 }
 
-fn await_text(process: &Sluice, text: &str) {
+fn await_text(process: &Process, text: &str) {
     until(text, || process.log().contains(text).then_some(()));
 }
 
@@ -81,17 +81,17 @@ fn the_restart_of_a_feed_with_its_server_is_a_warning_and_no_gap() {
     let ring = Shm::new("source");
     let copy = Shm::new("copy");
     let bind = tcp_address();
-    let play = || Sluice::start_in(folder.path(), &["ring", "play", "store", ring.text(), "--rate", "50"]);
+    let play = || Process::sluice_in(folder.path(), &["ring", "play", "store", ring.text(), "--rate", "50"]);
     let player = play();
     let server = serve(&ring, &bind, &[]);
     let mirrored = mirror(&bind, &copy, "oldest", &["--json"]);
-    let tail = Sluice::start(&["ring", "tail", copy.text(), "--follow"]);
+    let tail = Process::sluice(&["ring", "tail", copy.text(), "--follow"]);
     await_text(&tail, " message ");
     server.terminate();
     player.terminate();
     let _again = [play(), serve(&ring, &bind, &[])];
     await_text(&tail, "is a new ring");
-    assert_eq!(mirrored.terminate_json()["gaps"], 0);
+    assert_eq!(terminate_json(mirrored)["gaps"], 0);
 }
 
 #[test]
@@ -104,14 +104,14 @@ fn paused_readers_warn_of_the_records_between_two_rings() {
         source
     };
     let first = produce(1);
-    let tail = Sluice::start(&["ring", "tail", ring.text(), "--follow", "--from", "oldest", "--limit", "200"]);
-    let recorder = Sluice::start_in(folder.path(), &["ring", "record", ring.text(), "--follow", "--out", "store"]);
+    let tail = Process::sluice(&["ring", "tail", ring.text(), "--follow", "--from", "oldest", "--limit", "200"]);
+    let recorder = Process::sluice_in(folder.path(), &["ring", "record", ring.text(), "--follow", "--out", "store"]);
     await_text(&tail, "\n100 ");
     until("the recorder has the ring", || folder.path().join("store").exists().then_some(()));
     let readers = [tail, recorder];
     for reader in &readers {
         reader.signal(Signal::SIGSTOP);
-        let state = || std::fs::read_to_string(format!("/proc/{}/stat", reader.pid())).ok();
+        let state = || std::fs::read_to_string(format!("/proc/{}/stat", reader.id())).ok();
         until("the reader is paused", || state().filter(|state| state.contains(") T ")));
     }
     drop(first);

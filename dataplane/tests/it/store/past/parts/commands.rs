@@ -3,7 +3,8 @@
 use std::time::SystemTime;
 
 use super::*;
-use crate::support::ring::mirrors::{Sluice, until};
+use crate::support::Process;
+use crate::support::ring::mirrors::until;
 
 /// Exit code, JSON output and error output.
 fn report(words: &[&str]) -> (i32, Value, String) {
@@ -84,7 +85,7 @@ fn the_ring_commands_take_a_directory_or_name_its_files() {
         let output = sluice(&[&["ring", words[0], ring.text()], &words[1..]].concat());
         assert!(output.status.code() == Some(code) && text(&output.stderr).contains(said), "{output:?}");
     }
-    let mut recorder = Sluice::start(&["ring", "record", ring.text(), "--out", recorded.path()]);
+    let mut recorder = Process::sluice(&["ring", "record", ring.text(), "--out", recorded.path()]);
     until("it records", || recorded.store.is_dir().then_some(()));
     let capture = capture.send_all(11..=50);
     let mut reader = until("the store is there", || {

@@ -78,7 +78,7 @@ fn a_part_that_ends_alone_or_is_missing_or_doubled_is_reported() {
     let (site, ring, doubled) = (Site::new(), Shm::new("parts"), Shm::new("doubled"));
     let mut capture = Capture::start(&site, Some(&ring), Cores::Parts(2)).send_all(1..=5);
     let mut follower = open(&ring, false);
-    let mut command = crate::support::ring::mirrors::Sluice::start(&["ring", "tail", ring.text(), "--from", "oldest"]);
+    let mut command = crate::support::Process::sluice(&["ring", "tail", ring.text(), "--from", "oldest"]);
     until("it reads", || command.log().contains("CHANNEL-03").then_some(()));
     let printers = printers(&site);
     let in_c = printers.first().map(|program| start(program, &[ring.text()]));
