@@ -265,7 +265,7 @@ fn active(root: &Root) -> Result<(), String> {
 /// RestartSec= is one second. The start after a kill takes as long as any other.
 fn comes_back(root: &Root) -> Result<(), String> {
     root.shell(
-        "systemctl kill --signal=KILL sluice
+        "systemctl kill --kill-who=main --signal=KILL sluice
          eventually 'test $(systemctl show --property=NRestarts --value sluice) = 1 && systemctl is-active sluice'",
     )
 }

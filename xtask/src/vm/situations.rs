@@ -73,13 +73,13 @@ fn of_one_group(service: &mut Service<'_>, count: usize) -> Vec<Frame> {
 
 /// Plays frames on side A while the process does not run.
 pub fn play_in_a_pause(service: &mut Service<'_>, frames: &[Frame]) -> Result<(), String> {
-    service.guest.run("systemctl kill --signal=STOP sluice")?;
+    service.guest.run("systemctl kill --kill-whom=main --signal=STOP sluice")?;
     // The kernel needs time to empty the NIC's ring, and QEMU counts no frames that it drops.
     for batch in frames.chunks(RING / 2) {
         service.play([batch, &[]])?;
         service.guest.run("sleep 1")?;
     }
-    service.guest.run("systemctl kill --signal=CONT sluice").map(drop)
+    service.guest.run("systemctl kill --kill-whom=main --signal=CONT sluice").map(drop)
 }
 
 /// More frames arrive than the rings hold, while the process does not run.
@@ -189,11 +189,12 @@ pub fn clock_is_set(service: &mut Service<'_>) -> Result<String, String> {
     // The process cannot see the offset that the kernel has while the frames arrive.
     let frames = service.exchange.some(1_500);
     service.expect(&frames)?;
-    service.guest.run(&format!("sleep 1; systemctl kill --signal=STOP sluice; {}", set_tai(37)))?;
+    service.guest.run(&format!("sleep 1; systemctl kill --kill-whom=main --signal=STOP sluice; {}", set_tai(37)))?;
     service.play([&frames, &frames])?;
-    service
-        .guest
-        .run(&format!("sleep 2; date +%s >/run/after; {}; systemctl kill --signal=CONT sluice", set_tai(0)))?;
+    service.guest.run(&format!(
+        "sleep 2; date +%s >/run/after; {}; systemctl kill --kill-whom=main --signal=CONT sluice",
+        set_tai(0)
+    ))?;
     service.received()?;
 
     let messages = service.finish()?;

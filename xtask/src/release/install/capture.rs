@@ -46,7 +46,7 @@ pub fn keeps_the_attachment(root: &Root) -> Result<(), String> {
     root.shell("systemctl restart sluice")?;
     same_link(root, &first, "a restart")?;
     root.shell(
-        "systemctl kill --signal=KILL sluice
+        "systemctl kill --kill-who=main --signal=KILL sluice
          for second in $(seq 30); do sleep 1; systemctl is-active --quiet sluice && exit; done
          exit 1",
     )?;
