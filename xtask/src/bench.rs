@@ -57,7 +57,7 @@ pub fn run(args: Args) -> Result<(), String> {
     let (benches, argument) = select(tree.benches()?, args.name.as_deref());
     if args.smoke {
         // In the test profile, because the tests have built it.
-        let mut cargo = shell::cargo(&["test", "-p", "sluice", "--all-features"]);
+        let mut cargo = shell::cargo_test(&["-p", "sluice"]);
         cargo.args(benches.iter().flat_map(|bench| ["--bench", &bench.name]));
         shell::run(cargo.arg("--").args(argument))?;
         return if args.name.is_none() { live::smoke() } else { Ok(()) };

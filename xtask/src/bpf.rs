@@ -40,7 +40,7 @@ pub fn run(check: bool) -> Result<(), String> {
         check_fresh(&bpf, &sidecar, &sources)?;
         let toolchain = Toolchain::find()?;
         let built = toolchain.build(&bpf)?;
-        return check_same(&root, &bpf, &sidecar, &toolchain, &built);
+        return check_same(&bpf, &sidecar, &toolchain, &built);
     }
     let toolchain = Toolchain::find()?;
     println!("bpf: building with {}", toolchain.identity);
@@ -105,7 +105,6 @@ fn check_fresh(bpf: &Path, sidecar: &BTreeMap<String, String>, sources: &str) ->
 
 /// Checks that the sources give the committed program.
 fn check_same(
-    root: &Path,
     bpf: &Path,
     sidecar: &BTreeMap<String, String>,
     toolchain: &Toolchain,
@@ -140,26 +139,15 @@ fn check_same(
         return Ok(());
     }
     for object in [committed.as_path(), built] {
-        run_verdicts(root, object)?;
+        run_verdicts(object)?;
     }
     println!("bpf: both programs give the same verdicts");
     Ok(())
 }
 
-fn run_verdicts(root: &Path, object: &Path) -> Result<(), String> {
-    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
+fn run_verdicts(object: &Path) -> Result<(), String> {
     let object = object.canonicalize().map_err(|e| format!("{}: {e}", object.display()))?;
-    let mut command = Command::new(cargo);
-    command.current_dir(root).args([
-        "test",
-        "--quiet",
-        "-p",
-        "sluice",
-        "--all-features",
-        "--test",
-        "net",
-        "verdicts::",
-    ]);
+    let mut command = crate::shell::cargo_test(&["--quiet", "-p", "sluice", "--test", "net", "verdicts::"]);
     command.env("SLUICE_BPF_OBJECT", &object);
     finish(command, &format!("the verdict table on {}", object.display()))
 }

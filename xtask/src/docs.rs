@@ -94,8 +94,7 @@ fn alerts_page(rules: &str) -> String {
 pub fn binary() -> Result<PathBuf, String> {
     // Once, because cargo would wait for the lock of each other build.
     static BUILT: LazyLock<Result<PathBuf, String>> = LazyLock::new(|| {
-        let mut cargo =
-            shell::cargo(&["test", "--quiet", "-p", "sluice", "--all-features", "--test", "it", "--no-run"]);
+        let mut cargo = shell::cargo_test(&["--quiet", "-p", "sluice", "--test", "it", "--no-run"]);
         shell::built(&mut cargo)
     });
     BUILT.clone()

@@ -49,6 +49,16 @@ pub fn cargo(args: &[&str]) -> Command {
     cargo
 }
 
+/// `cargo test` with all features. All checks use this one build, which CI optimises more than a developer's.
+pub fn cargo_test(args: &[&str]) -> Command {
+    let mut test = cargo(&["test", "--all-features"]);
+    if is_ci() {
+        test.arg("--config=.cargo/ci.toml");
+    }
+    test.args(args);
+    test
+}
+
 /// Runs a cargo command that builds `sluice`, and returns the path of the program. Only cargo knows all ways to set the target
 /// folder.
 pub fn built(cargo: &mut Command) -> Result<PathBuf, String> {

@@ -142,8 +142,7 @@ fn features(_: &Args) -> Result<String, String> {
 }
 
 fn delivery(_: &Args) -> Result<String, String> {
-    let mut cargo =
-        shell::cargo(&["test", "--all-features", "--no-fail-fast", "-p", "sluice", "--test=it", "--test=net"]);
+    let mut cargo = shell::cargo_test(&["--no-fail-fast", "-p", "sluice", "--test=it", "--test=net"]);
     tests(cargo.args(["--", "--ignored", "--show-output", "--skip=ring::", "delivery::", "a_command_that_hangs"]))
 }
 
@@ -190,12 +189,12 @@ fn dist(_: &Args) -> Result<String, String> {
 }
 
 fn scripts(_: &Args) -> Result<String, String> {
-    let mut cargo = shell::cargo(&["test", "--all-features", "-p", "sluice", "--test", "net", "--", "bench_nic"]);
+    let mut cargo = shell::cargo_test(&["-p", "sluice", "--test", "net", "--", "bench_nic"]);
     tests(cargo.args(["--include-ignored", "--test-threads=1"]))
 }
 
 fn soak(_: &Args) -> Result<String, String> {
-    let mut cargo = shell::cargo(&["test", "--all-features", "-p", "sluice", "--test", "net", "--", "soak"]);
+    let mut cargo = shell::cargo_test(&["-p", "sluice", "--test", "net", "--", "soak"]);
     tests(cargo.args(["--include-ignored", "--test-threads=1", "--nocapture"]))
 }
 

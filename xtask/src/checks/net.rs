@@ -35,7 +35,7 @@ pub fn program() -> Result<Command, String> {
 
 /// Builds a test program with all features, as `cargo xtask test` does.
 pub fn build(name: &str) -> Result<PathBuf, String> {
-    let mut cargo = shell::cargo(&["test", "-p", "sluice", "--all-features", "--test", name, "--no-run"]);
+    let mut cargo = shell::cargo_test(&["-p", "sluice", "--test", name, "--no-run"]);
     shell::built_target(&mut cargo, "test", name)
 }
 

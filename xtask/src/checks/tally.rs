@@ -52,7 +52,7 @@ pub fn all(results: impl IntoIterator<Item = Result<(), String>>) -> Result<(), 
 
 /// Runs one `cargo test` with all features. Shows its output only after a failure.
 pub fn cargo_test(tally: &mut Tally, tier: Tier, what: &[&str], harness: &[&str]) -> Result<(), String> {
-    let mut cargo = shell::cargo(&["test", "--all-features", "--no-fail-fast"]);
+    let mut cargo = shell::cargo_test(&["--no-fail-fast"]);
     cargo.args(what);
     // rustdoc runs the examples itself, without the runner.
     if shell::is_ci() && !what.contains(&"--doc") {

@@ -93,7 +93,7 @@ fn only(tally: &mut Tally, list: &Path) -> Result<(), String> {
 
 /// Builds all test programs at once, so that two compilers can run at the same time.
 pub fn build_command() -> Command {
-    shell::cargo(&["test", "--workspace", NO_TESTS, "--all-features", "--lib", "--bins", "--test=it", "--test=sim"])
+    shell::cargo_test(&["--workspace", NO_TESTS, "--lib", "--bins", "--test=it", "--test=sim"])
 }
 
 /// The flag for the number of integration tests that run at once. There are more than CPUs, so that their waits overlap.

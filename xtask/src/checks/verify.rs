@@ -82,7 +82,7 @@ pub fn run(args: Args) -> Result<(), String> {
 /// Builds test programs and benchmarks at once, so that two compilers can run at the same time.
 fn build() -> Result<(), String> {
     let tests = ["--test", "it", "--test", "page", "--test", "net", "--benches"];
-    shell::run(shell::cargo(&["test", "-p", "sluice", "--all-features", "--no-run"]).args(tests))
+    shell::run(shell::cargo_test(&["-p", "sluice", "--no-run"]).args(tests))
 }
 
 /// Gets what the tests would have to wait for later, behind a step in idle time. The tests report the errors.
@@ -140,7 +140,7 @@ fn features() -> Result<(), String> {
 
 /// Runs each benchmark with small numbers.
 fn benches() -> Result<(), String> {
-    shell::run(&mut shell::cargo(&["test", "--quiet", "--no-fail-fast", "-p", "sluice", "--all-features", "--benches"]))
+    shell::run(&mut shell::cargo_test(&["--quiet", "--no-fail-fast", "-p", "sluice", "--benches"]))
 }
 
 /// Runs the demo as in a plain container. It must print the line that the README shows.
