@@ -3,9 +3,9 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
+use sluice::ledger::client::flows::{FlowOffer, Merge, Verdict};
 use sluice::ledger::server::flows as share;
 use sluice::ledger::server::flows::FlowRequest;
-use sluice::ledger::client::flows::{Merge, FlowOffer, Verdict};
 use sluice::wire::ledger::{Begin, ChunkHeader, Codec, End, Message};
 
 fuzz_target!(|bytes: &[u8]| {

@@ -23,7 +23,8 @@ fuzz_target!(|bytes: &[u8]| {
     // Comments may hold anything.
     let text = String::from_utf8_lossy(bytes);
     let lines: Vec<&str> = text.trim_start_matches('\u{feff}').split('\n').map(str::trim_ascii).collect();
-    let token = lines.iter().find(|line| line.len() >= TOKEN_BYTES_MIN && !line.starts_with('#')).expect("it holds one");
+    let token =
+        lines.iter().find(|line| line.len() >= TOKEN_BYTES_MIN && !line.starts_with('#')).expect("it holds one");
     assert!(tokens.authorized(Some(&format!("Bearer {token}")), None), "{token}");
     assert!(tokens.authorized(None, Some(token)), "{token}");
     let other = format!("{token}x");

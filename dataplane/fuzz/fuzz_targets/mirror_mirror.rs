@@ -22,7 +22,13 @@ impl MirrorHost for Host {
         None
     }
 
-    fn open(&mut self, geometry: &Geometry, first: u64, incarnation: u64, _: OpenMode) -> Result<RawWriter, OpenFailed> {
+    fn open(
+        &mut self,
+        geometry: &Geometry,
+        first: u64,
+        incarnation: u64,
+        _: OpenMode,
+    ) -> Result<RawWriter, OpenFailed> {
         RawWriter::anonymous(&geometry.mirrored(), first, incarnation).map_err(|_| OpenFailed)
     }
 }
@@ -41,7 +47,8 @@ fn greeting(choice: u8) -> Vec<u8> {
     };
     let datagrams = choice & 2 != 0;
     let reports = choice & 32 != 0;
-    let flags = if datagrams { geometry_flag::DATAGRAMS } else { 0 } | if reports { geometry_flag::EXTENDED } else { 0 };
+    let flags =
+        if datagrams { geometry_flag::DATAGRAMS } else { 0 } | if reports { geometry_flag::EXTENDED } else { 0 };
     let mut out = Greeting { geometry, flags, first: 5 }.encode().to_vec();
     if datagrams {
         let group = Ipv4Addr::UNSPECIFIED;

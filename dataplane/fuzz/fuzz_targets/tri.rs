@@ -5,10 +5,13 @@
 use std::fs::{self, File};
 
 use libfuzzer_sys::fuzz_target;
-use sluice::store::scan::{ScanMode, check_records, read_footer, scan, unpack};
 use sluice::store::Packer;
+use sluice::store::scan::{ScanMode, check_records, read_footer, scan, unpack};
 use sluice::wire::tri::columns::{self, Columns};
-use sluice::wire::tri::{BlockHeader, BlockIndex, CHUNK_ENTRY_BYTES, HEADER_BYTES, MAGIC, Records, SECTOR_BYTES, SegmentIndex, SegmentInfo, StampSource, Trailer, Codec, Format, chunk_checksum, for_each_indexed, pad};
+use sluice::wire::tri::{
+    BlockHeader, BlockIndex, CHUNK_ENTRY_BYTES, Codec, Format, HEADER_BYTES, MAGIC, Records, SECTOR_BYTES,
+    SegmentIndex, SegmentInfo, StampSource, Trailer, chunk_checksum, for_each_indexed, pad,
+};
 
 const INFO: SegmentInfo =
     SegmentInfo { uuid: [7; 16], number: 1, created_ns: 0, block_bytes: 8192, stamp_source: StampSource::File };
@@ -81,7 +84,12 @@ fn pack_and_unpack(input: &[u8]) {
 
 fn unpacked(stored: &[u8], raw_bytes: usize) -> Option<Vec<u8>> {
     let any = BlockHeader::parse(&INFO.encode()).expect("a header");
-    let header = BlockHeader { codec: Codec::Zstd, records_bytes: stored.len() as u32, records_raw_bytes: raw_bytes as u32, ..any };
+    let header = BlockHeader {
+        codec: Codec::Zstd,
+        records_bytes: stored.len() as u32,
+        records_raw_bytes: raw_bytes as u32,
+        ..any
+    };
     let mut records = Vec::new();
     unpack(&header, stored, &mut records).ok().map(|()| records)
 }

@@ -22,7 +22,7 @@ const PIP_SHA256: &str = "ae708f458c23ce1eecfd8f169befbb47424bdc21ecf0965e36db3b
 
 /// The workspaces that are shipped or tested. bench/peers is not in this list: it is built only to compare sluice with other
 /// programs (docs/decisions.md#the-debian-package).
-const MANIFESTS: [&str; 4] = ["Cargo.toml", "bpf/Cargo.toml", "dataplane/fuzz/Cargo.toml", "python/Cargo.toml"];
+const MANIFESTS: [&str; 3] = ["Cargo.toml", "bpf/Cargo.toml", "python/Cargo.toml"];
 
 pub fn run(args: Args) -> Result<(), String> {
     let program = program()?;

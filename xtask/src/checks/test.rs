@@ -13,8 +13,8 @@ use crate::shell;
 pub const INTEGRATION: [&str; 4] = ["-p", "sluice", "--test", "it"];
 /// The same for all tests of this command that can read the real data.
 const WITH_DATA: [&str; 6] = ["-p", "sluice", "--test", "it", "--test", "sim"];
-/// C programs test this package, in `cargo xtask verify`.
-const NO_TESTS: &str = "--exclude=sluice-capi";
+/// The packages with tests. C programs test the C library, in `cargo xtask verify`, and `deep` runs the fuzz targets.
+const TESTED: [&str; 3] = ["--workspace", "--exclude=sluice-capi", "--exclude=sluice-fuzz"];
 /// Tests that run beside one for each CPU.
 const WAITING_TESTS: usize = 3;
 
@@ -24,7 +24,7 @@ pub const DATA: &str = "data";
 /// The steps without tiers.
 const OTHERS: [Step; 3] = [
     ("surface", |tally| crate::surface::check(&crate::docs::binary()?).map(|()| tally.passed += 1)),
-    ("doc", |tally| cargo_test(tally, Tier::All, &["--workspace", NO_TESTS, "--doc"], &[])),
+    ("doc", |tally| cargo_test(tally, Tier::All, &[&TESTED[..], &["--doc"]].concat(), &[])),
     ("tune", tune),
 ];
 
@@ -61,7 +61,7 @@ pub fn run(args: Args) -> Result<(), String> {
     let tests =
         |name, what: &[&str], harness: &[&str]| steps.step(name, |tally| cargo_test(tally, tier, what, harness));
     steps.step("build", |_| shell::run(build_command().arg("--no-run")));
-    tests("unit", &["--workspace", NO_TESTS, "--lib", "--bins"], &[]);
+    tests("unit", &[&TESTED[..], &["--lib", "--bins"]].concat(), &[]);
     // Many integration tests wait for other processes. The other tests use the CPUs meanwhile.
     steps::both(
         || tests("it", &INTEGRATION, &[&threads()]),
@@ -93,7 +93,7 @@ fn only(tally: &mut Tally, list: &Path) -> Result<(), String> {
 
 /// Builds all test programs at once, so that two compilers can run at the same time.
 pub fn build_command() -> Command {
-    shell::cargo_test(&["--workspace", NO_TESTS, "--lib", "--bins", "--test=it", "--test=sim"])
+    shell::cargo_test(&[&TESTED[..], &["--lib", "--bins", "--test=it", "--test=sim"]].concat())
 }
 
 /// The flag for the number of integration tests that run at once. There are more than CPUs, so that their waits overlap.

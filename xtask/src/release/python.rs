@@ -134,7 +134,14 @@ fn wheel(programs: &Path, profile: &str) -> Result<PathBuf, String> {
     // follows the library's dependencies.
     let mut maturin = shell::command(programs.join("maturin"));
     maturin.args(["build", "--quiet", "--profile", profile, "--manifest-path", "python/Cargo.toml", "--out"]);
-    shell::run(maturin.arg(&wheels).env("CARGO_TARGET_DIR", shell::target_folder()))?;
+    maturin.arg(&wheels).env("CARGO_TARGET_DIR", shell::target_folder());
+    if profile == "dev" {
+        // Clippy compiles the package's own crate. A separate run would check the whole library again, with these features.
+        crate::setup::components()?;
+        maturin.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver").args(["--", "-D", "warnings"]);
+    }
+    shell::run(&mut maturin)?;
+
     Ok(wheels.join(shell::file_names(&wheels)?.pop().ok_or("maturin made no wheel")?))
 }
 

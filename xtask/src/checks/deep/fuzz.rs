@@ -20,7 +20,7 @@ fn cargo_fuzz(command: &str) -> Command {
     // Stable Rust has the sanitizer too, but accepts its flag only with this variable.
     cargo.arg(shell::target_folder().join("fuzz")).env("RUSTC_BOOTSTRAP", "1");
     // With the sanitizer, full optimisation takes longer than a short run.
-    cargo.env("CARGO_PROFILE_RELEASE_OPT_LEVEL", "1");
+    cargo.env("CARGO_PROFILE_RELEASE_OPT_LEVEL", "1").env("CARGO_PROFILE_RELEASE_LTO", "false");
     cargo
 }
 

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 
 use super::joined;
-use crate::checks::lint::CLIPPY;
+use crate::checks::lint;
 use crate::release::earlier::{self, RELEASES};
 use crate::{shell, tools};
 
@@ -69,8 +69,8 @@ fn rustdoc(name: &str, root: &Path, dependencies: &[OsString]) -> Result<(), Str
 /// The flags that name what today's crates and their tests depend on. The releases use nothing else.
 fn dependencies() -> Result<Vec<OsString>, String> {
     // `cargo xtask lint` shares this build. A lint fails it, but the dependencies come first.
-    let mut clippy = shell::cargo(&CLIPPY[..1]);
-    clippy.arg("--message-format=json").args(&CLIPPY[1..]).stderr(std::process::Stdio::inherit());
+    let mut clippy = lint::clippy_command(&["--all-targets", "--message-format=json"]);
+    clippy.stderr(std::process::Stdio::inherit());
     let messages = shell::counted(clippy.output()).map_err(|error| format!("cannot start cargo: {error}"))?.stdout;
     let artifacts: Vec<Value> = serde_json::Deserializer::from_slice(&messages).into_iter().flatten().collect();
     let mut metadata =
