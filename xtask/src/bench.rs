@@ -19,13 +19,11 @@ mod stats;
 pub struct Args {
     #[command(subcommand)]
     between: Option<Between>,
-    /// Run only the benchmarks with this in their name: a file (`packet`, `store`, `ring`, `ring-mirror`), a part of ring-mirror
-    /// (`ring-even-rates`, `ring-parked`, `ring-hub`, `ring-ladder`, `ring-tcp`, `ring-sleeping`), or a part of a criterion file. "figures" measures all
-    /// figures with a target, and writes a record to bench/results if the host is idle.
+    /// Run only the benchmarks with this in their name: a file (`packet`, `store`, `ring-idle`), or a part of a criterion file.
+    /// "figures" measures all figures with a target, and writes a record to bench/results if the host is idle.
     name: Option<String>,
     /// With "figures", run only these parts, with commas between them: packet, arbiter, pipeline, replay, xdp, disk, query, live,
-    /// tables, night, ring, ring-batches, ring-idle, ring-readers, ring-mirror, ring-tcp, ring-sleeping, ledger-pipe, ledger-targets,
-    /// ledger-windows, ledger-crowd, ledger-replay, ledger-stretch.
+    /// tables, night, ring-idle, ring-readers, ledger-pipe, ledger-targets, ledger-windows, ledger-crowd, ledger-replay, ledger-stretch.
     part: Option<String>,
     /// Run each benchmark once with little data, to test it. This measures nothing.
     #[arg(long)]
@@ -53,6 +51,7 @@ pub fn run(args: Args) -> Result<(), String> {
     if args.name.as_deref() == Some("figures") {
         return figures::run(args.part.as_deref());
     }
+    args.name.as_deref().map_or(Ok(()), refuse_removed)?;
     let tree = Tree::working();
     let (benches, argument) = select(tree.benches()?, args.name.as_deref());
     if args.smoke {
@@ -81,25 +80,25 @@ fn program(tree: &Tree) -> Result<PathBuf, String> {
     std::fs::canonicalize(&given).map_err(|error| format!("{}={}: {error}", build::PROGRAM, given.display()))
 }
 
-/// The files to run, and their argument. A name that is no file and no part selects measurements in all of criterion's files.
+/// The files to run, and their argument. A name that is no file selects measurements in all of criterion's files.
 fn select(mut benches: Vec<Bench>, name: Option<&str>) -> (Vec<Bench>, Option<&str>) {
     let Some(name) = name else { return (benches, None) };
-    let part = part_of_ring_mirror(name);
-    let file = if part.is_some() { RING_MIRROR } else { name };
-    if let Some(index) = benches.iter().position(|bench| bench.name == file) {
-        return (vec![benches.swap_remove(index)], part);
+    if let Some(index) = benches.iter().position(|bench| bench.name == name) {
+        return (vec![benches.swap_remove(index)], None);
     }
     benches.retain(Bench::uses_criterion);
     (benches, Some(name))
 }
 
-/// The benchmark file for mirrors. Some of its parts have names of their own.
-const RING_MIRROR: &str = "ring-mirror";
-const RING_PARTS: [&str; 6] = ["even-rates", "parked", "hub", "ladder", "tcp", "sleeping"];
-
-/// The name `ring-ladder` means the part `ladder`.
-fn part_of_ring_mirror(name: &str) -> Option<&str> {
-    name.strip_prefix("ring-").filter(|part| RING_PARTS.contains(part))
+/// Fails for the name of a removed benchmark, and names its successor.
+fn refuse_removed(name: &str) -> Result<(), String> {
+    let successor = match name {
+        "ring" | "ring-batches" => "\"cargo xtask bench peers --only rings\"",
+        "ring-mirror" | "ring-even-rates" | "ring-parked" | "ring-hub" | "ring-ladder" | "ring-tcp"
+        | "ring-sleeping" => "\"cargo xtask bench peers --only mirrors\" or \"sluice ring stress --mirror udp\"",
+        _ => return Ok(()),
+    };
+    Err(format!("the benchmark \"{name}\" was removed: use {successor}"))
 }
 
 #[cfg(test)]
@@ -107,15 +106,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_selects_a_file_a_part_or_measurements() {
+    fn a_name_selects_a_file_or_measurements() {
         let selected = |name| {
             let (benches, argument) = select(Tree::working().benches().unwrap(), name);
             (benches.into_iter().map(|bench| bench.name).collect::<Vec<_>>(), argument)
         };
         let names = Tree::working().benches().unwrap().into_iter().map(|bench| bench.name);
         assert_eq!(selected(None), (names.collect(), None));
-        assert_eq!(selected(Some("ring")), (vec!["ring".into()], None));
-        assert_eq!(selected(Some("ring-hub")), (vec!["ring-mirror".into()], Some("hub")));
+        assert_eq!(selected(Some("ring-idle")), (vec!["ring-idle".into()], None));
         let (files, argument) = selected(Some("gap/"));
         assert!(files.contains(&"arbiter".into()) && !files.contains(&"disk".into()), "{files:?}");
         assert_eq!(argument, Some("gap/"));

@@ -46,6 +46,7 @@ pub fn run(mut args: Args) -> Result<(), String> {
     if args.part == "live" {
         args.part = "capture".into();
     }
+    super::refuse_removed(&args.part)?;
     let folder = shell::target_folder().join("bench-ab");
     let sides = [Side::new(&folder, "old", &args.old)?, Side::new(&folder, "new", &args.new)?];
     let result = compare(&args, &sides, &folder);

@@ -34,7 +34,7 @@ impl Bench {
     }
 
     pub fn needs_program(&self) -> bool {
-        self.measures_only_program() || matches!(&*self.name, "ledger" | "ring-mirror")
+        self.measures_only_program() || self.name == "ledger"
     }
 }
 

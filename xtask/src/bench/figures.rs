@@ -46,15 +46,8 @@ const PARTS: &[Part] = &[
     ("live", None, |run| run.live("tops,burst")),
     ("tables", None, Run::tables),
     ("night", None, Run::night),
-    ("ring", Some("ring"), |run| run.program("ring", &[], 1)),
-    ("ring-batches", Some("ring"), |run| run.program("ring", &["batches"], 1)),
     ("ring-idle", Some("ring-idle"), |run| run.program("ring-idle", &[], 1)),
     (READERS, Some(READERS), Run::readers),
-    ("ring-mirror", Some("ring-mirror"), |run| {
-        run.program("ring-mirror", &["mirror", "even-rates", "parked", "hub", "ladder"], 1)
-    }),
-    ("ring-tcp", Some("ring-mirror"), |run| run.program("ring-mirror", &["tcp"], 1)),
-    ("ring-sleeping", Some("ring-mirror"), |run| run.program("ring-mirror", &["sleeping"], 1)),
     ("ledger-pipe", None, Run::ledger_pipe),
     ("ledger-targets", Some("ledger"), |run| run.program("ledger", &["targets"], 1)),
     ("ledger-windows", Some("ledger"), |run| run.program("ledger", &["windows"], 1)),
@@ -79,6 +72,7 @@ struct Run {
 fn parts(list: &str) -> Result<Vec<&'static Part>, String> {
     let mut parts = Vec::new();
     for word in list.split(',') {
+        super::refuse_removed(word)?;
         let (exact, before) = (PARTS.iter().any(|part| part.0 == word), parts.len());
         parts.extend(PARTS.iter().filter(|part| if exact { part.0 == word } else { part.0.contains(word) }));
         if parts.len() == before {
@@ -341,12 +335,11 @@ mod tests {
     #[test]
     fn parts_are_chosen_by_name_or_by_a_piece_of_it() {
         let names = |list| parts(list).map(|parts| parts.iter().map(|part| part.0).collect::<Vec<_>>());
-        assert_eq!(
-            names("replay,ring-").unwrap(),
-            ["replay", "ring-batches", "ring-idle", "ring-readers", "ring-mirror", "ring-tcp", "ring-sleeping"]
-        );
+        assert_eq!(names("replay,ring-").unwrap(), ["replay", "ring-idle", "ring-readers"]);
         assert_eq!(names("").unwrap().len(), PARTS.len());
         assert!(names("query,qery").unwrap_err().contains("\"qery\""));
+        assert!(names("query,ring").unwrap_err().contains("bench peers --only rings"));
+        assert!(names("ring-tcp").unwrap_err().contains("bench peers --only mirrors"));
     }
 
     #[test]

@@ -104,85 +104,15 @@ fn row(name: String, what: String, unit: &'static str, target: Target) -> Row {
     Row { name, what, unit, target }
 }
 
-/// The figures of rings, for each placement, size, load and transport.
+/// The figures of rings.
 fn ring_rows() -> Vec<Row> {
     let mut rows = Vec::new();
     let mut row = |name, what, unit, target| rows.push(row(name, what, unit, target));
-    for placement in ["near", "far"] {
-        for bytes in [56, 64] {
-            let at = format!("ring/{placement}/{bytes}/sluice");
-            let what = |text: &str| format!("hand-off, {bytes} B, {placement}: {text}");
-            row(format!("{at}/rtt_of_floor"), what("round trip, times the floor"), "x", AtMost(1.05));
-            row(format!("{at}/paced_of_floor"), what("one way, paced, times the floor"), "x", AtMost(1.2));
-            row(format!("{at}/single_of_ringfire"), what("single records, times ringfire"), "x", AtLeast(1.0));
-            row(format!("{at}/rtt_p50"), "  round trip / 2".into(), "ns", Target::None);
-            row(format!("{at}/paced_p50"), "  one way, paced".into(), "ns", Target::None);
-            row(format!("{at}/single"), "  single records".into(), "M/s", Target::None);
-            let at = format!("ring-batches/{placement}/{bytes}");
-            row(format!("{at}/sluice/batch_of_ringfire"), what("batches, times ringfire"), "x", AtLeast(1.1));
-            row(format!("{at}/sluice/batch"), "  sluice".into(), "M/s", Target::None);
-            row(format!("{at}/ringfire/batch"), "  ringfire".into(), "M/s", Target::None);
-        }
-    }
     row("ring-idle/200/cpu".into(), "ring serve with 200 idle mirrors, part of a CPU".into(), "%", AtMost(50.0));
     let name = "ring-readers/records/rust_of_ringfire";
     row(name.into(), "reading a waiting record in Rust, times ringfire".into(), "x", AtMost(1.0));
     for reader in READERS {
         row(format!("ring-readers/{reader}"), format!("reading one record from a ring: {reader}"), "ns", Target::None);
-    }
-    for load in ["1k", "10k", "50k", "100k", "500k", "1m"] {
-        let slow = ["1k", "10k"].contains(&load);
-        let of = |kind: &str, measure: &str| format!("ring-mirror/{load}/udp/{kind}/{measure}");
-        let what = |text: &str| format!("mirror over UDP, {load}/s: {text}");
-        row(of("sluice-inline", "p50"), what("inline p50"), "us", AtMost(if slow { 4.5 } else { 10.0 }));
-        row(of("sluice-inline", "p99"), what("inline p99"), "us", AtMost(if slow { 8.0 } else { 14.0 }));
-        match slow {
-            true => row(of("sluice", "p50_of_floor"), what("separate p50, times the floor"), "x", AtMost(1.1)),
-            false => row(of("sluice", "p50"), what("separate p50"), "us", AtMost(12.0)),
-        }
-        row(of("sluice", "p99"), what("separate p99"), "us", AtMost(if slow { 14.0 } else { 16.0 }));
-        row(of("floor-separate", "p50"), "  the floor's p50".into(), "us", Target::None);
-        row(of("ringfire-linger0", "p50"), "  ringfire's p50, pacing off".into(), "us", Target::None);
-        let tcp = format!("ring-mirror/{load}/tcp/sluice/p50_of_udp");
-        row(tcp, format!("mirror over TCP, {load}/s: p50, times UDP"), "x", AtMost(1.3));
-        let parked = format!("ring-parked/{load}/udp/sluice-parked/p50_of_floor");
-        row(parked, format!("four sleeping processes, {load}/s: p50, times the floor"), "x", AtMost(1.4));
-        let hub = format!("ring-hub/{load}/udp/sluice-hub/p50_less_two_direct");
-        row(hub, format!("mirror behind a hub, {load}/s: p50 minus twice the direct one"), "us", AtMost(5.0));
-    }
-    for kind in ["sluice", "sluice-inline"] {
-        let name = format!("ring-even-rates/even-100k/udp/{kind}/p50_of_20k");
-        row(name, format!("{kind}, single records at 100,000/s, times 20,000/s"), "x", AtMost(2.0));
-    }
-    for transport in ["tcp", "udp", "multicast"] {
-        for load in ["1k", "10k", "50k", "100k", "200k", "500k", "1m"] {
-            let name = format!("ring-ladder/{load}/{transport}/sluice/delivered");
-            row(name, format!("ladder, {transport}, {load}/s for 5 s: delivered"), "%", AtLeast(100.0));
-        }
-    }
-    rows
-}
-
-/// Mirrors beside ringfire.
-fn mirror_rows() -> Vec<Row> {
-    let mut rows = Vec::new();
-    let mut row = |name, what, unit, target| rows.push(row(name, what, unit, target));
-    for load in ["1k", "10k", "100k", "1m"] {
-        let at = format!("ring-tcp/{load}/tcp");
-        let what = format!("mirror over TCP, {load}/s: p50, times ringfire");
-        row(format!("{at}/sluice/p50_of_ringfire"), what, "x", AtMost(1.0));
-        row(format!("{at}/sluice/p50"), "  sluice".into(), "us", Target::None);
-        row(format!("{at}/ringfire-linger0/p50"), "  ringfire, pacing off".into(), "us", Target::None);
-    }
-    for load in ["1k", "10k", "20k", "100k"] {
-        let at = format!("ring-sleeping/{load}/udp");
-        let what = format!("sleeping mirror over UDP, {load}/s: p99, times ringfire");
-        row(format!("{at}/sluice-parked/p99_of_ringfire"), what, "x", AtMost(1.0));
-        for tool in ["sluice", "ringfire"] {
-            row(format!("{at}/{tool}-parked/p99"), format!("  {tool}: p99"), "us", Target::None);
-            row(format!("{at}/{tool}-parked/p50"), "    p50".into(), "us", Target::None);
-            row(format!("{at}/{tool}-parked/cpu"), "    server and mirror, part of a CPU".into(), "%", Target::None);
-        }
     }
     rows
 }
@@ -266,7 +196,7 @@ pub fn rows() -> Vec<Row> {
         .iter()
         .chain(PIPE_ROWS)
         .map(|(name, what, unit, target)| row(name.to_string(), what.to_string(), unit, *target));
-    fixed.chain(ring_rows()).chain(mirror_rows()).chain(ledger_rows()).collect()
+    fixed.chain(ring_rows()).chain(ledger_rows()).collect()
 }
 
 impl Target {
