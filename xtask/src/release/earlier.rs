@@ -11,7 +11,7 @@ use crate::shell;
 /// The commits of the releases.
 pub const FIRST: &str = "39fc011";
 pub const SECOND: &str = "ab1974bc";
-pub const RELEASES: [&str; 7] = [FIRST, SECOND, "4b3a5073", "f6515726", "0e89cce2", "059f6fac", "a4590974"];
+pub const RELEASES: [&str; 8] = [FIRST, SECOND, "4b3a5073", "f6515726", "0e89cce2", "059f6fac", "a4590974", "b0170c71"];
 
 /// Number of messages in a [`Feed`]. A third of them come before the market opens.
 pub const MESSAGES: usize = 12_000;

@@ -23,6 +23,8 @@ const FOURTH: &str = "f6515726";
 const FIFTH: &str = "0e89cce2";
 const SIXTH: &str = "059f6fac";
 const SEVENTH: &str = "a4590974";
+const EIGHTH: &str = "b0170c71";
+const RELEASES: [&str; 8] = [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH, EIGHTH];
 
 /// A copy of what one released version wrote, named after its commit; removed at the end.
 struct Released {
@@ -158,5 +160,11 @@ impl Rows {
 
     fn field(&self, row: usize, name: &str) -> &str {
         &self.rows[row][self.columns[name]]
+    }
+
+    /// The sequence numbers of the messages, in the order of the rows.
+    fn message_sequences(&self) -> Vec<u64> {
+        let messages = (0..self.rows.len()).filter(|&row| self.field(row, "kind") == "message");
+        messages.map(|row| self.field(row, "sequence").parse().expect("a number")).collect()
     }
 }

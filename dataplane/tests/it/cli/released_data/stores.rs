@@ -5,7 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use serde_json::{Value, json};
 
-use super::{FIRST, FOURTH, Released, Rows, SECOND, SIXTH, THIRD};
+use super::{EIGHTH, FIRST, FOURTH, Released, Rows, SECOND, SIXTH, THIRD};
 use crate::feed::gap_truth::payloads;
 use crate::support::command::sluice_in;
 
@@ -228,6 +228,26 @@ fn released_stores_of_busy_feeds_keep_their_rows_and_packets() {
     }
 }
 
+#[test]
+fn released_stores_of_format_2_keep_their_rows_and_packets() {
+    let Some(released) = Released::copy(EIGHTH) else { return };
+    for (store, count) in [("store-datagrams", 788), ("store-columns", 3_275)] {
+        let rows = Rows::read(&released.output(&["store", "query", store]));
+        rows.equal(&released.printed(&format!("{store}.csv.gz")), count);
+    }
+
+    exports_the_payloads(&released, "columns");
+}
+
+#[test]
+fn a_released_store_with_a_description_is_read_and_exported_without_a_flag() {
+    let Some(released) = Released::copy(EIGHTH) else { return };
+    let rows = Rows::read(&released.output(&["store", "query", "store-described"]));
+    rows.equal(&released.printed("store-described.csv.gz"), 202);
+
+    exports_the_payloads(&released, "described");
+}
+
 /// The first packet of the first channel has the messages 1 to 4.
 #[test]
 fn a_selection_inside_a_packet_of_opra_exports_that_packet_and_names_its_record() {
@@ -301,9 +321,7 @@ fn a_morning_that_a_release_has_stored_as_its_own_run_is_selected_by_number() {
     let Some(released) = Released::copy(super::SEVENTH) else { return };
     let rows = Rows::read(&released.output(&["store", "query", "store-morning", "--sequence", "2..599"]));
 
-    let messages = (0..rows.rows.len()).filter(|&row| rows.field(row, "kind") == "message");
-    let mut sequences =
-        Vec::from_iter(messages.map(|row| rows.field(row, "sequence").parse::<u64>().expect("a number")));
+    let mut sequences = rows.message_sequences();
     assert!(!sequences.is_sorted(), "a query keeps the order of arrival");
     sequences.sort_unstable();
     assert_eq!(sequences, Vec::from_iter(2..=599));

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use super::{FIFTH, FIRST, FOURTH, Released, SECOND, SEVENTH, SIXTH, THIRD};
+use super::{FIRST, RELEASES, Released, SECOND};
 
 /// The released lines whose defaults have changed on purpose, and their present form. CHANGELOG.md has each of them.
 const NEW_DEFAULTS: [(&str, &str); 4] = [
@@ -27,7 +27,7 @@ const NEW_DEFAULTS: [(&str, &str); 4] = [
 
 #[test]
 fn released_configurations_are_accepted() {
-    for commit in [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH] {
+    for commit in RELEASES {
         let Some(released) = Released::copy(commit) else { return };
         let names = released.names("surface", ".toml");
         assert_eq!(names.len(), 13, "{commit}");
@@ -42,7 +42,7 @@ fn released_configurations_are_accepted() {
 /// `cargo xtask surface --check` compares the list with the program. But a commit can delete a line from both.
 #[test]
 fn the_list_of_names_has_every_released_line() {
-    [SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH].into_iter().for_each(has_every_line_of);
+    RELEASES.into_iter().filter(|commit| *commit != FIRST).for_each(has_every_line_of);
 }
 
 fn has_every_line_of(commit: &str) {
@@ -81,7 +81,7 @@ fn python_names(package: &Path) -> BTreeSet<String> {
 
 #[test]
 fn c_and_python_have_every_released_name() {
-    [THIRD, FOURTH, FIFTH, SIXTH, SEVENTH].into_iter().for_each(c_and_python_have_the_names_of);
+    RELEASES.into_iter().filter(|commit| ![FIRST, SECOND].contains(commit)).for_each(c_and_python_have_the_names_of);
 }
 
 fn c_and_python_have_the_names_of(commit: &str) {

@@ -4,7 +4,7 @@
 
 use serde_json::{Value, json};
 
-use super::{FIFTH, Released, Rows, SEVENTH, SIXTH, copy};
+use super::{EIGHTH, FIFTH, Released, Rows, SEVENTH, SIXTH, copy};
 use crate::support::command::sluice_in;
 
 /// The first of these times ends before the only loss of `store-repaired`, and the second includes it.
@@ -128,4 +128,21 @@ fn a_released_lap_is_a_loss_of_this_host_until_its_repair() {
     let repaired = released.output(&["store", "repair", "store-lapped", "whole.pcap.gz"]);
     assert!(repaired.starts_with("141 messages stored"), "{repaired}");
     assert_eq!(verdict(&released, "store-lapped", &[]), complete());
+}
+
+#[test]
+fn a_released_salvage_is_complete_and_has_each_message_once() {
+    let Some(released) = Released::copy(EIGHTH) else { return };
+    let original = released.path("store-salvaged/0000000001-c8ee2943.tri.damaged");
+    let damaged = std::fs::read(&original).expect("the original segment");
+
+    let rows = rows(&released, "store-salvaged");
+    rows.equal(&released.printed("store-salvaged.csv.gz"), 3_004);
+    let mut sequences = rows.message_sequences();
+    sequences.sort_unstable();
+    assert_eq!(sequences, Vec::from_iter(1..=3_000));
+
+    assert_eq!(verdict(&released, "store-salvaged", &[]), complete());
+    released.output(&["store", "verify", "store-salvaged"]);
+    assert!(std::fs::read(&original).is_ok_and(|bytes| bytes == damaged), "the original segment stays as it is");
 }
