@@ -108,7 +108,7 @@ fn the_version_names_the_commit() {
 #[test]
 fn the_allocator_gets_its_settings_from_the_program() {
     let mut command = support::command::command_in(std::path::Path::new("."), &["--version"]);
-    let output = command.env("MALLOC_CONF", "confirm_conf:true").output().expect("the program runs");
+    let output = support::Process::run(command.env("MALLOC_CONF", "confirm_conf:true"));
     let log = support::command::text(&output.stderr);
     assert!(log.contains("the global variable malloc_conf): \"thp:always,"), "{log}");
     assert!(log.contains("Set conf value: narenas:1"), "{log}");

@@ -8,7 +8,6 @@ use super::{FIFTH, FIRST, FOURTH, Released, SECOND, SIXTH, THIRD};
 use crate::support::Process;
 use crate::support::command::{sluice_in, text};
 use crate::support::ring::mirrors::tcp_address;
-use crate::support::wait::until;
 
 /// Compares files with the sums that the released version's files have.
 fn holds_the_sums(released: &Released, folder: &str, count: usize) {
@@ -32,8 +31,8 @@ fn released_ledgers_are_exported_and_served() {
     let mut serve = vec!["ledger", "serve", "--listen", &address, "--data-dir", directory.to_str().expect("text")];
     // The source continues where the released version's ended.
     serve.extend(["--start-ledger", "13", "--synthetic-size", "20480", "--synthetic-interval", "50ms"]);
-    let server = Process::sluice(&serve);
-    until("the server listens", || server.log().contains("serving ledgers").then_some(()));
+    let mut server = Process::sluice(&serve);
+    server.logs("serving ledgers");
     let url = format!("ws://{address}");
     released.output(&["ledger", "follow", &url, "--start", "1", "--end", "13", "--out", "followed"]);
     holds_the_sums(&released, "followed", 12);
@@ -53,8 +52,8 @@ fn real_ledgers_of_the_second_release_are_exported_and_served() {
     let address = tcp_address();
     let mut serve = vec!["ledger", "serve", "--listen", &address, "--data-dir", "ledgers", "--source", "pipe"];
     serve.extend(["--pipe-cmd", "cat ledgers.xdr >&3", "--network-passphrase", "(V) (;,,;) (V)"]);
-    let server = Process::sluice_in(released.folder.path(), &serve);
-    until("the server listens", || server.log().contains("serving ledgers").then_some(()));
+    let mut server = Process::sluice_in(released.folder.path(), &serve);
+    server.logs("serving ledgers");
     let url = format!("ws://{address}");
     released.output(&["ledger", "follow", &url, "--start", "2", "--end", "29", "--out", "followed"]);
     holds_the_sums(&released, "followed", 28);

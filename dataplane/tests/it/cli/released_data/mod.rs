@@ -10,9 +10,10 @@ mod verdicts;
 use std::collections::HashMap;
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::{Command, Stdio};
 
 use crate::support;
+use crate::support::Process;
 use crate::support::command::{SLUICE, sluice_in, text};
 
 /// The commits of the releases.
@@ -71,8 +72,9 @@ impl Released {
     /// Writes the `run.toml` and the input for this.
     fn prepare_run(&self, store: &str, keys: &str) {
         self.output(&["feed", "generate", "--protocol", "deep", "--messages", "2k", "--out", "more.pcapng"]);
+        let control = support::control("listen = \"127.0.0.1:0\"");
         let config = format!(
-            "[control]\nlisten = \"127.0.0.1:0\"\n[[core]]\nname = \"all\"\ncpu = 0\n\
+            "{control}[[core]]\nname = \"all\"\ncpu = 0\n\
              [[feed]]\nname = \"deep\"\nprotocol = \"iex-tp\"\ncore = \"all\"\nstore = \"main\"\n\
              [[feed.side]]\nname = \"A\"\nsource = \"file\"\nfile = \"more.pcapng\"\ncore = \"all\"\n\
              [[store]]\nname = \"main\"\npath = \"{store}\"\ncore = \"all\"\nsegment = \"4MiB\"\n{keys}"
@@ -80,18 +82,19 @@ impl Released {
         std::fs::write(self.path("run.toml"), config).expect("writes");
     }
 
-    /// Runs a program in a mount namespace whose `/srv` is this folder's `srv`. The host's `/srv` stays untouched.
-    fn with_own_srv(&self, words: &[&str]) -> std::io::Result<Output> {
+    /// The command for a program in a mount namespace whose `/srv` is this folder's `srv`. The host's `/srv` stays untouched.
+    fn with_own_srv(&self, words: &[&str]) -> Command {
         // The program can be below /srv itself, so the shell opens it first.
         let script = r#"exec 9< "$0" && mkdir -p srv && mount --bind srv /srv && exec /proc/self/fd/9 "$@""#;
         let mut unshare = Command::new("unshare");
         unshare.args(["--user", "--map-root-user", "--mount", "sh", "-c", script]);
-        unshare.args(words).current_dir(self.folder.path()).output()
+        unshare.args(words).current_dir(self.folder.path()).stdin(Stdio::null());
+        unshare
     }
 
     /// Whether this user can make that namespace. If not, the test counts as skipped.
     fn has_own_srv(&self) -> bool {
-        let works = self.with_own_srv(&["/bin/sh", "-c", "true"]).is_ok_and(|output| output.status.success());
+        let works = self.with_own_srv(&["/bin/sh", "-c", "true"]).output().is_ok_and(|output| output.status.success());
         if !works {
             support::skip("no mount namespace for this user (unshare --user --mount)", false);
         }
@@ -100,7 +103,7 @@ impl Released {
 
     /// Runs the prepared `run.toml` in that namespace.
     fn run_with_own_srv(&self) {
-        let output = self.with_own_srv(&[SLUICE, "run", "run.toml"]).expect("starts");
+        let output = Process::run(&mut self.with_own_srv(&[SLUICE, "run", "run.toml"]));
         assert!(output.status.success(), "{output:?}");
     }
 

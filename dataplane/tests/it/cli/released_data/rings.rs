@@ -1,10 +1,9 @@
 //! Rings and cursors of the releases.
 
 use super::{FIRST, Released, SECOND, SEVENTH, SIXTH, THIRD};
-use crate::support;
 use crate::support::Process;
+use crate::support::command::sluice;
 use crate::support::ring::mirrors::Shm;
-use crate::support::wait::until;
 
 #[test]
 fn a_released_ring_is_read_after_its_producer_was_killed() {
@@ -29,12 +28,10 @@ fn after_cursor(released: &Released, store: &str, count: &str) -> Vec<serde_json
     let (ring, store) = (Shm::new(&format!("released-{store}")), released.path(store));
     let store = store.to_str().expect("text");
     // The ring stays empty, because the player waits for more readers. So all messages come from the store.
-    let player = Process::sluice(&["ring", "play", store, ring.text(), "--readers", "2"]);
-    until("the ring exists", || {
-        support::command::sluice(&["ring", "stat", ring.text()]).status.success().then_some(())
-    });
-    let tail = ["ring", "tail", ring.text(), "--store", store, "--cursor", "cursor.json", "--json"];
-    let lines = released.output(&[&tail[..], &["--count", count, "--idle", "60s"]].concat());
+    let mut player = Process::sluice(&["ring", "play", store, ring.text(), "--readers", "2"]);
+    player.until("the ring exists", |_| sluice(&["ring", "stat", ring.text()]).status.success().then_some(()));
+    let tail = ["ring", "tail", ring.text(), "--store", store, "--cursor", "cursor.json", "--json", "--count", count];
+    let lines = released.output(&tail);
     player.terminate();
     lines.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
 }
