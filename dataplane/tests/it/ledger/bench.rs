@@ -1,40 +1,27 @@
 //! `sluice ledger bench`: short runs of each mode, latency limits, output rows, and refused arguments.
 
 use std::path::Path;
-use std::process::{Command, Output, Stdio};
-use std::time::{Duration, Instant};
+use std::process::{Command, Output};
+use std::time::Duration;
 
+use nix::sys::signal::Signal;
 use sluice::ledger::meta_stream::mark;
 use sluice::ledger::source::generator;
 use sluice::ledger::source::generator::PayloadKind;
 
 use crate::support::command::{json, text};
 use crate::support::ledger::server::LedgerServer;
-use crate::support::wait::{BOUND, takes_signals};
+use crate::support::wait::Deadline;
+use crate::support::{Process, ledger};
 
 fn command(args: &str) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_sluice"));
-    command.args(["ledger", "bench"]).args(args.split_whitespace());
+    let mut command = ledger::command::command(&["bench"]);
+    command.args(args.split_whitespace());
     command
 }
 
-/// Runs to the end, which must come in time.
-fn run(command: &mut Command) -> Output {
-    let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the binary runs");
-    let end = Instant::now() + BOUND;
-    while child.try_wait().expect("waits").is_none() {
-        if Instant::now() > end {
-            child.kill().expect("runs");
-            let output = child.wait_with_output().expect("ends");
-            panic!("{command:?} does not end: {output:?}");
-        }
-        std::thread::sleep(Duration::from_millis(5));
-    }
-    child.wait_with_output().expect("ends")
-}
-
 fn bench(args: &str) -> Output {
-    run(&mut command(args))
+    Process::run(&mut command(args))
 }
 
 /// The row of a summary that begins with `name`.
@@ -108,7 +95,8 @@ fn a_loopback_run_has_every_ledger_stamped_and_no_fallback() {
     let rows = folder.path().join("rows.csv");
     let temporary = folder.path().join("tmp");
     std::fs::create_dir(&temporary).expect("made");
-    let output = run(command("--count 8 --verify --cpu --emit-window 2ms --csv").arg(&rows).env("TMPDIR", &temporary));
+    let output =
+        Process::run(command("--count 8 --verify --cpu --emit-window 2ms --csv").arg(&rows).env("TMPDIR", &temporary));
     let summary = text(&output.stdout);
     assert_eq!(output.status.code(), Some(0), "{summary}{}", text(&output.stderr));
     assert_eq!(row(&summary, "ledgers "), "8 (1 to 8)");
@@ -208,7 +196,7 @@ fn ledgers_of_a_directory_are_sent_and_verified() {
         generator::write(sequence, PayloadKind::Noise, &mut ledger);
         std::fs::write(folder.path().join(format!("ledger-{sequence}.xdr")), ledger).expect("written");
     }
-    let output = run(command("--count 5 --verify --json --emit-window 1ms --file-dir").arg(folder.path()));
+    let output = Process::run(command("--count 5 --verify --json --emit-window 1ms --file-dir").arg(folder.path()));
     let json = json(&output);
     assert_eq!(output.status.code(), Some(0), "{json} {}", text(&output.stderr));
     assert_eq!((&json["verified"], &json["bytes"]), (&5.into(), &(3 * 5_000 + 2 * 300_000).into()), "{json}");
@@ -236,7 +224,7 @@ fn a_complete_pipe_and_a_copy_of_its_output_are_measured() {
     for (mode, tapped) in [("local", false), ("localtap", true)] {
         let rows = folder.path().join(format!("{mode}.csv"));
         let mut command = command(&format!("--mode {mode} --csv {}", rows.display()));
-        let output = run(command.args(["--pipe-cmd", &format!("cat {} >&3", file.display())]));
+        let output = Process::run(command.args(["--pipe-cmd", &format!("cat {} >&3", file.display())]));
         let summary = text(&output.stdout);
         assert_eq!(output.status.code(), Some(0), "{summary}{}", text(&output.stderr));
         assert_eq!(row(&summary, "ledgers "), "3 (9 to 11)", "{mode}");
@@ -249,7 +237,7 @@ fn a_complete_pipe_and_a_copy_of_its_output_are_measured() {
     }
     // A command that fails is no run that ended.
     let mut failing = command("--mode local");
-    let output = run(failing.args(["--pipe-cmd", &format!("cat {} >&3; exit 7", file.display())]));
+    let output = Process::run(failing.args(["--pipe-cmd", &format!("cat {} >&3; exit 7", file.display())]));
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     assert!(
         text(&output.stdout).contains("ledgers            3 (9 to 11)"),
@@ -257,23 +245,19 @@ fn a_complete_pipe_and_a_copy_of_its_output_are_measured() {
     );
     assert!(text(&output.stderr).contains('7'), "{output:?}");
     // Enough is enough: the command is ended.
-    let output =
-        run(command("--mode localtap --count 1 --pipe-cmd").arg(format!("cat {} >&3; sleep 600", file.display())));
+    let output = Process::run(
+        command("--mode localtap --count 1 --pipe-cmd").arg(format!("cat {} >&3; sleep 600", file.display())),
+    );
     assert_eq!((output.status.code(), row(&text(&output.stdout), "ledgers ")), (Some(0), "1 (9 to 9)".into()));
 }
 
 #[test]
 fn an_interrupt_ends_a_run_with_its_summary() {
-    let mut command = command("--count 100000 --emit-window 1ms");
-    let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the binary runs");
-    takes_signals(child.id());
+    let mut run = Process::start(&mut command("--count 100000 --emit-window 1ms"));
+    run.takes_signals();
     // Not needed for the result: most runs then have some ledgers.
     std::thread::sleep(Duration::from_millis(300));
-    let interrupted = Instant::now();
-    nix::sys::signal::kill(nix::unistd::Pid::from_raw(child.id() as i32), nix::sys::signal::Signal::SIGINT)
-        .expect("it runs");
-    let output = child.wait_with_output().expect("ends");
-    assert!(interrupted.elapsed() < BOUND);
+    let output = run.stop(Signal::SIGINT);
     let summary = text(&output.stdout);
     assert_eq!(output.status.code(), Some(0), "{summary}{}", text(&output.stderr));
     assert_eq!(row(&summary, "ended early "), "interrupted");
@@ -295,17 +279,14 @@ fn a_remote_run_measures_any_server() {
     let url = server.url();
     let mut command =
         command(&format!("--mode remote --url {url} --start 1 --count 5 --verify --remote-compressible --json"));
-    let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the binary runs");
-    let end = Instant::now() + BOUND;
-    for sequence in 3.. {
-        if child.try_wait().expect("waits").is_some() || Instant::now() > end {
-            break;
-        }
+    let mut run = Process::start(&mut command);
+    let deadline = Deadline::new();
+    for sequence in (3..).take_while(|_| run.ended().is_none()) {
+        deadline.check("the run ends");
         std::thread::sleep(Duration::from_millis(20));
         server.publisher().ledger(sequence, &ledger(sequence));
     }
-    let _ = child.kill();
-    let output = child.wait_with_output().expect("ended");
+    let output = run.finish();
     let json = json(&output);
     assert_eq!(output.status.code(), Some(0), "{json} {}", text(&output.stderr));
     assert_eq!((&json["count"], &json["verified"], &json["mode"]), (&5.into(), &5.into(), &"remote".into()), "{json}");

@@ -12,9 +12,9 @@ use sluice::ledger::client::files::resume::RUN_FILE;
 use sluice::ledger::client::follow::{FollowSettings, Follower, Notice};
 use sluice::ledger::client::query::Range;
 
-use crate::support;
-use crate::support::ledger::command::{PASSPHRASE, import, path_text, real_ledgers, run, stored};
+use crate::support::ledger::command::{PASSPHRASE, command, import, path_text, real_ledgers, run, stored};
 use crate::support::ledger::server::LedgerServer;
+use crate::support::{self, Process};
 
 /// The sequences of a directory of plain ledgers.
 fn spans(directory: &Path) -> Vec<(u32, u32)> {
@@ -61,8 +61,8 @@ fn a_captive_core_begins_with_ledger_2_and_has_a_port_of_its_own() {
     let mut ports = Vec::new();
     for (name, start, code) in [("a", "2", 0), ("b", "2", 0), ("c", "1", 2)] {
         let data_dir = home.path().join(name);
-        let mut command = Command::new(env!("CARGO_BIN_EXE_sluice"));
-        command.args(["ledger", "serve", "--listen", "127.0.0.1:0", "--source", "captive", "--start-ledger", start]);
+        let mut command =
+            command(&["serve", "--listen", "127.0.0.1:0", "--source", "captive", "--start-ledger", start]);
         command.args([
             "--core-binary",
             path_text(&core),
@@ -72,7 +72,7 @@ fn a_captive_core_begins_with_ledger_2_and_has_a_port_of_its_own() {
             path_text(&data_dir),
         ]);
         command.args(["--history-archive-urls", "https://history.example.org/1"]).env("FAKE_DIR", &inputs);
-        let output = command.output().expect("the binary runs");
+        let output = Process::run(&mut command);
         let said = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(code), "{said}");
         if code != 0 {
@@ -239,19 +239,11 @@ fn a_connection_lost_before_the_first_ledger_loses_no_ledger() {
 #[test]
 fn a_client_that_waits_for_a_future_ledger_gets_a_notice() {
     let server = server("one", 1, 3);
-    let (tell, told) = std::sync::mpsc::channel();
-    let url = server.url();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_sluice"));
-    command.args(["ledger", "follow", &url, "--start", "100000"]).stderr(std::process::Stdio::piped());
-    let mut child = command.spawn().expect("the binary runs");
-    let stderr = child.stderr.take().expect("piped");
-    std::thread::spawn(move || {
-        let lines = std::io::BufRead::lines(std::io::BufReader::new(stderr));
-        lines.map_while(Result::ok).for_each(|line| _ = tell.send(line));
-    });
-    let line = told.iter().find(|line| line.contains("waiting for ledger")).expect("a line");
+    let mut follower = Process::start(&mut command(&["follow", &server.url(), "--start", "100000"]));
+    let is_notice = |line: &&str| line.contains("waiting for ledger") && line.ends_with('\n');
+    let line =
+        follower.until("a notice", |follower| follower.log().split_inclusive('\n').find(is_notice).map(String::from));
     assert!(line.contains("waiting for ledger 100000: the server's next one is 4"), "{line}");
-    child.kill().and_then(|()| child.wait()).expect("ended");
 }
 
 #[test]

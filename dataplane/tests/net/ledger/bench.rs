@@ -1,25 +1,24 @@
 //! `sluice ledger bench --link`: a run across two network namespaces. It leaves nothing, however it ends.
 
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 use serde_json::Value;
 
 use crate::support::netns::can;
-use crate::support::wait::{takes_signals, wait};
+use crate::support::wait::wait;
+use crate::support::{Process, ledger};
 
 fn command(folder: &Path, args: &str) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_sluice"));
-    command.args(["ledger", "bench", "--link"]).args(args.split_whitespace()).env("TMPDIR", folder);
-    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut command = ledger::command::command(&["bench", "--link"]);
+    command.args(args.split_whitespace()).env("TMPDIR", folder);
     command
 }
 
 /// The server's process: the one child of a run.
-fn server_of(run: &Child) -> Option<i32> {
+fn server_of(run: &Process) -> Option<i32> {
     let tasks = std::fs::read_dir(format!("/proc/{}/task", run.id())).ok()?;
     let children = tasks.filter_map(|task| std::fs::read_to_string(task.ok()?.path().join("children")).ok());
     children.flat_map(|text| text.split_whitespace().filter_map(|pid| pid.parse().ok()).collect::<Vec<i32>>()).next()
@@ -48,7 +47,7 @@ fn a_run_over_a_slow_link_is_complete_and_leaves_no_files() {
     let folder = tempfile::tempdir().expect("a folder");
     // 2 MiB at 400 Mbit/s are 42 ms on the wire: raw ledgers stick out of a window of 5 ms by all that.
     let shape = "--count 5 --synthetic-size 2MiB --emit-window 5ms --synthetic-interval 200ms --verify --cpu --json";
-    let output = command(folder.path(), &format!("400mbit {shape}")).output().expect("runs");
+    let output = Process::run(&mut command(folder.path(), &format!("400mbit {shape}")));
     let told = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{}: {told}", output.status);
     let json: Value = serde_json::from_slice(&output.stdout).expect("JSON");
@@ -66,21 +65,14 @@ fn a_run_across_a_link_that_is_interrupted_or_killed_leaves_nothing() {
     }
     for signal in [Signal::SIGINT, Signal::SIGKILL] {
         let folder = tempfile::tempdir().expect("a folder");
-        let mut run = command(folder.path(), "1gbit --count 100000 --emit-window 1ms").spawn().expect("runs");
-        let mut server = None;
-        wait("the server's process", || {
-            server = server_of(&run);
-            server.is_some()
-        });
-        takes_signals(run.id());
+        let mut run = Process::start(&mut command(folder.path(), "1gbit --count 100000 --emit-window 1ms"));
+        let server = run.until("the server's process", server_of);
+        run.takes_signals();
         // Not needed for the result: most runs then have some ledgers.
         std::thread::sleep(Duration::from_millis(500));
-        let server = server.expect("found");
-        kill(Pid::from_raw(run.id() as i32), signal).expect("it runs");
-        wait("the run's end", || run.try_wait().expect("waits").is_some());
+        let output = run.stop(signal);
         wait("the server's end", || is_gone(server));
         if signal == Signal::SIGINT {
-            let output = run.wait_with_output().expect("ended");
             let summary = String::from_utf8_lossy(&output.stdout);
             assert!(output.status.success() && summary.contains("interrupted"), "{output:?}");
         }

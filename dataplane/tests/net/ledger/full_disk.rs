@@ -8,6 +8,7 @@ use std::process::{Command, Stdio};
 
 use crate::support;
 use crate::support::ledger::archives::{Kit, keeper, ledger, settings};
+use crate::support::ledger::command::run_command;
 
 const PART: &str = "SLUICE_DISK_PART";
 
@@ -24,9 +25,8 @@ fn a_full_file_system_is_written_again_when_there_is_space() {
         "mount -t tmpfs -o size=12m tmpfs \"$1\" && exec \"$0\" --exact ledger::full_disk::plays_its_part --nocapture",
     );
     command.arg(std::env::current_exe().expect("a test binary")).arg(path.path()).env(PART, path.path());
-    let output = command.output().expect("unshare runs");
-    let said = String::from_utf8_lossy(&output.stderr).into_owned() + &String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success() && said.contains("wrote on"), "{said}");
+    let said = run_command(0, command.stdin(Stdio::null()));
+    assert!(said.contains("wrote on"), "{said}");
 }
 
 /// Not a test by itself: what runs in the namespace.

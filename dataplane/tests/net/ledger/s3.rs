@@ -1,13 +1,15 @@
 //! A data lake on a real S3 server, SeaweedFS. It runs in a network namespace that has only the loopback.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::sync::Mutex;
 
 use serde_json::json;
 
-use crate::support::ledger::stand_in::{Background, HISTORY, NETWORK, OTHER_HISTORY, Site};
-use crate::support::{self, netns};
+use crate::support::ledger::command::stop;
+use crate::support::ledger::stand_in::{HISTORY, NETWORK, OTHER_HISTORY, Site};
+use crate::support::wait::BOUND;
+use crate::support::{self, Process, netns};
 
 const ENDPOINT: &str = "http://127.0.0.1:8333";
 const LAKE: &str = "--out s3://lake/test --galexie NETWORK";
@@ -22,7 +24,8 @@ fn find(name: &str) -> Option<PathBuf> {
 /// A signed request by curl. `None` for a status other than success.
 pub fn curl(flags: &[&str], path: &str) -> Option<Vec<u8>> {
     let mut curl = Command::new("curl");
-    curl.args(["--disable", "--silent", "--fail", "--max-time", "20", "--noproxy", "*", "--user", "dummy:dummy"]);
+    curl.args(["--disable", "--silent", "--fail", "--noproxy", "*", "--user", "dummy:dummy"]);
+    curl.arg("--max-time").arg(BOUND.as_secs().to_string());
     curl.args(["--aws-sigv4", "aws:amz:us-east-1:s3", "--header", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]);
     let output = curl.args(flags).arg(format!("{ENDPOINT}/{path}")).output().expect("curl runs");
     output.status.success().then_some(output.stdout)
@@ -33,7 +36,7 @@ fn object(sequence: u32) -> String {
 }
 
 /// Starts the server, and makes the bucket `lake`.
-fn s3_server(site: &Site, weed: &Path) -> Background {
+fn s3_server(site: &Site, weed: &Path) -> Process {
     let credentials = json!([{ "accessKey": "dummy", "secretKey": "dummy" }]);
     let users = json!({ "identities": [{ "name": "test", "credentials": credentials, "actions": ["Admin"] }] });
     std::fs::create_dir(site.at("s3")).expect("made");
@@ -43,10 +46,8 @@ fn s3_server(site: &Site, weed: &Path) -> Background {
                  -s3 -s3.config=users.json -s3.port.iceberg=0 -s3.localSocket=s3.sock";
     let mut command = Command::new(weed);
     command.args(words.split_whitespace()).current_dir(site.at("s3")).env_clear().env("HOME", site.at("s3"));
-    let mut server = site.start(&mut command, "s3.log");
-    server.until("the bucket exists", |_| {
-        curl(&["--request", "PUT"], "lake").or_else(|| curl(&["--head"], "lake")).is_some()
-    });
+    let mut server = Process::start(command.stdin(Stdio::null()));
+    server.until("the bucket exists", |_| curl(&["--request", "PUT"], "lake").or_else(|| curl(&["--head"], "lake")));
     server
 }
 
@@ -96,26 +97,25 @@ fn plain_files_under_an_odd_prefix(site: &Site) {
 
 /// Leaves ledgers 2 to 10 and 15 to 29 in the lake.
 fn follow_with_a_kill(site: &Site) {
-    let follow =
-        |data_dir: &str| site.start(&mut site.command(&format!("export {data_dir} {LAKE} --follow")), "follower.log");
+    let follow = |data_dir: &str| Process::start(&mut site.command(&format!("export {data_dir} {LAKE} --follow")));
     let has = |sequence: u32| curl(&["--head"], &object(sequence)).is_some();
     site.store("first", HISTORY, 2, 4);
     let server = site.serve("first", "NETWORK");
     let mut follower = follow("first");
-    follower.until("the stored ledgers are exported", |_| has(4));
+    follower.until("the stored ledgers are exported", |_| has(4).then_some(()));
     site.order("tip", 7);
-    follower.until("a new ledger is exported", |_| has(5));
+    follower.until("a new ledger is exported", |_| has(5).then_some(()));
     // SIGKILL.
     drop(follower);
     site.order("tip", 10);
     let mut follower = follow("first");
-    follower.until("the lake is current", |_| (2..=10).all(has));
-    follower.stop(0);
-    server.stop(0);
+    follower.until("the lake is current", |_| (2..=10).all(has).then_some(()));
+    stop(0, follower);
+    stop(0, server);
     site.store("second", HISTORY, 15, 29);
     let mut follower = follow("second");
-    follower.until("the gap is logged", |log| log.contains("is missing ledgers 11 to 14"));
-    assert!(follower.stop(1).contains("ledgers 11 to 14 are missing"));
+    follower.logs("is missing ledgers 11 to 14");
+    assert!(stop(1, follower).contains("ledgers 11 to 14 are missing"));
 }
 
 fn find_and_fill_gaps(site: &Site) {
@@ -143,7 +143,7 @@ fn read_back_a_batch(site: &Site) {
     support::ledger::command::import(0, &site.data.join("stellar/batch"), &site.at("testnet"), &[]);
     let words = "export testnet --out s3://lake/pairs --galexie --ledgers-per-file 2 --files-per-partition 1 \
                  --core-version v20.2.0 --network-passphrase";
-    assert!(site.command(words).arg(passphrase).output().expect("sluice starts").status.success());
+    assert!(Process::run(site.command(words).arg(passphrase)).status.success());
     let head = curl(&["--head"], "lake/pairs/FFFFFC19--998-999.xdr.zst").expect("the object");
     let head = String::from_utf8(head).expect("text");
     let fields = head.lines().filter_map(|line| line.split_once(": "));

@@ -19,8 +19,8 @@ use sluice::sys::io_uring::CoreRing;
 use sluice::wire::ledger::{Begin, Message, decode};
 use sluice::wire::websocket::{Event, FrameReader, Sender};
 
-/// Far beyond what any step takes.
-pub const LONG: Duration = Duration::from_secs(60);
+use crate::support::wait::Deadline;
+
 /// The tag of the archive's first request; the ring has no other.
 const TAG: u64 = 7 << 48;
 
@@ -113,9 +113,9 @@ impl Kit {
 
     /// Turns until something is so.
     pub fn until(&mut self, what: &str, mut done: impl FnMut(&mut Kit) -> bool) {
-        let end = clock::monotonic_ns() + LONG.as_nanos() as i64;
+        let deadline = Deadline::new();
         while !done(self) {
-            assert!(clock::monotonic_ns() < end, "{what}: {:?}", self.archive.counters());
+            deadline.check(format_args!("{what}: {:?}", self.archive.counters()));
             self.turn();
         }
     }
@@ -147,9 +147,9 @@ impl Kit {
         if let Some(answer) = self.with(|archive, port| archive.read(port, stored, frame, 3)) {
             return answer;
         }
-        let end = clock::monotonic_ns() + LONG.as_nanos() as i64;
+        let deadline = Deadline::new();
         loop {
-            assert!(clock::monotonic_ns() < end, "a read");
+            deadline.check("a read");
             self.turn();
             if let Some((waiter, answer)) = self.archive.next_read() {
                 assert_eq!(waiter, 3);

@@ -3,12 +3,16 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
+use nix::sys::signal::Signal;
 use sluice::ledger::archive::Reader;
 
-use crate::support;
-use crate::support::command::{SLUICE, text};
+use crate::support::command::{command_in, text};
+use crate::support::{self, Process};
 
 pub const PASSPHRASE: &str = "Test SDF Network ; September 2015";
+
+/// For a server that a test stops. By default it gives up its last ledgers after 15 s, and a busy disk can take longer.
+pub const LONG_DRAIN: &str = "--drain=1h";
 
 /// The folder with the real ledgers 100 to 104.
 pub fn real_ledgers() -> Option<PathBuf> {
@@ -20,14 +24,12 @@ pub fn path_text(path: &Path) -> &str {
 }
 
 pub fn command(args: &[&str]) -> Command {
-    let mut command = Command::new(SLUICE);
-    command.arg("ledger").args(args);
-    command
+    command_in(Path::new("."), &[&["ledger"], args].concat())
 }
 
 /// Runs `sluice ledger follow` to its end.
 pub fn run_follow(args: &[&str]) -> Output {
-    command(&["follow"]).args(args).output().expect("sluice starts")
+    Process::run(command(&["follow"]).args(args))
 }
 
 /// The standard output, then the standard error of a command that must end with `code`.
@@ -38,10 +40,22 @@ pub fn printed(code: i32, output: &Output) -> String {
     printed
 }
 
+/// Stops a process that must end with `code`. Returns the same text as [`printed`].
+#[track_caller]
+pub fn stop(code: i32, process: Process) -> String {
+    printed(code, &process.stop(Signal::SIGTERM))
+}
+
 /// Runs a command that must end with `code`.
 #[track_caller]
+pub fn run_command(code: i32, command: &mut Command) -> String {
+    printed(code, &Process::run(command))
+}
+
+/// The same for `sluice ledger` with these words.
+#[track_caller]
 pub fn run(code: i32, args: &[&str]) -> String {
-    printed(code, &command(args).output().expect("sluice starts"))
+    run_command(code, &mut command(args))
 }
 
 #[track_caller]

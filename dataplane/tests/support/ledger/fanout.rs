@@ -29,11 +29,11 @@ use sluice::wire::http;
 use sluice::wire::ledger::{Begin, Message, decode};
 use sluice::wire::websocket::{Event, FrameReader, Sender};
 
-use crate::support::wait::until;
+use crate::support::wait::{BOUND, until};
 
 pub const RUN: &str = "00112233-4455-6677-8899-aabbccddeeff";
 
-/// Settings as a server has them by default.
+/// Settings as a server has them by default, but with a drain of an hour, which a busy host cannot outlast.
 pub fn settings() -> FanoutSettings {
     FanoutSettings {
         audience: ConnectionSettings {
@@ -42,7 +42,7 @@ pub fn settings() -> FanoutSettings {
             dead_after: Duration::from_secs(30),
         },
         backlog_bytes: 1 << 30,
-        drain_ns: 10_000_000_000,
+        drain_ns: 3_600_000_000_000,
         spin: true,
     }
 }
@@ -204,14 +204,14 @@ impl Fanout {
     }
 
     /// Stops the worker as a process does that was asked to end.
-    pub fn stop(&mut self, bound: Duration) -> Result<(), Vec<String>> {
-        self.launched.take().expect("running").stop(bound)
+    pub fn stop(&mut self) -> Result<(), Vec<String>> {
+        self.launched.take().expect("running").stop(BOUND)
     }
 
     /// The same without waiting for it here.
-    pub fn stop_beside(&mut self, bound: Duration) -> std::thread::JoinHandle<Result<(), Vec<String>>> {
+    pub fn stop_beside(&mut self) -> std::thread::JoinHandle<Result<(), Vec<String>>> {
         let launched = self.launched.take().expect("running");
-        std::thread::spawn(move || launched.stop(bound))
+        std::thread::spawn(move || launched.stop(BOUND))
     }
 }
 
@@ -259,7 +259,7 @@ impl Raw {
     /// Connects and sends a request; the answer is not read.
     pub fn ask(address: SocketAddr, request: &[u8]) -> Raw {
         let mut stream = TcpStream::connect(address).expect("connects");
-        stream.set_read_timeout(Some(Duration::from_secs(30))).expect("a time-out");
+        stream.set_read_timeout(Some(BOUND)).expect("a time-out");
         // A server that refuses may be faster.
         let _ = stream.write_all(request);
         let reader = FrameReader::new(Sender::Server, 16 << 20);
@@ -314,7 +314,7 @@ impl Raw {
                 Ok(0) => return Got::Eof,
                 Ok(read) => self.reader.filled(read),
                 Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
-                    panic!("nothing came for 30 s")
+                    panic!("nothing came for {BOUND:?}")
                 }
                 Err(_) => return Got::Eof,
             }

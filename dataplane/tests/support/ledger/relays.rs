@@ -20,7 +20,7 @@ use sluice::sys::io_uring::CoreRing;
 use sluice::sys::net::dns::Resolver;
 
 use crate::support::ledger::server::LedgerServer;
-use crate::support::wait::wait;
+use crate::support::wait::{BOUND, wait};
 
 /// Settings of a relay in a test.
 #[derive(Clone, Default)]
@@ -60,7 +60,7 @@ impl Relay {
             start: told.start,
             latest: told.latest,
             run: server.publisher().run.clone(),
-            dial_timeout: Duration::from_secs(10),
+            dial_timeout: BOUND,
             dead_after: Duration::from_secs(30),
             spin: false,
             order,

@@ -1,18 +1,15 @@
 //! A folder with a stand-in for stellar-core, in which `sluice ledger` commands run.
 
-use std::fs::{self, File};
+use std::fs;
 use std::path::PathBuf;
-use std::process::{Child, Command};
+use std::process::Command;
 use std::sync::LazyLock;
-use std::time::Duration;
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
 use sluice::ledger::archive::Reader;
 use tempfile::TempDir;
 
-use super::command::{command, printed};
-use crate::support;
+use super::command::{LONG_DRAIN, command, printed, run_command, stop};
+use crate::support::{self, Process};
 
 /// The passphrase of stellar-core's own tests.
 pub const NETWORK: &str = "(V) (;,,;) (V)";
@@ -20,10 +17,6 @@ pub const NETWORK: &str = "(V) (;,,;) (V)";
 pub const HISTORY: &str = "stellar/framed/core-test-lcm-next-FrozenLedgerKeysTests-968502a58dcf1de3.xdr";
 /// Ledgers 2 to 25 of another one.
 pub const OTHER_HISTORY: &str = "stellar/framed/core-test-lcm-next-PathPaymentTests-a89a28b26308d91a.xdr";
-
-const CHECK: Duration = Duration::from_millis(10);
-/// A minute of checks.
-const CHECKS_MAX: usize = 6_000;
 
 /// The keys of a node with few validators, and with checkpoints of 8 ledgers.
 pub const QUORUM: &str = "UNSAFE_QUORUM=true\nARTIFICIALLY_ACCELERATE_TIME_FOR_TESTING=true\n";
@@ -56,12 +49,6 @@ pub struct Site {
     pub node: PathBuf,
     /// The environment of each command.
     pub variables: Vec<(&'static str, &'static str)>,
-}
-
-/// A command in the background. It is killed when this is dropped.
-pub struct Background {
-    child: Child,
-    log: PathBuf,
 }
 
 impl Site {
@@ -116,29 +103,22 @@ impl Site {
     /// Runs a command that must end with `code`.
     #[track_caller]
     pub fn run(&self, code: i32, words: &str) -> String {
-        printed(code, &self.command(words).output().expect("sluice starts"))
+        run_command(code, &mut self.command(words))
     }
 
     /// The JSON output of a command that must end with `code`.
     #[track_caller]
     pub fn json(&self, code: i32, words: &str) -> serde_json::Value {
-        let output = self.command(words).arg("--json").output().expect("sluice starts");
+        let output = Process::run(self.command(words).arg("--json"));
         printed(code, &output);
         support::command::json(&output)
     }
 
-    /// Starts a command. Its output goes to the file `log`.
-    pub fn start(&self, command: &mut Command, log: &str) -> Background {
-        let file = File::create(self.at(log)).expect("a file");
-        let child = command.stdout(file.try_clone().expect("a copy")).stderr(file).spawn().expect("sluice starts");
-        Background { child, log: self.at(log) }
-    }
-
     /// Starts a server that reads the node through a pipe.
-    pub fn serve(&self, data_dir: &str, more: &str) -> Background {
+    pub fn serve(&self, data_dir: &str, more: &str) -> Process {
         let words =
             format!("serve --listen 127.0.0.1:0 --spin never --data-dir {data_dir} --source pipe {more} --pipe-cmd");
-        self.start(self.command(&words).arg(format!("exec '{}' run", self.node.display())), "server.log")
+        Process::start(self.command(&words).arg(format!("exec '{}' run", self.node.display())).arg(LONG_DRAIN))
     }
 
     /// Lets a server store ledgers of a history.
@@ -146,57 +126,12 @@ impl Site {
     pub fn store(&self, data_dir: &str, history: &str, first: u32, last: u32) {
         self.play(history, first, last);
         let mut server = self.serve(data_dir, "NETWORK");
-        server.until("the last ledger is stored", |_| self.latest(data_dir) == last);
-        server.stop(0);
+        server.until("the last ledger is stored", |_| (self.latest(data_dir) == last).then_some(()));
+        stop(0, server);
     }
 
     /// The latest ledger of a data directory.
     pub fn latest(&self, data_dir: &str) -> u32 {
         Reader::open(&self.at(data_dir).join("ledgers")).map_or(0, |reader| reader.bounds().1)
-    }
-}
-
-impl Background {
-    pub fn log(&self) -> String {
-        fs::read_to_string(&self.log).unwrap_or_default()
-    }
-
-    /// Waits while the command runs. The condition gets its output so far.
-    #[track_caller]
-    pub fn until(&mut self, what: &str, mut holds: impl FnMut(&str) -> bool) {
-        for _ in 0..CHECKS_MAX {
-            let ended = self.child.try_wait().expect("a child");
-            if holds(&self.log()) {
-                return;
-            }
-            assert!(ended.is_none(), "it ended before {what}: {}", self.log());
-            std::thread::sleep(CHECK);
-        }
-        panic!("no end of the wait until {what}: {}", self.log());
-    }
-
-    /// Sends SIGTERM, and returns the output.
-    #[track_caller]
-    pub fn stop(self, code: i32) -> String {
-        kill(Pid::from_raw(self.child.id() as i32), Signal::SIGTERM).expect("it exists");
-        self.end(code)
-    }
-
-    /// Waits for its end, and returns the output.
-    #[track_caller]
-    pub fn end(mut self, code: i32) -> String {
-        let ended = (0..CHECKS_MAX).find_map(|_| {
-            std::thread::sleep(CHECK);
-            self.child.try_wait().expect("a child")
-        });
-        assert_eq!(ended.and_then(|status| status.code()), Some(code), "{}", self.log());
-        self.log()
-    }
-}
-
-impl Drop for Background {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }

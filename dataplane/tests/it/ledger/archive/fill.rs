@@ -8,6 +8,8 @@ use sluice::ledger::archive::Reader;
 
 use super::lake::files;
 use super::whole_lake::hash;
+use crate::support::Process;
+use crate::support::ledger::command::stop;
 use crate::support::ledger::stand_in::{HISTORY, OTHER_HISTORY, Site};
 
 /// Makes a history's forms as a source: `NAME` (a data directory), `NAME-dump`, `NAME-lake` and `NAME.xdr`.
@@ -27,7 +29,7 @@ fn with_a_gap(site: &Site) {
 
 #[track_caller]
 fn has_the_history(site: &Site, data_dir: &str) {
-    let stream = site.command(&format!("export {data_dir} --out -")).output().expect("sluice starts").stdout;
+    let stream = Process::run(&mut site.command(&format!("export {data_dir} --out -"))).stdout;
     assert!(stream == fs::read(site.data.join(HISTORY)).expect("read"), "{data_dir}");
 }
 
@@ -49,8 +51,7 @@ fn a_gap_is_filled_from_every_form_but_not_from_another_history() {
     let before = files(&site.at("data/ledgers"));
     for source in sources(&site, "OTHER_HISTORY", "other") {
         for range in ["--end 6", "--start 12 --end 14"] {
-            let output =
-                site.command(&format!("import {source} {range} --data-dir data NETWORK")).output().expect("runs");
+            let output = Process::run(&mut site.command(&format!("import {source} {range} --data-dir data NETWORK")));
             let printed = String::from_utf8_lossy(&output.stderr);
             let has_both =
                 |at| [HISTORY, OTHER_HISTORY].iter().all(|history| printed.contains(&hash(&site, history, at)));
@@ -151,14 +152,13 @@ fn an_export_names_gaps_and_damage_until_an_import_fills_them() {
     let printed = site.run(3, "export data --out second --galexie NETWORK");
     assert!(printed.contains("9 objects") && printed.contains("11 to 14, 17 are missing"), "{printed}");
     // A follower sees older ledgers too.
-    let mut follower =
-        site.start(&mut site.command("export data --out lake --galexie --follow NETWORK"), "follower.log");
-    follower.until("the gap is logged", |log| log.contains("is missing ledgers 11 to 14"));
+    let mut follower = Process::start(&mut site.command("export data --out lake --galexie --follow NETWORK"));
+    follower.logs("is missing ledgers 11 to 14");
     sources(&site, "HISTORY", "all");
     site.run(0, "import all-lake --data-dir data NETWORK");
     has_the_history(&site, "data");
-    follower.until("the lake is complete", |_| files_in(&site) == 28);
-    follower.stop(0);
+    follower.until("the lake is complete", |_| (files_in(&site) == 28).then_some(()));
+    stop(0, follower);
     site.run(0, "gaps lake --verify --start 2 --end 29");
 }
 

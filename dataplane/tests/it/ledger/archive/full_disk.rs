@@ -9,6 +9,7 @@ use sluice::ledger::source::generator;
 use sluice::ledger::source::generator::PayloadKind;
 
 use crate::support;
+use crate::support::ledger::command::run_command;
 
 /// Runs a script whose `$DISK` is a small file system, in a mount namespace of its own. `None`: this host does not allow that.
 fn on_small_disk(home: &Path, size: &str, script: &str) -> Option<String> {
@@ -24,10 +25,7 @@ fn on_small_disk(home: &Path, size: &str, script: &str) -> Option<String> {
     let mut command = Command::new("unshare");
     command.args(["--mount", "--propagation", "private", "sh", "-c", &script]).current_dir(home);
     command.env("DISK", &disk).env("SLUICE", env!("CARGO_BIN_EXE_sluice")).env("RUST_LOG", "info");
-    let output = command.output().expect("unshare runs");
-    let told = String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{told}");
-    Some(told)
+    Some(run_command(0, command.stdin(Stdio::null())))
 }
 
 /// Generated ledgers 1 to `last`, each of 20,000 bytes that nothing packs.
@@ -156,14 +154,15 @@ fn an_appliance_names_the_ledgers_that_a_full_disk_did_not_take() {
         synthetic_interval = "10ms"
         emit_window = "0ms"
         drain = "1s"
-        [control]
-        listen = "127.0.0.1:0""#;
-    fs::write(home.join("sluice.toml"), config).expect("written");
+    "#;
+    fs::write(home.join("sluice.toml"), support::control("listen = '127.0.0.1:0'") + config).expect("written");
     let told = on_small_disk(
         home,
         "512k",
         r#"
-        "$SLUICE" run sluice.toml --for 2s --json; echo "exit $?"
+        "$SLUICE" run sluice.toml --json 2> log &
+        until grep -qs "No space" log; do kill -0 $! || break; sleep 0.05; done
+        kill $!; wait $!; echo "exit $?"; cat log
         "$SLUICE" ledger export "$DISK/data" --out kept --json > kept.json"#,
     );
     let Some(told) = told else { return };

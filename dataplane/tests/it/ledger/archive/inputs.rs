@@ -7,15 +7,17 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use flate2::write::GzEncoder;
+use nix::sys::signal::Signal;
 use sha2::{Digest, Sha256};
 use sluice::ledger::meta_stream::newer;
 use sluice::ledger::meta_stream::{Part, RecordReader, mark};
 
-use crate::support;
-use crate::support::ledger::command::{PASSPHRASE, command, import, import_of, path_text, printed, run, stored};
+use crate::support::ledger::command::{
+    PASSPHRASE, command, import, import_of, path_text, printed, run, run_command, stored,
+};
 use crate::support::ledger::server::LedgerServer;
 use crate::support::ring::mirrors::own_port;
-use crate::support::wait::wait;
+use crate::support::{self, Process};
 
 /// Streams the files once, with their own sequences, into a data directory.
 #[track_caller]
@@ -207,7 +209,7 @@ fn pipes_are_read_and_written_under_any_name() {
     let run = |code: i32, script: &str| {
         let script = script.replace("SLUICE", env!("CARGO_BIN_EXE_sluice")).replace("SOURCE", path_text(&source));
         let mut shell = Command::new("sh");
-        printed(code, &shell.args(["-c", &script]).current_dir(home.path()).output().expect("runs"))
+        run_command(code, shell.args(["-c", &script]).stdin(Stdio::null()).current_dir(home.path()))
     };
     run(0, "mkfifo in out && (cat SOURCE > in & SLUICE ledger import in --data-dir d --network-passphrase x)");
     assert_eq!(stored(&home.path().join("d")), (100, 104));
@@ -233,7 +235,7 @@ fn ledgers_are_exported_into_one_file_by_its_ending() {
     import(0, &source, &first, &[]);
     let export = |code: i32, out: &str| {
         let args = ["export", path_text(&first), "--out", out];
-        printed(code, &command(&args).current_dir(home.path()).output().expect("runs"))
+        run_command(code, command(&args).current_dir(home.path()))
     };
     for (name, magic) in [("day.xdr", &[0x80][..]), ("day.xdr.gz", &[0x1f, 0x8b]), ("day.xdr.zst", &[0x28, 0xb5])] {
         assert!(export(0, name).contains("ledgers 100 to 104 written: 1 object, 2680 bytes"));
@@ -272,7 +274,7 @@ fn files_without_ledgers_are_named_in_one_line() {
         let told = import(3, &path, &home.path().join("data"), &[]);
         assert!(told.contains(what) && told.contains(name) && told.lines().count() == 1, "{told}");
         let args = ["serve", "--listen", "127.0.0.1:0", "--source", "file", "--file-dir", path_text(&path)];
-        let told = printed(2, &command(&args).current_dir(home.path()).output().expect("runs"));
+        let told = run_command(2, command(&args).current_dir(home.path()));
         assert!(told.contains(what) && told.lines().count() == 1, "{told}");
     }
     let told = import(4, &home.path().join("missing"), &home.path().join("none"), &[]);
@@ -286,16 +288,13 @@ fn an_interrupted_import_reports_the_stored_ledgers() {
     let home = tempfile::tempdir().expect("a directory");
     let data_dir = home.path().join("data");
     let mut import = command(&["import", "-", "--data-dir", path_text(&data_dir), "--network-passphrase", PASSPHRASE]);
-    let mut child =
-        import.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it runs");
-    let mut stdin = child.stdin.take().expect("a pipe");
+    let mut import = Process::start(import.stdin(Stdio::piped()));
+    let mut stdin = import.input();
     let stream = fs::read(data.join("reported/ledger/p28-signed.xdr")).expect("read");
     // The last ledger is under way, and more would come.
     stdin.write_all(&stream[..stream.len() - 9]).expect("taken");
-    wait("it begins", || data_dir.join("ledgers").exists());
-    let kill = Command::new("kill").args(["-INT", &child.id().to_string()]).status().expect("runs");
-    assert!(kill.success());
-    let told = printed(3, &child.wait_with_output().expect("it ends"));
+    import.until("it begins", |_| data_dir.join("ledgers").exists().then_some(()));
+    let told = printed(3, &import.stop(Signal::SIGINT));
     drop(stdin);
     assert!(told.contains("ledgers 100 to 103 imported: 4") && told.contains("interrupted"), "{told}");
     assert!(!told.contains("cut off"), "{told}");
@@ -307,7 +306,7 @@ fn a_failure_of_the_source_is_reported_once() {
     let Some(_) = support::data() else { return };
     let home = tempfile::tempdir().expect("a directory");
     let args = ["serve", "--listen", "127.0.0.1:0", "--source", "pipe", "--pipe-cmd", "echo hello", "--data-dir"];
-    let told = printed(4, &command(&[&args[..], &[path_text(home.path())]].concat()).output().expect("runs"));
+    let told = run_command(4, &mut command(&[&args[..], &[path_text(home.path())]].concat()));
     assert_eq!(told.matches("ended without writing to its descriptor 3").count(), 1, "{told}");
 }
 
@@ -335,8 +334,8 @@ fn ledger_tls_that_does_not_fit_names_its_cause() {
     let (listen, data_dir) = (format!("127.0.0.1:{port}"), at("data"));
     let (cert, key) = (at("cert.pem"), at("key.pem"));
     let mut serve = command(&["serve", "--listen", &listen, "--cert", &cert, "--key", &key, "--data-dir", &data_dir]);
-    let mut server = serve.stderr(Stdio::null()).spawn().expect("runs");
-    wait("it listens", || std::net::TcpStream::connect(&listen).is_ok());
+    let mut server = Process::start(&mut serve);
+    server.until("it listens", |_| std::net::TcpStream::connect(&listen).ok());
     let follow = |url: &str| {
         let args = ["follow", url, "--start", "1", "--end", "1", "--retry-for", "0s", "--ca", &cert];
         run(4, &args)
@@ -347,7 +346,6 @@ fn ledger_tls_that_does_not_fit_names_its_cause() {
         follow(&format!("wss://localhost:{port}")),
         follow(&plain.url().replace("ws:", "wss:")),
     ];
-    server.kill().and_then(|()| server.wait()).expect("ended");
     for (told, what) in all.iter().zip(["write wss://", "CA:FALSE", "write ws://"]) {
         assert!(told.contains(what), "{told}");
     }
@@ -384,7 +382,7 @@ fn the_rows_of_a_measurement_replace_no_file_of_another_program() {
     let home = tempfile::tempdir().expect("a directory");
     let bench = |code: i32, more: &[&str]| {
         let args = [&["bench", "--count", "3", "--synthetic-size", "5000", "--csv", "rows.csv"], more].concat();
-        printed(code, &command(&args).current_dir(home.path()).output().expect("runs"))
+        run_command(code, command(&args).current_dir(home.path()))
     };
     let rows = home.path().join("rows.csv");
     // Another harness writes the same columns.

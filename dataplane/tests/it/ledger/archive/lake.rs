@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::Stdio;
 
 use sluice::ledger::archive::Reader;
 use sluice::ledger::meta_stream::{Part, RecordReader, mark};
@@ -11,8 +11,8 @@ use sluice::ledger::source::generator;
 use sluice::ledger::source::generator::PayloadKind;
 use sluice::ledger::transfer::galexie;
 
-use crate::support;
 use crate::support::ledger::command::{PASSPHRASE, command, import, import_of, path_text, run};
+use crate::support::{self, Process};
 
 fn export(code: i32, data_dir: &Path, out: &Path, more: &[&str]) -> String {
     run(code, &[&["export", path_text(data_dir), "--out", path_text(out)][..], more].concat())
@@ -266,16 +266,14 @@ fn a_meta_stream_that_skips_fails_as_a_source_does_and_dense_ones_go_through() {
         let home = tempfile::tempdir().expect("a directory");
         let follows = |pair: &[(u32, Vec<u8>)]| pair[0].0 + 1 == pair[1].0;
         let whole = 1 + ledgers.windows(2).take_while(|pair| follows(pair)).count();
-        let output = command(&[
+        let output = Process::run(&mut command(&[
             "import",
             path_text(&path),
             "--data-dir",
             path_text(home.path()),
             "--network-passphrase",
             network_of(&path),
-        ])
-        .output()
-        .expect("sluice starts");
+        ]));
         let said = String::from_utf8_lossy(&output.stderr).into_owned();
         let (mut reader, bounds) = kept(home.path());
         if whole == ledgers.len() {
@@ -303,17 +301,12 @@ fn a_stream_from_a_pipe_is_stored_up_to_its_cut() {
         stream.extend_from_slice(bytes);
     }
     stream.truncate(stream.len() - 10);
-    let mut command = Command::new(env!("CARGO_BIN_EXE_sluice"));
-    command.args(["ledger", "import", "-", "--data-dir", path_text(home.path()), "--network-passphrase", STANDALONE]);
-    let mut child = command
-        .stdin(std::process::Stdio::piped())
-        .stdout(std::process::Stdio::null())
-        .stderr(std::process::Stdio::piped())
-        .spawn()
-        .expect("the binary runs");
-    let mut input = child.stdin.take().expect("piped");
+    let mut import =
+        command(&["import", "-", "--data-dir", path_text(home.path()), "--network-passphrase", STANDALONE]);
+    let mut import = Process::start(import.stdin(Stdio::piped()));
+    let mut input = import.input();
     let writer = std::thread::spawn(move || std::io::Write::write_all(&mut input, &stream));
-    let output = child.wait_with_output().expect("it ends");
+    let output = import.finish();
     writer.join().expect("no panic").expect("taken");
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!((output.status.code(), said.contains("10 bytes are missing")), (Some(3), true), "{said}");

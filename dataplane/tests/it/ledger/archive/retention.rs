@@ -4,12 +4,13 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
-use std::io::{BufRead, BufReader, Write};
+use std::io::Write;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use nix::sys::signal::Signal;
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 use sluice::ledger::archive::writer::SyncPolicy;
@@ -21,7 +22,8 @@ use sluice::ledger::source::generator;
 use sluice::ledger::source::generator::PayloadKind;
 use sluice::sys::clock;
 
-use crate::support::command::captured;
+use crate::support::Process;
+use crate::support::command::text;
 use crate::support::ledger::archives::{Kit, keeper, ledger, settings};
 
 /// Set for the process that is the writer: its arguments.
@@ -359,11 +361,7 @@ fn a_full_disk_blocks_no_subscriber_and_writing_resumes_with_space() {
 }
 
 /// A process that writes ledgers with increasing sequences until it is killed, and says which are durable.
-struct Writer {
-    child: Child,
-    lines: BufReader<std::process::ChildStdout>,
-    durable: u32,
-}
+struct Writer(Process);
 
 impl Writer {
     fn start(path: &Path, words: &[&str]) -> Writer {
@@ -381,47 +379,24 @@ impl Writer {
     fn run(mut command: Command, path: &Path, words: &[&str]) -> Writer {
         command.args(["--exact", "ledger::archive::retention::plays_its_part", "--nocapture"]);
         command.env(PART, [&[path.to_str().expect("text")], words].concat().join(" "));
-        let mut child = command
-            .stdout(Stdio::piped())
-            .stdin(Stdio::null())
-            .stderr(captured())
-            .spawn()
-            .expect("the test binary runs");
-        let lines = BufReader::new(child.stdout.take().expect("piped"));
-        Writer { child, lines, durable: 0 }
+        Writer(Process::start(command.stdin(Stdio::null())))
     }
 
-    /// Reads what it says until it has said that `sequence` is durable, or it is gone.
+    /// Waits until it has said that `sequence` is durable.
     fn until(&mut self, sequence: u32) {
-        while self.durable < sequence && self.line() {}
+        self.0.until("a durable ledger", |writer| (last_durable(&writer.printed()) >= sequence).then_some(()));
     }
 
-    fn line(&mut self) -> bool {
-        let mut line = String::new();
-        if self.lines.read_line(&mut line).expect("a pipe") == 0 {
-            return false;
-        }
-        // A line that a kill cut short says nothing.
-        let said = line.strip_prefix("durable ").filter(|line| line.ends_with('\n'));
-        if let Some(sequence) = said.and_then(|line| line.trim_end().parse().ok()) {
-            self.durable = sequence;
-        }
-        true
-    }
-
-    /// kill -9; what it had said is read to the end.
-    fn kill(&mut self) {
-        self.child.kill().expect("ours");
-        self.child.wait().expect("ours");
-        while self.line() {}
+    /// kill -9. Returns the last ledger that it has called durable.
+    fn kill(self) -> u32 {
+        last_durable(&text(&self.0.stop(Signal::SIGKILL).stdout))
     }
 }
 
-impl Drop for Writer {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
+/// The last durable ledger in a writer's output, or 0. A line that a kill cut short says nothing.
+fn last_durable(printed: &str) -> u32 {
+    let sequence = |line: &str| line.strip_prefix("durable ")?.strip_suffix('\n')?.parse().ok();
+    printed.split_inclusive('\n').rev().find_map(sequence).unwrap_or(0)
 }
 
 /// Not a test by itself: the process that writes. Its words: the directory, the first ledger, how many, how many are kept, how it
@@ -469,8 +444,7 @@ fn after_kill_9_at_any_moment_all_durable_ledgers_are_complete() {
             let mut writer = Writer::start(path.path(), &[&next.to_string(), "1000000", kept, sync]);
             writer.until(next + random.random_range(0..12));
             clock::sleep(Duration::from_micros(random.random_range(0..20_000)));
-            writer.kill();
-            durable = durable.max(writer.durable);
+            durable = durable.max(writer.kill());
             let told = format!("seed {seed}, round {round}, kill {kill}");
             let all = ArchiveSettings { keeper: keeper(100_000), ..settings(path.path(), 0) };
             let (mut kit, opened) = Kit::open(&all);
@@ -492,12 +466,11 @@ fn after_kill_9_at_any_moment_all_durable_ledgers_are_complete() {
 #[test]
 fn a_file_size_limit_acts_like_a_full_disk_and_leaves_complete_records() {
     let path = tempfile::tempdir().expect("a directory");
-    let mut writer = Writer::start_limited(path.path(), 600, &["1", "1000000", "1000", "every"]);
-    writer.until(u32::MAX);
-    writer.child.wait().expect("it ends by itself");
+    let writer = Writer::start_limited(path.path(), 600, &["1", "1000000", "1000", "every"]);
+    let durable = last_durable(&text(&writer.0.finish().stdout));
     let (mut kit, _) = Kit::open(&settings(path.path(), 0));
     let (oldest, latest) = kit.hub.bounds();
-    assert!(oldest == 1 && latest >= writer.durable && writer.durable > 0, "{oldest} to {latest}, {}", writer.durable);
+    assert!(oldest == 1 && latest >= durable && durable > 0, "{oldest} to {latest}, {durable}");
     for sequence in 1..=latest {
         assert_eq!(kit.replay(sequence).expect("whole"), ledger(sequence));
     }

@@ -3,13 +3,14 @@
 use std::fs;
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
-use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::Command;
 
+use nix::sys::signal::Signal;
 use sluice::ledger::archive::Reader;
 use sluice::ledger::source::generator;
 use sluice::ledger::source::generator::PayloadKind;
 
+use crate::support::Process;
 use crate::support::ledger::command::{command, import, path_text, printed, real_ledgers, run, stored};
 use crate::support::ledger::server::LedgerServer;
 
@@ -60,7 +61,7 @@ fn generated_ledgers_go_through_one_file() {
     run(0, &["export", path_text(&at("first")), "--out", path_text(&at("all.xdr"))]);
     run(0, &["export", path_text(&at("first")), "--out", path_text(&at("all.xdr.gz"))]);
     let follow = ["follow", &server.url(), "--start", "3", "--end", "6", "--stdout-framed"];
-    let followed = command(&follow).stderr(Stdio::null()).output().expect("runs");
+    let followed = Process::run(&mut command(&follow));
     assert!(followed.stdout == fs::read(at("all.xdr")).expect("written"), "both write the same stream");
     fs::create_dir(at("streams")).expect("made");
     fs::write(at("streams/followed.xdr"), &followed.stdout).expect("written");
@@ -145,22 +146,14 @@ fn an_interrupted_export_ends_behind_a_complete_ledger() {
         fs::remove_file(out.join(name)).expect("removed");
     }
     assert!(Command::new("mkfifo").arg(&slow).status().expect("runs").success());
-    let mut export = command(&["export", path_text(&data_dir), "--out", path_text(&out)]);
-    let child = export.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it runs");
-    let until = Instant::now() + Duration::from_secs(60);
-    let mut pipe = loop {
-        // Without a reader this fails.
-        let opened = fs::OpenOptions::new().write(true).custom_flags(nix::libc::O_NONBLOCK).open(&slow);
-        match opened {
-            Ok(pipe) => break pipe,
-            Err(error) => assert!(Instant::now() < until, "it does not read: {error}"),
-        }
-        std::thread::sleep(Duration::from_millis(10));
-    };
-    assert!(Command::new("kill").args(["-INT", &child.id().to_string()]).status().expect("runs").success());
+    let mut export = Process::start(&mut command(&["export", path_text(&data_dir), "--out", path_text(&out)]));
+    // Without a reader this fails.
+    let open = || fs::OpenOptions::new().write(true).custom_flags(nix::libc::O_NONBLOCK).open(&slow);
+    let mut pipe = export.until("it reads the pipe", |_| open().ok());
+    export.signal(Signal::SIGINT);
     pipe.write_all(&bytes).expect("taken");
     drop(pipe);
-    let told = printed(3, &child.wait_with_output().expect("it ends"));
+    let told = printed(3, &export.finish());
     assert!(told.contains("interrupted: ledgers 100 to 102 are written"), "{told}");
     assert_eq!(fs::read_dir(&out).expect("there").count(), 3, "no unfinished file");
     assert!(fs::read(&slow).expect("a file") == bytes);

@@ -5,7 +5,8 @@ use std::fs;
 use serde_json::json;
 
 use super::lake::{files, records};
-use crate::support::ledger::command::{PASSPHRASE, import, run};
+use crate::support::Process;
+use crate::support::ledger::command::{PASSPHRASE, import, printed, run, stop};
 use crate::support::ledger::stand_in::{HISTORY, OTHER_HISTORY, Site};
 
 const LAKE: &str = "--out lake --galexie NETWORK";
@@ -142,8 +143,8 @@ fn a_wrong_passphrase_is_refused_before_anything_is_written() {
     site.order("tip", 36_154_623);
     // This server names no network.
     let mut server = site.serve("data", "");
-    server.until("the ledger is stored", |_| site.latest("data") > 0);
-    server.stop(0);
+    server.until("the ledger is stored", |_| (site.latest("data") > 0).then_some(()));
+    stop(0, server);
     for words in [format!("export data {LAKE}"), "import node/meta --data-dir again NETWORK".into()] {
         assert!(site.run(2, &words).contains("Public Global Stellar Network ; September 2015"));
     }
@@ -181,8 +182,8 @@ fn a_lake_of_another_form_gets_no_object() {
     refused(2, &format!("{LAKE} --ledgers-per-file 2"), "does not fit 2 ledgers a file");
     refused(2, &format!("{LAKE} --files-per-partition 1 --force"), "1 files a partition");
     import(0, &site.data.join("stellar/batch"), &site.at("testnet"), &[]);
-    let output = site.command("export testnet --out lake --galexie --network-passphrase").arg(PASSPHRASE).output();
-    assert_eq!(output.expect("sluice starts").status.code(), Some(2));
+    let output = Process::run(site.command("export testnet --out lake --galexie --network-passphrase").arg(PASSPHRASE));
+    assert_eq!(output.status.code(), Some(2));
     assert_eq!(site.json(0, "gaps lake")["last"], 10);
 }
 
@@ -193,24 +194,24 @@ fn a_follower_keeps_a_lake_current_and_continues_after_a_kill() {
     let server = site.serve("data", "NETWORK");
     let words = format!("export data {LAKE} --ledgers-per-file 4 --files-per-partition 2 --follow");
     let has =
-        |last: u32| site.command(&format!("gaps lake --start 2 --end {last}")).output().expect("runs").status.success();
-    let mut follower = site.start(&mut site.command(&words), "follower.log");
+        |last: u32| Process::run(&mut site.command(&format!("gaps lake --start 2 --end {last}"))).status.success();
+    let mut follower = Process::start(&mut site.command(&words));
     for tip in [7, 13] {
         site.order("tip", tip);
-        follower.until("the lake has the complete batches", |_| has((tip + 1) / 4 * 4 - 1));
+        follower.until("the lake has the complete batches", |_| has((tip + 1) / 4 * 4 - 1).then_some(()));
     }
     drop(follower);
     // A killed export leaves unfinished files, and later objects before earlier ones.
     let lost = site.at("lake/FFFFFFFF--0-7/FFFFFFFB--4-7.xdr.zst");
     fs::rename(&lost, lost.with_extension("zst.tmp")).expect("renamed");
     site.order("tip", 20);
-    let mut follower = site.start(&mut site.command(&words), "follower.log");
-    follower.until("the lake is current", |_| has(19));
-    assert!(follower.stop(0).contains("3 objects"));
-    let follower = site.start(site.command(&words).args(["--end", "27"]), "follower.log");
+    let mut follower = Process::start(&mut site.command(&words));
+    follower.until("the lake is current", |_| has(19).then_some(()));
+    assert!(stop(0, follower).contains("3 objects"));
+    let follower = Process::start(site.command(&words).args(["--end", "27"]));
     site.order("tip", 29);
-    follower.end(0);
-    server.stop(0);
+    printed(0, &follower.finish());
+    stop(0, server);
     assert!(site.run(0, "gaps lake --verify").contains("26 ledgers from 2 to 27"));
     assert_eq!(files(&site.at("lake")).len(), 8, "the manifest and 7 objects");
 }

@@ -1,12 +1,12 @@
 //! A path that sometimes cuts connections: the client continues, and gets every ledger once, in order.
 
-use std::process::Command;
 use std::time::Duration;
 
 use sluice::ledger::client::files;
 use sluice::ledger::client::follow::{FollowSettings, Follower};
 use sluice::ledger::client::query::Range;
 
+use crate::support::ledger::command::{path_text, run_follow};
 use crate::support::ledger::proxy::Between;
 use crate::support::ledger::server::LedgerServer;
 
@@ -69,10 +69,8 @@ fn the_command_writes_every_ledger_behind_such_a_proxy() {
     let proxy = flaky(&server, 11);
     let publishing = publish(&server);
     let out = tempfile::tempdir().expect("a directory");
-    let mut command = Command::new(env!("CARGO_BIN_EXE_sluice"));
-    command.args(["ledger", "follow", &format!("ws://{}", proxy.address), "--start", "1"]);
-    command.args(["--end", &LEDGERS.to_string(), "--out"]).arg(out.path());
-    let output = command.output().expect("runs");
+    let url = format!("ws://{}", proxy.address);
+    let output = run_follow(&[&url, "--start", "1", "--end", &LEDGERS.to_string(), "--out", path_text(out.path())]);
     assert_eq!(output.status.code(), Some(0), "{}", String::from_utf8_lossy(&output.stderr));
     publishing.join().expect("published");
     assert_eq!(files::spans(out.path()).expect("a directory"), [(1, LEDGERS)]);

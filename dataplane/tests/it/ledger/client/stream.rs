@@ -4,7 +4,6 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
-use std::time::Duration;
 
 use sluice::ledger::client::follow::Notice;
 use sluice::ledger::client::stream::LedgerStream;
@@ -12,7 +11,7 @@ use sluice::ledger::client::stream::LedgerStream;
 use crate::ledger::client::connections::{flows, ledger, range};
 use crate::support::ledger::proxy::Between;
 use crate::support::ledger::server::LedgerServer;
-use crate::support::wait::wait;
+use crate::support::wait::{BOUND, Deadline, wait};
 
 /// Wakes the thread that waits.
 struct Unpark(std::thread::Thread);
@@ -28,11 +27,13 @@ fn next(stream: &mut LedgerStream) -> Option<<LedgerStream as futures_core::Stre
     use futures_core::Stream;
     let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
     let mut future = std::pin::pin!(poll_fn(|context| Pin::new(&mut *stream).poll_next(context)));
+    let deadline = Deadline::new();
     loop {
         match future.as_mut().poll(&mut Context::from_waker(&waker)) {
             Poll::Ready(item) => return item,
-            Poll::Pending => std::thread::park_timeout(Duration::from_secs(30)),
+            Poll::Pending => std::thread::park_timeout(BOUND),
         }
+        deadline.check("the stream wakes its task");
     }
 }
 

@@ -4,8 +4,8 @@ use std::fs;
 use std::process::{Command, Stdio};
 
 use super::site::{NETWORK, Site};
-use crate::support;
 use crate::support::command::{SLUICE, text};
+use crate::support::{self, Process};
 
 #[test]
 #[ignore = "slow"]
@@ -35,7 +35,7 @@ fn ledgers_stay_when_other_files_fill_the_disk() {
     let mut command = Command::new("unshare");
     command.args(["--mount", "--propagation", "private", "sh", "-c", script]).current_dir(site.path(""));
     command.env("SLUICE", SLUICE).env("NODE", site.pipe_command()).env("NETWORK", NETWORK).env("RUST_LOG", "info");
-    let output = command.env("NODE_DIR", site.path("node")).output().expect("unshare runs");
+    let output = Process::run(command.env("NODE_DIR", site.path("node")).stdin(Stdio::null()));
     let [first, second] = ["first", "second"].map(|name| fs::read_to_string(site.path(name)).unwrap_or_default());
     assert_eq!(text(&output.stdout), "first: exit 4\nsecond: exit 0\n", "{}{first}{second}", text(&output.stderr));
     // The last page of the file may have had room for a ledger or two, also after a longer write has failed.

@@ -2,14 +2,14 @@
 
 use std::fs::{self, File};
 use std::os::unix::fs::symlink;
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use sha2::{Digest, Sha256};
 
 use super::gaps::configure;
 use super::site::{NETWORK, OTHER, Server, Site, framed};
-use crate::support::ledger::command::printed;
+use crate::support::ledger::command::run_command;
 use crate::support::ledger::stand_in::QUORUM;
 use crate::support::wait::wait;
 
@@ -45,7 +45,7 @@ pub(super) fn site() -> Option<Site> {
 
 fn configure_server(site: &Site, more: &str) {
     let node = "source = \"captive\"\ncore_binary = \"./program\"\ncore_config = \"core.cfg\"\nstorage_dir = \"core\"";
-    configure(site, &format!("{node}\n{more}\n[control]\nlisten = \"127.0.0.1:0\"\n"));
+    configure(site, &format!("{node}\n{more}\n"));
 }
 
 pub(super) fn run(site: &Site, more: &str) -> Server {
@@ -60,7 +60,7 @@ pub(super) fn calls(site: &Site, command: &str) -> usize {
 
 #[track_caller]
 pub(super) fn sluice(site: &Site, code: i32, words: &[&str]) -> String {
-    printed(code, &site.command(words).output().expect("runs"))
+    run_command(code, &mut site.command(words))
 }
 
 #[track_caller]
@@ -84,7 +84,7 @@ fn the_stand_in_answers_the_recorded_calls_as_the_real_node() {
     let mut compare = Command::new("python3");
     compare.arg("-B").arg(site.node.with_file_name("recorded.py")).arg(site.stellar.join("../../cases/node/recorded"));
     compare.arg(site.stellar.join("../../cases/captive/damaged-calls.json"));
-    printed(0, &compare.output().expect("runs"));
+    run_command(0, compare.stdin(Stdio::null()));
 }
 
 #[test]
@@ -168,9 +168,8 @@ fn another_passphrase_needs_a_reset_and_a_lock_or_a_wrong_key_never_rebuilds() {
     };
     configure_node(&site, "An earlier network", "");
     fs::create_dir(site.path("core")).expect("made");
-    let built =
-        Command::new(&site.node).args(["new-db", "--conf", "../core.cfg"]).current_dir(site.path("core")).output();
-    printed(0, &built.expect("runs"));
+    let mut build = Command::new(&site.node);
+    run_command(0, build.args(["new-db", "--conf", "../core.cfg"]).current_dir(site.path("core")).stdin(Stdio::null()));
     configure_node(&site, NETWORK, "");
     refused("NETWORK_PASSPHRASE");
     sluice(&site, 0, &["ledger", "reset", "data"]);
@@ -210,7 +209,7 @@ fn each_curl_of_the_node_has_a_limit_for_stalls_and_keeps_the_users_settings() {
     fs::write(site.path(".curlrc"), "user-agent = own").expect("written");
     install(&site, "curl -sf file:///dev/null --libcurl ../options.c; exit 1");
     configure_server(&site, "");
-    printed(4, &site.command(&["run", "sluice.toml"]).env("CURL_HOME", site.path("")).output().expect("runs"));
+    run_command(4, site.command(&["run", "sluice.toml"]).env("CURL_HOME", site.path("")));
     let options = fs::read_to_string(site.path("options.c")).expect("written");
     for option in ["LOW_SPEED_TIME, 30L", "LOW_SPEED_LIMIT, 1L", "USERAGENT, \"own\""] {
         assert!(options.contains(option), "{options}");
@@ -225,9 +224,8 @@ fn check_here_asks_the_node_and_looks_for_curl() {
     configure_node(&site, NETWORK, &format!("BUCKET_DIR_PATH = {:?}", site.path("core/buckets")));
     sluice(&site, 0, &here);
     assert!(!site.path("core").exists(), "a check changes nothing");
-    assert!(printed(2, &site.command(&here).env("PATH", site.path("")).output().expect("runs")).contains("needs curl"));
-    let started = site.command(&["run", "sluice.toml"]).env("PATH", site.path("")).output();
-    assert!(printed(4, &started.expect("runs")).contains("needs curl"));
+    assert!(run_command(2, site.command(&here).env("PATH", site.path(""))).contains("needs curl"));
+    assert!(run_command(4, site.command(&["run", "sluice.toml"]).env("PATH", site.path(""))).contains("needs curl"));
     configure_node(&site, NETWORK, "EXPERIMENTAL_BUCKETLIST_DB = true");
     assert!(sluice(&site, 2, &here).contains("Unknown configuration entry: 'EXPERIMENTAL_BUCKETLIST_DB'"));
     sluice(&site, 0, &["check", "sluice.toml"]);
@@ -243,7 +241,7 @@ fn a_pipes_live_ledger_is_synced_at_once_and_its_start_ledger_is_named() {
     let meta = [&[0; 4][..], &Sha256::digest(&header)[..], &header, &[0; 52]].concat();
     fs::write(site.path("stream"), framed(&meta)).expect("written");
     let source = "source = \"pipe\"\npipe_cmd = \"cat stream >&3; exec sleep 600\"\nstart_ledger = 5";
-    configure(&site, &format!("{source}\nsync = \"10m\"\n[control]\nlisten = \"127.0.0.1:0\"\n"));
+    configure(&site, &format!("{source}\nsync = \"10m\"\n"));
     let server = site.start(&["run", "sluice.toml"]);
     server.control("/metrics", "sluice_ledger_durable_sequence 9");
     assert!(server.stop(0).contains("start_ledger: has no effect"));

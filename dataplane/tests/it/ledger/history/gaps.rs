@@ -4,14 +4,17 @@ use std::fs;
 use std::path::Path;
 
 use super::site::{HISTORY, NETWORK, Site};
-use crate::support::ledger::command::printed;
+use crate::support::control;
+use crate::support::ledger::command::run_command;
 use crate::support::wait::until;
 
 /// A configuration with a ledger server on `data`.
 pub(super) fn configure(site: &Site, more: &str) {
     let cpu = sluice::sys::process::cpu::allowed()[0];
-    let serve = "[ledger.serve]\ncore = \"one\"\nspin = \"never\"\ndata_dir = \"data\"";
-    let text = format!("core = [{{ name = \"one\", cpu = {cpu} }}]\n{serve}\nlisten = \"127.0.0.1:0\"\n{more}");
+    let control = control("listen = \"127.0.0.1:0\"");
+    let serve = "[ledger.serve]\ncore = \"one\"\nspin = \"never\"\ndata_dir = \"data\"\ndrain = \"1h\"";
+    let text =
+        format!("core = [{{ name = \"one\", cpu = {cpu} }}]\n{control}{serve}\nlisten = \"127.0.0.1:0\"\n{more}");
     fs::write(site.path("sluice.toml"), text).expect("written");
 }
 
@@ -25,7 +28,7 @@ fn a_late_start_ledger_deletes_nothing_and_is_named() {
     let node =
         "source = \"captive\"\ncore_binary = \"/bin/false\"\ncore_config = \"core.cfg\"\nstart_ledger = 55000000";
     configure(&site, &format!("{node}\nhistory_archive_urls = [\"http://127.0.0.1:1/\"]\n"));
-    let said = printed(0, &site.command(&["check", "sluice.toml"]).output().expect("runs"));
+    let said = run_command(0, &mut site.command(&["check", "sluice.toml"]));
     assert!(said.contains(gap), "{said}");
 }
 
@@ -126,7 +129,7 @@ fn a_gap_and_the_close_time_are_metrics_and_health_reasons() {
     site.set(&[("lcl", "26"), ("tip", "29")]);
     let command = site.pipe_command();
     let source = format!("source = \"pipe\"\npipe_cmd = \"{command}\"\nnetwork_passphrase = \"{NETWORK}\"");
-    configure(&site, &format!("{source}\n[control]\nlisten = \"127.0.0.1:0\"\n[ready]\nledger_age_max = \"30s\"\n"));
+    configure(&site, &format!("{source}\n[ready]\nledger_age_max = \"30s\"\n"));
     let appliance = site.start(&["run", "sluice.toml"]);
     // LedgerHeader.scpValue.closeTime of ledger 29.
     let meta = site.meta(HISTORY, 29);
@@ -148,7 +151,7 @@ fn a_gap_and_the_close_time_are_metrics_and_health_reasons() {
     appliance.control("/status", "ledgers 21 to 26 are missing");
     appliance.stop(0);
     // The same ledger is young enough for a limit of a hundred years.
-    configure(&site, &format!("{source}\n[control]\nlisten = \"127.0.0.1:0\"\n[ready]\nledger_age_max = \"36500d\"\n"));
+    configure(&site, &format!("{source}\n[ready]\nledger_age_max = \"36500d\"\n"));
     let appliance = site.start(&["run", "sluice.toml"]);
     appliance.control("/status", "ledger_gap");
     let answer = appliance.control("/readyz", "ledger_not_begun");

@@ -11,10 +11,10 @@ use sluice::ledger::archive::{ArchiveSettings, Recorder, segment_name};
 
 use super::gaps::{configure, damage};
 use super::site::{HISTORY, NETWORK, PUBNET, Site, framed};
-use crate::support;
 use crate::support::command::SLUICE;
-use crate::support::ledger::command::printed;
+use crate::support::ledger::command::{printed, run_command};
 use crate::support::wait::until;
+use crate::support::{self, Process};
 
 /// Ledgers of a history that began at this close time. Each is a real ledger with another header (Stellar-ledger.x).
 pub fn chain(site: &Site, began: u64, sequences: RangeInclusive<u32>) -> Vec<(u32, Vec<u8>)> {
@@ -67,7 +67,7 @@ fn shell(site: &Site, under: &[&str], script: &str) -> String {
     "#;
     let mut command = Command::new("env");
     command.args(under).args(["sh", "-ec", &format!("{tools}{script}")]).current_dir(site.path(""));
-    printed(0, &command.env("SLUICE", SLUICE).output().expect("a shell"))
+    run_command(0, command.env("SLUICE", SLUICE).stdin(Stdio::null()))
 }
 
 /// As [`shell`], with mounts of its own.
@@ -82,12 +82,12 @@ fn with_mounts(site: &Site, script: &str) -> Option<String> {
 
 #[track_caller]
 fn sluice(site: &Site, code: i32, words: &str) -> String {
-    printed(code, &site.command(&Vec::from_iter(words.split(' '))).output().expect("runs"))
+    run_command(code, &mut site.command(&Vec::from_iter(words.split(' '))))
 }
 
 #[track_caller]
 fn gaps(site: &Site, code: i32) -> Value {
-    let output = site.command(&["ledger", "gaps", "data", "--json"]).output().expect("runs");
+    let output = Process::run(&mut site.command(&["ledger", "gaps", "data", "--json"]));
     printed(code, &output);
     serde_json::from_slice(&output.stdout).expect("JSON")
 }
@@ -105,7 +105,7 @@ fn files(site: &Site) -> usize {
         .count()
 }
 
-const SILENT: &str = "source = \"pipe\"\npipe_cmd = \"exec sleep 600\"\n[control]\nlisten = \"127.0.0.1:0\"\n";
+const SILENT: &str = "source = \"pipe\"\npipe_cmd = \"exec sleep 600\"\n";
 
 #[test]
 fn a_full_disk_deletes_only_while_that_frees_space() {
@@ -275,7 +275,7 @@ fn more_segments_than_descriptors_are_read_and_served() {
 fn a_read_only_copy_with_an_incomplete_record_is_served() {
     let Some(site) = Site::with_ledgers() else { return };
     let cut = site.reader("data").record(20).expect("stored").stored.offset + 100;
-    configure(&site, "[rpc]\nlisten = \"127.0.0.1:0\"\n[control]\nlisten = \"127.0.0.1:0\"\n");
+    configure(&site, "[rpc]\nlisten = \"127.0.0.1:0\"\n");
     let script = format!(
         "truncate -s {cut} data/ledgers/segment-*; mount --bind data data; mount -o remount,bind,ro data
         sluice check sluice.toml; serve --data-dir data --rpc 127.0.0.1:0; follow 2 19; stop"

@@ -11,7 +11,7 @@ use crate::support::wait::wait;
 fn a_failing_node_leaves_the_server_unhealthy_and_its_pauses_grow() {
     let Some(site) = Site::with_ledgers() else { return };
     let source = "source = \"pipe\"\npipe_cmd = \"exit 7\"";
-    configure(&site, &format!("{source}\n[control]\nlisten = \"127.0.0.1:0\"\n[supervise]\nnode_restart = true\n"));
+    configure(&site, &format!("{source}\n[supervise]\nnode_restart = true\n"));
     let server = site.start(&["run", "sluice.toml"]);
     assert!(server.control("/healthz", "ended with exit code 7").starts_with("HTTP/1.1 503"));
     wait("the second pause", || server.log().contains("starts again in 2 s"));

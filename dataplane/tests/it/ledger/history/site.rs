@@ -1,19 +1,21 @@
 //! A host with a stand-in node and a ledger server.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::ops::Deref;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 
+use nix::sys::signal::Signal;
 use sha2::{Digest, Sha256};
 use sluice::ledger::archive::Reader;
 
-use crate::support;
-use crate::support::command::SLUICE;
-use crate::support::ledger::command::{path_text, run};
+use crate::support::command::command_in;
+use crate::support::ledger::command::{LONG_DRAIN, path_text, run};
 use crate::support::ledger::stand_in::{self, QUORUM};
-use crate::support::wait::until;
+use crate::support::wait::{BOUND, until};
+use crate::support::{self, Process};
 
 /// The passphrase of stellar-core's own tests, which wrote the two histories.
 pub const NETWORK: &str = "(V) (;,,;) (V)";
@@ -26,6 +28,7 @@ pub const PUBNET: &str = "lcm/pubnet-46154623-v0.xdr";
 /// The answer to a GET request.
 fn get(address: &str, path: &str) -> Option<String> {
     let mut stream = TcpStream::connect(address).ok()?;
+    stream.set_read_timeout(Some(BOUND)).ok()?;
     write!(stream, "GET {path} HTTP/1.1\r\nHost: {address}\r\n\r\n").ok()?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer).ok()?;
@@ -102,21 +105,20 @@ impl Site {
     }
 
     pub fn command(&self, args: &[&str]) -> Command {
-        let mut command = Command::new(SLUICE);
-        command.args(args).current_dir(self.home.path()).env("NODE_DIR", self.path("node")).env("RUST_LOG", "info");
-        command.envs(stand_in::variables());
+        let mut command = command_in(self.home.path(), args);
+        command.env("NODE_DIR", self.path("node")).env("RUST_LOG", "info").envs(stand_in::variables());
         command
     }
 
     pub fn start(&self, args: &[&str]) -> Server {
-        let log = tempfile::NamedTempFile::new_in(self.home.path()).expect("a file");
-        let file = File::options().append(true).open(log.path()).expect("opens");
-        Server { child: self.command(args).stdout(Stdio::null()).stderr(file).spawn().expect("starts"), log }
+        Server(Process::start(&mut self.command(args)))
     }
 
     pub fn serve(&self, args: &[&str]) -> Server {
         let data_dir: &[&str] = if args.contains(&"--data-dir") { &[] } else { &["--data-dir", "data"] };
-        self.start(&[&["ledger", "serve", "--listen", "127.0.0.1:0", "--spin", "never"], data_dir, args].concat())
+        self.start(
+            &[&["ledger", "serve", "--listen", "127.0.0.1:0", "--spin", "never", LONG_DRAIN], data_dir, args].concat(),
+        )
     }
 
     pub fn pipe_command(&self) -> String {
@@ -167,20 +169,17 @@ pub fn framed(meta: &[u8]) -> Vec<u8> {
 }
 
 /// A running process of sluice.
-pub struct Server {
-    child: Child,
-    log: tempfile::NamedTempFile,
+pub struct Server(Process);
+
+impl Deref for Server {
+    type Target = Process;
+
+    fn deref(&self) -> &Process {
+        &self.0
+    }
 }
 
 impl Server {
-    pub fn id(&self) -> u32 {
-        self.child.id()
-    }
-
-    pub fn log(&self) -> String {
-        fs::read_to_string(self.log.path()).expect("a log")
-    }
-
     pub fn address(&self) -> String {
         until("the server listens", || {
             let log = self.log();
@@ -203,10 +202,7 @@ impl Server {
     #[track_caller]
     pub fn show(mut self, text: &str) -> Server {
         let address = self.address();
-        until(text, || {
-            assert!(self.child.try_wait().expect("a child").is_none(), "it ended before {text}: {}", self.log());
-            get(&address, "/healthz").filter(|answer| answer.contains(text))
-        });
+        self.0.until(text, |_| get(&address, "/healthz").filter(|answer| answer.contains(text)));
         self
     }
 
@@ -225,26 +221,13 @@ impl Server {
     /// Waits for its end with `code`. Returns the log.
     #[track_caller]
     pub fn end(mut self, code: i32) -> String {
-        let status = until("the process ends", || self.child.try_wait().expect("a child"));
-        assert_eq!(status.code(), Some(code), "{}", self.log());
+        assert_eq!(self.0.wait().code(), Some(code));
         self.log()
-    }
-
-    pub fn terminate(&self) {
-        let kill = Command::new("sh").args(["-c", &format!("kill {}", self.id())]).status();
-        assert!(kill.expect("a shell").success());
     }
 
     #[track_caller]
     pub fn stop(self, code: i32) -> String {
-        self.terminate();
+        self.signal(Signal::SIGTERM);
         self.end(code)
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }

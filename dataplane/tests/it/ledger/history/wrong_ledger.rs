@@ -176,7 +176,7 @@ fn a_relay_names_it() {
     let (healthy, right) = upstream(&site, RIGHT, 45);
     let (late, next) = upstream(&site, "next", 41);
     let keys = format!("source = \"follow\"\nupstream = \"{wrong},{right}\"\nstart_ledger = 35");
-    configure(&site, &format!("{keys}\n[control]\nlisten = \"127.0.0.1:0\"\n"));
+    configure(&site, &keys);
     let relay = site.start(&["run", "sluice.toml"]);
     assert!(relay.control("/healthz", ADVICE).starts_with("HTTP/1.1 503"));
     assert_named(&relay.stop(0));

@@ -2,16 +2,18 @@
 
 use std::fs;
 use std::net::SocketAddr;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use nix::sys::signal::Signal;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
 
-use super::{Process, Site, address, get};
-use crate::support::command::SLUICE;
+use super::{Program, Site, address, get};
+use crate::support::command::{SLUICE, command_in, sluice, sluice_in};
+use crate::support::ledger::command::path_text;
 use crate::support::ring::mirrors::Shm;
 use crate::support::ring::rings::Writer;
 use crate::support::wait::wait;
+use crate::support::{self, Process};
 
 const TOKEN: &str = "0123456789abcdef";
 /// From `openssl x509 -req` of OpenSSL 3.0, without extensions.
@@ -29,10 +31,8 @@ impl Site {
         fs::write(self.path(name), text).expect("written");
     }
 
-    fn sluice(&self, words: &str) -> Process {
-        let mut command = Command::new(SLUICE);
-        command.args(words.split(' ')).current_dir(self.home.path());
-        self.spawn("sluice", command)
+    fn sluice(&self, words: &str) -> Program {
+        Program::start(command_in(self.home.path(), &Vec::from_iter(words.split(' '))))
     }
 
     fn make_store(&self) {
@@ -41,11 +41,11 @@ impl Site {
     }
 
     /// Starts the service with a node that stays at its last ledger. `keys` continues the section `[ledger.serve]`.
-    fn service(&self, control: SocketAddr, keys: &str) -> Process {
+    fn service(&self, control: SocketAddr, keys: &str) -> Program {
         fs::write(self.path("meta"), self.stream(super::History::First)).expect("written");
-        let head =
-            format!("core = [{{ name = 'one' }}]\n[control]\nlisten = '{control}'\n[ledger.serve]\ncore = 'one'");
-        let source = "spin = 'never'\nsource = 'pipe'\npipe_cmd = 'cat meta >&3; exec sleep 100'";
+        let section = support::control(&format!("listen = '{control}'"));
+        let head = format!("core = [{{ name = 'one' }}]\n{section}[ledger.serve]\ncore = 'one'");
+        let source = "spin = 'never'\nsource = 'pipe'\npipe_cmd = 'cat meta >&3; exec sleep 600'";
         self.write("sluice.toml", &format!("{head}\n{source}\n{keys}\n"));
 
         let service = self.sluice("run sluice.toml");
@@ -54,7 +54,7 @@ impl Site {
     }
 
     fn stat(&self) -> String {
-        let output = Command::new(SLUICE).arg("stat").arg(self.path("sluice.toml")).output().expect("it runs");
+        let output = sluice_in(self.home.path(), &["stat", "sluice.toml"]);
         Vec::from_iter(String::from_utf8_lossy(&output.stdout).split_whitespace()).join(" ")
     }
 }
@@ -167,9 +167,10 @@ fn a_printed_command_can_be_pasted() {
     let name = "Monday's $feed.pcap";
     fs::rename(site.path("feed.pcap"), site.path(name)).expect("renamed");
 
-    let refused = Command::new(SLUICE).args(["store", "info"]).arg(site.path(name)).output().expect("it runs");
+    let refused = sluice(&["store", "info", path_text(&site.path(name))]);
     let refused = String::from_utf8_lossy(&refused.stderr);
     let words = refused.split('"').find_map(|part| part.strip_prefix("sluice feed")).expect(&refused);
-    let pasted = Command::new("sh").args(["-c", &format!("\"$0\" feed{words}"), SLUICE]).output().expect("a shell");
+    let pasted =
+        Process::run(Command::new("sh").args(["-c", &format!("\"$0\" feed{words}"), SLUICE]).stdin(Stdio::null()));
     assert!(pasted.status.success(), "{pasted:?}");
 }

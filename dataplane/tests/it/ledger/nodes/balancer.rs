@@ -7,7 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use super::History::{First, Other};
-use super::{Site, address, framed, get, records, url};
+use super::{Program, Site, address, framed, get, records, url};
 use crate::support::ledger::command::command;
 use crate::support::wait::wait;
 
@@ -266,13 +266,13 @@ fn a_subscriber_may_read_nothing_for_longer_than_10_s() {
     let at = address();
     let mut serve = site.serve("a", at);
     serve.args(["--synthetic-size=32MiB", "--synthetic-interval=1h"]);
-    let server = super::Server { process: site.spawn("a", serve), address: at, node: site.path("") };
+    let server = super::Server { process: Program::start(serve), address: at, node: site.path("") };
     server.reaches(1);
 
     // A proxy whose buffers are full.
     let proxy = TcpListener::bind("127.0.0.1:0").expect("a port");
     let front = url(proxy.local_addr().expect("bound"));
-    let follower = site.spawn("follow", command(&["follow", &front, "--start=1", "--end=1", "--retry-for=0s"]));
+    let follower = Program::start(command(&["follow", &front, "--start=1", "--end=1", "--retry-for=0s"]));
     let (mut near, mut far) = (proxy.accept().expect("a client").0, TcpStream::connect(at).expect("it listens"));
     let (mut from, mut to) = (near.try_clone().expect("a copy"), far.try_clone().expect("a copy"));
     thread::spawn(move || io::copy(&mut from, &mut to));

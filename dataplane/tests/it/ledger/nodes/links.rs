@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 
-use super::{History, Site, address, get};
-use crate::support::command::SLUICE;
+use super::{History, Program, Site, address, get};
+use crate::support::command::command_in;
 use crate::support::ledger::command::path_text;
 
 /// A proxy that passes 2,000 bytes a second to each client.
@@ -70,16 +70,15 @@ fn a_relay_logs_an_expired_certificate_and_reads_a_new_token() {
     relay.process.logs(&["no connection", "refused"]);
     write("token", "fedcba9876543210");
     let cpu = sluice::sys::process::cpu::allowed()[0];
+    let section = crate::support::control(&format!("listen = '{control}'"));
     write(
         "sluice.toml",
         &format!(
-            "core = [{{ name = 'one', cpu = {cpu} }}]\n[control]\nlisten = '{control}'\n[ledger.serve]\ncore = 'one'\n\
+            "core = [{{ name = 'one', cpu = {cpu} }}]\n{section}[ledger.serve]\ncore = 'one'\n\
              spin = 'never'\nlisten = '{listen}'\ncert = 'cert'\nkey = 'key'\ntokens = 'token'\n"
         ),
     );
-    let mut run = std::process::Command::new(SLUICE);
-    run.args(["run", "sluice.toml"]).current_dir(site.home.path());
-    let server = site.spawn("server", run);
+    let server = Program::start(command_in(site.home.path(), &["run", "sluice.toml"]));
     relay.process.logs(&["no connection", "expired"]);
     write("cert", &good);
     server.signal(Signal::SIGHUP);

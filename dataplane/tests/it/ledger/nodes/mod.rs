@@ -11,21 +11,20 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::ops::Deref;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command};
+use std::process::Command;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::time::Duration;
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 use stellar_xdr::{LedgerCloseMeta, Limits, ReadXdr, WriteXdr};
 
-use crate::support;
-use crate::support::ledger::command::{command, path_text};
+use crate::support::ledger::command::{LONG_DRAIN, command, path_text};
 use crate::support::ledger::stand_in;
-use crate::support::wait::wait;
+use crate::support::wait::{BOUND, wait};
+use crate::support::{self, Process};
 
 /// The network of stellar-core's own tests.
 const PASSPHRASE: &str = "(V) (;,,;) (V)";
@@ -98,7 +97,7 @@ impl Site {
         for (order, value) in [("lcl", first - 1), ("tip", tip), ("apply", 0)] {
             fs::write(node.join(order), value.to_string()).expect("written");
         }
-        Server { process: self.spawn(name, serve), address, node }
+        Server { process: Program::start(serve), address, node }
     }
 
     /// As [`Site::start`], and waits for the ledgers.
@@ -115,7 +114,7 @@ impl Site {
         let mut serve = self.serve(name, address);
         serve.args(["--source", "pipe", "--pipe-cmd", &format!("exec cat '{}' >&3", node.display())]).args(more);
 
-        let process = self.spawn(name, serve);
+        let process = Program::start(serve);
         let pipe = File::create(&node).expect("the node reads");
         (Server { process, address, node }, pipe)
     }
@@ -126,32 +125,27 @@ impl Site {
         let mut serve = self.serve("relay", address);
         serve.args(["--source", "follow"]).args(more);
         upstreams.iter().for_each(|upstream| _ = serve.args(["--upstream", &url(*upstream)]));
-        Server { process: self.spawn("relay", serve), address, node: PathBuf::new() }
+        Server { process: Program::start(serve), address, node: PathBuf::new() }
     }
 
     fn serve(&self, name: &str, address: SocketAddr) -> Command {
         let (listen, data_dir) = (address.to_string(), self.path(name));
-        command(&["serve", "--listen", &listen, "--data-dir", path_text(&data_dir), "--spin=never", "--compress=never"])
+        let mut serve = command(&["serve", "--listen", &listen, "--data-dir", path_text(&data_dir)]);
+        serve.args(["--spin=never", "--compress=never", LONG_DRAIN]);
+        serve
     }
 
     /// Starts a client.
-    fn follow(&self, servers: &[SocketAddr], more: &[&str]) -> Process {
+    fn follow(&self, servers: &[SocketAddr], more: &[&str]) -> Program {
         let mut follow = command(&["follow"]);
         follow.args(servers.iter().map(|server| url(*server))).args(more);
-        self.spawn("follow", follow)
+        Program::start(follow)
     }
 
     /// The ledgers that a server sends for a range.
     fn fetch(&self, server: &Server, first: u32, last: u32) -> Vec<(u32, String)> {
         let range = ["--start", &first.to_string(), "--end", &last.to_string(), "--stdout-framed", "--check-xdr"];
         self.follow(&[server.address], &range).ends(0).ledgers()
-    }
-
-    fn spawn(&self, name: &str, mut command: Command) -> Process {
-        let folder = tempfile::Builder::new().prefix(name).tempdir_in(self.home.path()).expect("a directory").keep();
-        let file = |name| File::create(folder.join(name)).expect("a file");
-        let child = command.env_remove("SLUICE_LOG").stdout(file("out")).stderr(file("log")).spawn();
-        Process { child: child.expect("sluice starts"), folder }
     }
 }
 
@@ -169,7 +163,7 @@ fn url(address: SocketAddr) -> String {
 /// The body of an answer; `None` if there is none.
 fn get(address: SocketAddr, path: &str) -> Option<String> {
     let mut stream = TcpStream::connect(address).ok()?;
-    stream.set_read_timeout(Some(Duration::from_secs(10))).ok()?;
+    stream.set_read_timeout(Some(BOUND)).ok()?;
     stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n").as_bytes()).ok()?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer).ok()?;
@@ -217,25 +211,26 @@ fn files(folder: &Path) -> Vec<(u32, String)> {
     found
 }
 
-/// A command with its outputs in files. It is killed when it is dropped.
-struct Process {
-    child: Child,
-    folder: PathBuf,
+/// A command whose standard output can have ledgers. They are no text, so they go to a file.
+struct Program {
+    process: Process,
+    out: tempfile::NamedTempFile,
 }
 
-impl Process {
-    fn log(&self) -> String {
-        fs::read_to_string(self.folder.join("log")).expect("a log")
+impl Program {
+    fn start(mut command: Command) -> Program {
+        let out = tempfile::NamedTempFile::new().expect("a file");
+        Program { process: Process::start_to(&mut command, out.reopen().expect("opens")), out }
     }
 
     /// The ledgers on its standard output.
     fn ledgers(&self) -> Vec<(u32, String)> {
-        hashes(&fs::read(self.folder.join("out")).expect("an output"))
+        hashes(&fs::read(&self.out).expect("an output"))
     }
 
     /// Waits until it has printed this many ledgers.
     fn prints(&self, count: usize) {
-        wait("ledgers", || records(&fs::read(self.folder.join("out")).expect("an output")).len() >= count);
+        wait("ledgers", || records(&fs::read(&self.out).expect("an output")).len() >= count);
     }
 
     /// Waits for a line with all these parts.
@@ -243,31 +238,24 @@ impl Process {
         wait(&parts.join(" "), || self.log().lines().any(|line| parts.iter().all(|part| line.contains(part))));
     }
 
-    fn signal(&self, signal: Signal) {
-        kill(Pid::from_raw(self.child.id() as i32), signal).expect("it runs");
-    }
-
     #[track_caller]
-    fn ends(mut self, code: i32) -> Process {
-        wait("the command ends", || self.child.try_wait().expect("a child").is_some());
-        assert_eq!(self.child.wait().expect("ended").code(), Some(code));
+    fn ends(mut self, code: i32) -> Program {
+        assert_eq!(self.process.wait().code(), Some(code));
         self
     }
 }
 
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-        if std::thread::panicking() {
-            eprintln!("{}:\n{}", self.folder.display(), self.log());
-        }
+impl Deref for Program {
+    type Target = Process;
+
+    fn deref(&self) -> &Process {
+        &self.process
     }
 }
 
 /// A server or a relay.
 struct Server {
-    process: Process,
+    process: Program,
     address: SocketAddr,
     /// The folder with the orders of its node.
     node: PathBuf,

@@ -7,7 +7,7 @@ use sha2::{Digest, Sha256};
 use stellar_xdr::{LedgerHeader, Limited, Limits, ReadXdr, WriteXdr};
 
 use super::History::First;
-use super::{PASSPHRASE, Site, address, framed, records};
+use super::{PASSPHRASE, Program, Site, address, framed, records};
 use crate::support::ledger::command::{command, path_text};
 
 /// After the version, an empty extension and the hash.
@@ -50,7 +50,7 @@ fn an_object_with_a_longer_extension_asks_for_a_newer_program() {
     let run = |words: &str, code| {
         let mut run = command(&Vec::from_iter(words.split(' ')));
         run.args(["--network-passphrase", PASSPHRASE]).current_dir(path_text(site.home.path()));
-        site.spawn("transfer", run).ends(code).log()
+        Program::start(run).ends(code).log()
     };
     let export = "export a --out lake --galexie --ledgers-per-file 2";
     run("import stream.xdr --data-dir a", 0);

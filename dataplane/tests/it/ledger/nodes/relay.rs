@@ -2,7 +2,7 @@
 
 use super::History::{First, FirstExtended, Other};
 use super::*;
-use crate::support::command::SLUICE;
+use crate::support::command::command_in;
 use crate::support::ledger::command::stored;
 
 const FROM_2: [&str; 2] = ["--start-ledger", "2"];
@@ -52,17 +52,17 @@ fn an_upstream_that_hangs_falls_behind_or_stops_is_left_and_counted() {
     let Some(site) = Site::new() else { return };
     let (a, b) = (site.server("a", address(), First, (2, 4)), site.server("b", address(), FirstExtended, (2, 4)));
     let (at, control, cpu) = (address(), address(), sluice::sys::process::cpu::allowed()[0]);
+    let section = support::control(&format!("listen = '{control}'"));
     let config = format!(
-        "[control]\nlisten = '{control}'\n[[core]]\nname = 'relay'\ncpu = {cpu}\nidle = 'park'\n[ledger.serve]\ncore = 'relay'\n\
+        "{section}[[core]]\nname = 'relay'\ncpu = {cpu}\nidle = 'park'\n[ledger.serve]\ncore = 'relay'\n\
          spin = 'never'\nlisten = '{at}'\nsource = 'follow'\nstart_ledger = 2\nupstream = ['{}', '{}']\ndata_dir = '{}'\n",
         url(a.address),
         url(b.address),
         site.path("relay").display()
     );
     fs::write(site.path("relay.toml"), config).expect("written");
-    let mut run = Command::new(SLUICE);
-    run.arg("run").arg(site.path("relay.toml"));
-    let relay = Server { process: site.spawn("relay", run), address: at, node: PathBuf::new() };
+    let run = command_in(site.home.path(), &["run", "relay.toml"]);
+    let relay = Server { process: Program::start(run), address: at, node: PathBuf::new() };
     relay.reaches(4);
     let client = site.follow(&[at], &[&ONE_CONNECTION[..], &["--end", "29"]].concat());
     let changed = |to: &Server, position: u32, reason: &str| {
@@ -75,7 +75,7 @@ fn an_upstream_that_hangs_falls_behind_or_stops_is_left_and_counted() {
             value(&counted) >= Some(1.0) && value("sluice_ledger_relay_upstream ") == Some(f64::from(position))
         });
     };
-    a.process.signal(Signal::SIGSTOP);
+    a.process.halt();
     b.order("tip", 6);
     changed(&b, 2, "silent");
     a.process.signal(Signal::SIGCONT);
@@ -144,7 +144,7 @@ fn a_relay_refuses_another_history_and_generated_ledgers() {
         let at = address();
         let mut serve = site.serve(start, at);
         serve.args(["--start-ledger", start, "--synthetic-size", "1KiB", "--synthetic-interval", "1h"]);
-        let generator = Server { process: site.spawn(start, serve), address: at, node: PathBuf::new() };
+        let generator = Server { process: Program::start(serve), address: at, node: PathBuf::new() };
         generator.reaches(start.parse().expect("a number"));
         site.relay(&[at], &[]).process.ends(4).logs(&["is generated", &site.hash(First, 20)]);
     }
@@ -229,7 +229,7 @@ fn generated_ledgers_begin_again_with_another_run() {
     let generator = |name: &str| {
         let mut serve = site.serve(name, at);
         serve.args(["--synthetic-size", "1KiB", "--synthetic-interval", "100ms"]);
-        let server = Server { process: site.spawn(name, serve), address: at, node: PathBuf::new() };
+        let server = Server { process: Program::start(serve), address: at, node: PathBuf::new() };
         wait("a ledger", || server.health()["latest"].as_u64() > Some(0));
         server
     };

@@ -123,7 +123,7 @@ fn a_server_that_drains_gives_the_ledger_in_flight_and_ends_with_1012() {
     // Who is between two ledgers goes at once.
     let (mut waits, _) = Wire::ask(server.address, "/stream?start=6");
     server.until_is(FanoutCounter::Subscribers, 2);
-    let stopped = server.stop_beside(Duration::from_secs(30));
+    let stopped = server.stop_beside();
     assert_eq!(waits.frames(), (vec![], close(1012, "server draining")));
     server.end();
     let (frames, told) = wire.frames();

@@ -11,7 +11,7 @@ use sluice::sys::clock;
 use sluice::wire::websocket::{self, ControlKind};
 
 use crate::support::ledger::fanout::{Fanout, Got, Raw, ledger_bytes, request, settings};
-use crate::support::wait::{BOUND, until};
+use crate::support::wait::{BOUND, Deadline, until};
 
 fn hurried() -> FanoutSettings {
     let mut settings = settings();
@@ -28,7 +28,7 @@ fn assert_unhurt(server: &mut Fanout, good: &mut Raw, sequence: u32) {
 
 /// Whether the server ends the connection.
 fn ends(stream: &mut TcpStream) -> bool {
-    stream.set_read_timeout(Some(Duration::from_secs(30))).expect("a time-out");
+    stream.set_read_timeout(Some(BOUND)).expect("a time-out");
     let mut buffer = [0; 4096];
     loop {
         match crate::support::uninterrupted(|| stream.read(&mut buffer)) {
@@ -204,13 +204,13 @@ fn two_thousand_idle_subscribers_are_borne() {
     }
     server.until_is(FanoutCounter::Subscribers, count as u64);
     let mut good = Raw::subscribe(server.address, "start=1");
-    let begun = clock::monotonic_ns();
+    let deadline = Deadline::new();
     assert_unhurt(&mut server, &mut good, 1);
     for raw in &mut idle {
         let got = raw.until(|got| matches!(got, Got::End(..)));
         assert_eq!(got.len(), 4, "BEGIN, two chunks, END: {got:?}");
     }
-    assert!(clock::monotonic_ns() - begun < BOUND.as_nanos() as i64);
+    deadline.check("each subscriber has the ledger");
     drop(idle);
     server.until_is(FanoutCounter::Subscribers, 1);
     assert_unhurt(&mut server, &mut good, 2);

@@ -3,7 +3,6 @@
 
 use std::io::Write;
 use std::net::TcpListener;
-use std::process::Command;
 use std::time::Duration;
 
 use sluice::ledger::client::ClientError;
@@ -15,6 +14,7 @@ use sluice::ledger::encode::compress::ChunkCompressor;
 use sluice::ledger::encode::item::Outcome;
 use sluice::wire::ledger::{Begin, ChunkHeader, Codec, End, LEDGER_BYTES_MAX, SEQUENCE_MAX};
 
+use crate::support::ledger::command::run;
 use crate::support::ledger::fanout::{Fanout, settings};
 use crate::support::ledger::wire::{Wire, request};
 
@@ -188,11 +188,8 @@ fn the_last_sequence_is_streamed_and_the_one_after_it_is_nowhere() {
     let text = String::from_utf8(wire.rest()).expect("text");
     assert_eq!(text, "ledger 4294967295 is the last representable sequence and is not streamable\n");
     assert!(Range::new(u32::MAX, None).is_err() && Range::new(1, Some(u32::MAX)).is_err());
-    for arguments in [["--start", "4294967295"], ["--end", "4294967295"]] {
-        let mut follow = Command::new(env!("CARGO_BIN_EXE_sluice"));
-        let output =
-            follow.args(["ledger", "follow", &server.url()]).args(arguments).output().expect("the binary runs");
-        assert_eq!(output.status.code(), Some(2), "{}", String::from_utf8_lossy(&output.stderr));
+    for flag in ["--start", "--end"] {
+        run(2, &["follow", &server.url(), flag, "4294967295"]);
     }
     // A server that continues after it.
     let (url, server) = served(vec![begin(SEQUENCE_MAX), end(SEQUENCE_MAX, 0, b""), begin(u32::MAX)]);

@@ -3,8 +3,10 @@
 use std::fs;
 use std::process::Command;
 
+use crate::support::Process;
 use crate::support::command::{found, with_service_umask};
-use crate::support::ledger::stand_in::{Background, NETWORK, QUORUM, Site};
+use crate::support::ledger::command::{LONG_DRAIN, stop};
+use crate::support::ledger::stand_in::{NETWORK, QUORUM, Site};
 
 const EVENT_KEYS: [&str; 4] = [
     "EMIT_CLASSIC_EVENTS",
@@ -22,15 +24,15 @@ fn program(site: &Site, name: &str, line: &str) {
 }
 
 /// Runs `./core` with these keys until ledger `tip` is stored.
-fn serve(site: &Site, keys: &str, tip: u32) -> Background {
+fn serve(site: &Site, keys: &str, tip: u32) -> Process {
     let config = format!("NETWORK_PASSPHRASE=\"{NETWORK}\"\n{keys}\n{QUORUM}[QUORUM_SET]\nVALIDATORS=[]\n");
     fs::write(site.at("core.cfg"), config).expect("written");
     fs::write(site.at("node/calls"), "").expect("written");
     site.order("tip", tip);
     let words = "serve --listen 127.0.0.1:0 --spin never --data-dir data --source captive --core-binary ./core \
                  --core-config core.cfg --history-archive-urls http://127.0.0.1:1/ --storage-dir storage --start-ledger 5";
-    let mut server = site.start(&mut with_service_umask(&site.command(words)), "log");
-    server.until("the node's ledgers are stored", |_| site.latest("data") == tip);
+    let mut server = Process::start(&mut with_service_umask(site.command(words).arg(LONG_DRAIN)));
+    server.until("the node's ledgers are stored", |_| (site.latest("data") == tip).then_some(()));
     server
 }
 
@@ -38,7 +40,7 @@ fn serve(site: &Site, keys: &str, tip: u32) -> Background {
 fn the_group_can_change_neither_the_ledgers_nor_the_nodes_files() {
     let Some(site) = Site::new() else { return };
     program(&site, "core", "mkdir -p own && touch own/file");
-    serve(&site, "", 7).stop(0);
+    stop(0, serve(&site, "", 7));
     assert_eq!(found(&site.at(""), "data storage -perm /027"), "");
     assert_eq!(found(&site.at(""), "storage/own"), "750 storage/own\n640 storage/own/file\n");
 }
@@ -54,7 +56,7 @@ fn the_node_gets_the_defaults_for_events_that_it_knows() {
     ];
     for (tip, (protocol, keys, expected)) in (7..).zip(cases) {
         program(&site, "core", &format!("[ $1 = version ] && exec echo 'ledger protocol version: {protocol}'"));
-        let log = serve(&site, keys, tip).stop(0);
+        let log = stop(0, serve(&site, keys, tip));
         let written: toml::Table = site.read("storage/captive-core.cfg").parse().expect("TOML");
         assert_eq!(EVENT_KEYS.map(|key| written.get(key).and_then(toml::Value::as_bool)), expected, "{protocol}");
         assert_eq!(log.contains("it writes no classic events"), protocol == "22", "{log}");
@@ -67,7 +69,7 @@ fn the_node_is_rebuilt_only_for_a_reason_that_the_log_names() {
     let Some(site) = Site::new() else { return };
     let start = |tip: u32, offline_info: &str, is_rebuilt: bool, reason: &str| {
         program(&site, "core", &format!("case $1 in version) exit;; offline-info) {offline_info};; esac"));
-        let log = serve(&site, "", tip).stop(0);
+        let log = stop(0, serve(&site, "", tip));
         assert_eq!(site.read("node/calls").contains("new-db"), is_rebuilt, "{offline_info}: {log}");
         assert_eq!(log.contains("(new-db, catchup)"), is_rebuilt, "{offline_info}: {log}");
         assert!(log.contains(reason), "{offline_info}: {log}");

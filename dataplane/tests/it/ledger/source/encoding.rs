@@ -87,9 +87,7 @@ fn a_ledger_is_emitted_over_its_window_and_on_the_grid() {
         assert!((80_000_000..20 * 100_000_000).contains(&duration), "{duration} ns");
     }
     // A stop in the middle of a window lets the ledger end, and no other begin.
-    while running.counters.get(SourceCounter::Open) == 0 {
-        std::thread::sleep(Duration::from_millis(1));
-    }
+    wait("an open ledger", || running.counters.get(SourceCounter::Open) != 0);
     running.stop();
     let rest: Vec<Seen> = running.seen.try_iter().collect();
     assert!(matches!(rest[..], [Seen::Ledger(_)]), "the open ledger, whole, and no word of an end: {}", rest.len());

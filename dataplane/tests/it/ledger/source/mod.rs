@@ -276,7 +276,7 @@ impl Running {
             load: Default::default(),
             renumber: setup.renumber,
             spin_while_open: false,
-            drain_ns: 5_000_000_000,
+            drain_ns: BOUND.as_nanos() as i64,
             emitting,
             counters: counter_writer,
         });
@@ -346,7 +346,7 @@ impl Running {
 impl Drop for Running {
     fn drop(&mut self) {
         if let Some(launched) = self.launched.take() {
-            let _ = launched.stop(Duration::from_secs(20));
+            let _ = launched.stop(BOUND);
         }
     }
 }

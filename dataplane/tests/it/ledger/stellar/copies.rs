@@ -5,7 +5,8 @@ use std::path::PathBuf;
 
 use super::super::history::site::Site;
 use super::RPC;
-use crate::support::ledger::command::{import_of, path_text, printed};
+use crate::support::Process;
+use crate::support::ledger::command::{import_of, path_text, run_command};
 use crate::support::wait::until;
 
 const PRIVATE: &str = "Private Test Network ; 2026";
@@ -22,7 +23,7 @@ fn recorded(site: &Site, name: &str) -> PathBuf {
 
 #[track_caller]
 fn ledger(site: &Site, code: i32, args: &[&str]) -> String {
-    printed(code, &site.command(&[&["ledger"], args].concat()).output().expect("it starts"))
+    run_command(code, &mut site.command(&[&["ledger"], args].concat()))
 }
 
 #[track_caller]
@@ -82,7 +83,7 @@ fn two_nodes_have_the_same_ledgers_in_each_command() {
     assert!(read("files") == read("node-b-files"));
 
     import(&site, RICH, "other", &part);
-    let refused = site.command(&["ledger", "export", "other", "--out", "files"]).output().expect("it starts");
+    let refused = Process::run(&mut site.command(&["ledger", "export", "other", "--out", "files"]));
     assert!(!refused.status.success() && read("files") == read("node-b-files"));
 }
 

@@ -12,8 +12,9 @@ use sluice::ledger::{Event, EventFilter, Events};
 
 use super::super::history::site::{NETWORK, OTHER, Site};
 use super::{RPC, STANDALONE, loaded};
+use crate::support::Process;
 use crate::support::command::text;
-use crate::support::ledger::command::{import_of, path_text, printed};
+use crate::support::ledger::command::{import_of, path_text, printed, run_command};
 use crate::support::wait::{until, wait};
 
 const PUBNET: &str = "ledgers/pubnet-63092990.xdr.zstd";
@@ -25,7 +26,7 @@ fn case(site: &Site, name: &str) -> PathBuf {
 /// The output and the messages of a command that must end with `code`.
 #[track_caller]
 fn events(site: &Site, code: i32, args: &[&str]) -> (String, String) {
-    let output = site.command(&[&["ledger", "events"], args].concat()).output().expect("it starts");
+    let output = Process::run(&mut site.command(&[&["ledger", "events"], args].concat()));
     assert_eq!(output.status.code(), Some(code), "{}", text(&output.stderr));
     (text(&output.stdout), text(&output.stderr))
 }
@@ -99,7 +100,7 @@ fn a_stream_a_directory_a_lake_and_the_iterator_give_the_same_events() {
     assert_eq!(expected.lines().count(), 2 * 1_240);
     let lake = ["lake", "--galexie", "--network-passphrase", STANDALONE, "--ledgers-per-file", "2"];
     for out in [&lake[..], &["files"], &["one.xdr.zst"]] {
-        printed(0, &site.command(&[&["ledger", "export", "data", "--out"], out].concat()).output().expect("it starts"));
+        run_command(0, &mut site.command(&[&["ledger", "export", "data", "--out"], out].concat()));
     }
     for from in ["data", "lake", "files", "one.xdr.zst"] {
         assert!(events(&site, 0, &[from, "--start", "10049", "--end", "10050"]).0 == expected, "{from}");
@@ -166,13 +167,13 @@ fn a_cursor_passes_only_what_the_output_has() {
     let (all, _) = events(&site, 0, &[path_text(&file), "--topic", "*,*,*"]);
     let command = || site.command(&["ledger", "events", path_text(&file), "--topic", "*,*,*", "--cursor", "at"]);
     // The five events fit into the pipe. The reader takes one byte of them, and ends.
-    let mut child = command().stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("it starts");
-    child.stdout.take().expect("a pipe").read_exact(&mut [0]).expect("a byte");
-    assert_eq!(child.wait().expect("it ends").code(), Some(3));
-    let append =
-        |path: PathBuf| command().stdout(File::options().append(true).create(true).open(path).expect("opens")).output();
-    printed(4, &append("/dev/full".into()).expect("it starts"));
-    printed(0, &append(site.path("out")).expect("it starts"));
+    let mut piped = Process::start_to(&mut command(), Stdio::piped());
+    piped.output().read_exact(&mut [0]).expect("a byte");
+    assert_eq!(piped.wait().code(), Some(3));
+    let open = |path: PathBuf| File::options().append(true).create(true).open(path).expect("opens");
+    let append = |path: PathBuf| Process::start_to(&mut command(), open(path)).finish();
+    printed(4, &append("/dev/full".into()));
+    printed(0, &append(site.path("out")));
     assert_eq!(fs::read_to_string(site.path("out")).expect("written"), all);
     // As after a kill inside a write: the cursor is before the ledger, and its last line is cut.
     let mut cursor: Value = serde_json::from_slice(&fs::read(site.path("at")).expect("a cursor")).expect("JSON");
@@ -180,7 +181,7 @@ fn a_cursor_passes_only_what_the_output_has() {
     for (left, expected) in [(&all[..all.len() / 2], all.clone()), ("other", format!("other\n{all}"))] {
         fs::write(site.path("at"), cursor.to_string()).expect("written");
         fs::write(site.path("out"), left).expect("written");
-        printed(0, &append(site.path("out")).expect("it starts"));
+        printed(0, &append(site.path("out")));
         assert_eq!(fs::read_to_string(site.path("out")).expect("written"), expected);
     }
 }
@@ -201,7 +202,7 @@ fn ledgers_without_real_numbers_are_refused() {
 #[test]
 fn a_place_that_may_have_more_events_does_not_end_with_0() {
     let Some(site) = Site::new() else { return };
-    let sluice = |args: &[&str]| printed(0, &site.command(&[&["ledger"], args].concat()).output().expect("it starts"));
+    let sluice = |args: &[&str]| run_command(0, &mut site.command(&[&["ledger"], args].concat()));
     // Each import begins a segment. A node sends ledger 4 again.
     for (file, sequences) in [("early.xdr", vec![2, 3, 4, 4, 5]), ("late.xdr", vec![6, 7])] {
         fs::write(site.path(file), site.stream(sequences)).expect("written");
@@ -221,8 +222,8 @@ fn a_place_that_may_have_more_events_does_not_end_with_0() {
     // The output is deleted, as after a rotation.
     let output = File::create(site.path("out")).expect("made");
     fs::remove_file(site.path("out")).expect("deleted");
-    let deleted = site.command(&["ledger", "events", "late.xdr", "--cursor", "new"]).stdout(output).output();
-    assert!(printed(4, &deleted.expect("it starts")).contains("the file was deleted"));
+    let deleted = Process::start_to(&mut site.command(&["ledger", "events", "late.xdr", "--cursor", "new"]), output);
+    assert!(printed(4, &deleted.finish()).contains("the file was deleted"));
 }
 
 #[test]

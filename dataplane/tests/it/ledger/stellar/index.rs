@@ -10,7 +10,7 @@ use sluice::ledger::buffer::StoredLedger;
 
 use super::super::history::site::{PUBNET, Site};
 use super::{Client, RPC};
-use crate::support::ledger::command::{import_of, printed};
+use crate::support::ledger::command::{import_of, run_command};
 
 const LATEST: u32 = 46_154_623;
 
@@ -67,7 +67,7 @@ fn the_memory_budget_has_the_retained_or_the_stored_ledgers() {
             "core = \"c\"\ndata_dir = \"data\"\nsource = \"pipe\"\npipe_cmd = \"true\"\nlisten = \"127.0.0.1:0\"";
         let config = format!("[[core]]\nname = \"c\"\ncpu = 0\n[ledger.serve]\n{serve}\nretention = {retention}\n");
         fs::write(site.path("site.toml"), config).expect("written");
-        let text = printed(0, &site.command(&["run", "site.toml", "--explain"]).output().expect("it starts"));
+        let text = run_command(0, &mut site.command(&["run", "site.toml", "--explain"]));
         assert!(text.lines().any(|line| line.contains("index of stored ledgers") && line.contains(memory)), "{text}");
     }
 }

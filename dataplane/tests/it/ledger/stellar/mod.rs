@@ -9,14 +9,14 @@ mod transport;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
-use std::time::Duration;
+use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 
 use super::history::site::{HISTORY, NETWORK, Server, Site};
 use crate::support::command::SLUICE;
-use crate::support::ledger::command::{import_of, printed};
-use crate::support::wait::until;
+use crate::support::ledger::command::{import_of, run_command};
+use crate::support::wait::{BOUND, until};
 
 /// Ledgers 10048 to 10077 of a load test. Each has 1,240 events and more than a megabyte.
 const LOAD: &str = "framed/rpc-load-test-ledgers-v25-80c982d.xdr.zstd";
@@ -57,7 +57,7 @@ impl Client {
 
     fn at(address: &str) -> Client {
         let stream = TcpStream::connect(address).expect("it listens");
-        stream.set_read_timeout(Some(Duration::from_secs(120))).expect("set");
+        stream.set_read_timeout(Some(BOUND)).expect("set");
         Client(BufReader::new(stream))
     }
 
@@ -147,8 +147,8 @@ impl Client {
 #[ignore = "slow"]
 fn the_benchmark_runs() {
     let Some(site) = Site::new() else { return };
-    let mut python = std::process::Command::new("python3");
+    let mut python = Command::new("python3");
     python.args(["-B", concat!(env!("CARGO_MANIFEST_DIR"), "/../bench/programs/stellar.py"), SLUICE, "--small", "."]);
-    let output = python.env("SLUICE_DATA", site.stellar.join("..")).output().expect("it starts");
-    assert_eq!(printed(0, &output).matches("figure {\"name\": \"stellar/").count(), 9);
+    python.env("SLUICE_DATA", site.stellar.join("..")).stdin(Stdio::null());
+    assert_eq!(run_command(0, &mut python).matches("figure {\"name\": \"stellar/").count(), 9);
 }

@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::io::Write;
 use std::net::TcpStream;
-use std::process::{Child, Command};
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use sluice::sys::clock;
 use super::Client;
 use crate::ledger::history::kept::{chain, stream};
 use crate::ledger::history::site::{Server, Site};
+use crate::support::Process;
 use crate::support::wait::wait;
 
 const MANUAL: &str = include_str!("../../../../../docs/ledger-balancer.md");
@@ -20,16 +21,6 @@ const STORED: u32 = 201;
 /// Enough ledgers for a very busy host.
 const LAST: u32 = 900;
 
-/// A process that is killed when it is dropped.
-struct Running(Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 /// Sets its flag also if the test fails.
 struct SetAtEnd<'a>(&'a AtomicBool);
 
@@ -37,11 +28,6 @@ impl Drop for SetAtEnd<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
-}
-
-fn spawn(site: &Site, name: &str, command: &mut Command) -> Running {
-    let file = |name: &str| File::create(site.path(name)).expect("a file");
-    Running(command.stdout(file(name)).stderr(file(&format!("{name}.log"))).spawn().expect("it starts"))
 }
 
 /// A server whose node is the growing file `HOST.meta`. It returns when it is healthy.
@@ -62,7 +48,7 @@ fn program(name: &str) -> std::path::PathBuf {
 }
 
 /// Starts the proxy with the manual's block of its name. Only the addresses differ.
-fn start_proxy(site: &Site, name: &str, [front, a, b]: &[String; 3]) -> Running {
+fn start_proxy(site: &Site, name: &str, [front, a, b]: &[String; 3]) -> Process {
     let (_, rest) = MANUAL.split_once(&format!("```{name}\n")).expect("the block");
     let settings =
         rest.split_once("```").expect("its end").0.replace("10.0.0.5", front).replace("node-a", a).replace("node-b", b);
@@ -80,8 +66,8 @@ fn start_proxy(site: &Site, name: &str, [front, a, b]: &[String; 3]) -> Running 
     };
     fs::write(&path, settings).expect("written");
 
-    let proxy = spawn(site, "proxy", command.arg(path));
-    wait("the proxy listens", || TcpStream::connect(format!("{front}:8000")).is_ok());
+    let mut proxy = Process::start(command.arg(path).stdin(Stdio::null()));
+    proxy.until("the proxy listens", |_| TcpStream::connect(format!("{front}:8000")).ok());
     proxy
 }
 
@@ -131,7 +117,8 @@ fn restart_and_stall_behind(name: &str, first_host: u8) {
         let relay = site.serve(&["--source=follow", "--upstream", &url, "--upstream-flows=4", "--start-ledger=2"]);
         let relay_url = format!("ws://{}", relay.address());
         let followers = [("first", &url), ("second", &url), ("relayed", &relay_url)].map(|(name, url)| {
-            (name, spawn(&site, name, &mut site.command(&["ledger", "follow", url, "--start=2", "--stdout-framed"])))
+            let mut follow = site.command(&["ledger", "follow", url, "--start=2", "--stdout-framed"]);
+            (name, Process::start_to(&mut follow, File::create(site.path(name)).expect("a file")))
         });
         let backfill = scope.spawn(|| backfill(front, &is_over));
         let all_get_the_next = |count: u64| {

@@ -10,6 +10,7 @@ use super::super::history::site::{HISTORY, NETWORK, Site, framed, hashes};
 use super::{Client, RPC, imported};
 use crate::support::ledger::command::{PASSPHRASE, import, path_text};
 use crate::support::wait::until;
+use crate::support::{Process, control};
 
 fn error(code: i32, message: &str) -> Value {
     json!({ "code": code, "message": message })
@@ -243,13 +244,14 @@ fn a_server_without_a_source_deletes_nothing() {
 fn the_toml_starts_it_beside_the_cores_with_the_lowest_priority() {
     let Some(site) = imported() else { return };
     let cpus = sluice::sys::process::cpu::allowed();
+    let control = control("listen = \"127.0.0.1:0\"");
     let config = format!(
-        "[[core]]\nname = \"c\"\ncpu = {}\nidle = \"park\"\n[control]\nlisten = \"127.0.0.1:0\"\n[process]\nlock_memory = false\n\
+        "[[core]]\nname = \"c\"\ncpu = {}\nidle = \"park\"\n{control}[process]\nlock_memory = false\n\
          [ledger.serve]\ncore = \"c\"\nlisten = \"127.0.0.1:0\"\ndata_dir = \"data\"\n[rpc]\nlisten = \"127.0.0.1:0\"\n",
         cpus[0]
     );
     fs::write(site.path("sluice.toml"), config).expect("written");
-    let explained = site.command(&["check", "--explain", "sluice.toml"]).output().expect("it runs").stdout;
+    let explained = Process::run(&mut site.command(&["check", "--explain", "sluice.toml"])).stdout;
     let is_budget = |line: &str| line.contains("ledgers of running answers") && line.contains("1024 MiB");
     assert!(String::from_utf8_lossy(&explained).lines().any(is_budget));
     let server = site.start(&["run", "sluice.toml"]);

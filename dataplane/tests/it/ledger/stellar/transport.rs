@@ -6,13 +6,12 @@ use std::net::TcpStream;
 use std::process::Command;
 use std::time::Duration;
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
 use super::{Client, RPC, Site, address, import_of, imported, loaded};
 use crate::support::command::text;
-use crate::support::wait::{together, until};
+use crate::support::wait::{BOUND, together, until};
 
 const HEALTH: &str = r#"{"jsonrpc":"2.0","id":1,"method":"getHealth"}"#;
 
@@ -146,12 +145,11 @@ fn hundreds_of_connections_wait_in_the_kernels_queue() {
     let Some(site) = imported() else { return };
     let server = site.serve(&RPC);
     let rpc = address(&server).parse().expect("an address");
-    let signal = |signal| kill(Pid::from_raw(server.id() as i32), signal).expect("it runs");
 
-    signal(Signal::SIGSTOP);
-    let connect = |_| TcpStream::connect_timeout(&rpc, Duration::from_secs(5));
+    server.halt();
+    let connect = |_| TcpStream::connect_timeout(&rpc, BOUND);
     let waiting: io::Result<Vec<TcpStream>> = (0..300).map(connect).collect();
-    signal(Signal::SIGCONT);
+    server.signal(Signal::SIGCONT);
     waiting.expect("the queue has room");
 }
 
@@ -181,9 +179,7 @@ fn tls_and_tokens_are_those_of_the_stream() {
     assert_eq!(latest("", &format!("Authorization: Bearer {old}")), Ok(json!(10_048)));
     assert_eq!(latest(&format!("?token={old}"), "A: b"), Ok(json!(10_048)));
     fs::write(site.path("tokens"), new).expect("written");
-    assert!(
-        Command::new("sh").args(["-c", &format!("kill -HUP {}", server.id())]).status().expect("a shell").success()
-    );
+    server.signal(Signal::SIGHUP);
     until("the new token counts", || latest(&format!("?token={new}"), "A: b").ok());
     assert!(latest(&format!("?token={old}"), "A: b").is_err());
 }
@@ -207,6 +203,7 @@ fn slow_readers_get_only_a_part_of_the_memory() {
     // Each client that leaves makes room for a waiting one.
     together(slow, |mut client| {
         until("its turn", || has_begun(&&client).then_some(()));
+        client.0.get_ref().set_read_timeout(Some(BOUND)).expect("set");
         assert!(client.head().contains(" 200 "));
     });
 }
@@ -236,7 +233,7 @@ fn a_stop_completes_an_answer_with_a_short_page() {
     let mut client = Client::of(&server);
     client.ask(r#"{"jsonrpc":"2.0","id":1,"method":"getLedgers","params":{"startLedger":10048}}"#);
     client.0.get_ref().peek(&mut [0]).expect("the answer begins");
-    server.terminate();
+    server.signal(Signal::SIGTERM);
     until("the listener closes", || std::net::TcpStream::connect(address(&server)).err());
 
     let answer: Value = serde_json::from_str(&client.answer().1).expect("complete JSON");

@@ -133,7 +133,7 @@ fn a_replay_from_disk_continues_with_live_ledgers_and_after_a_restart() {
         assert!(got[..10].iter().all(|got| !got.1), "a replay has no stamps");
     }
     server.until(FanoutCounter::ReplayReads, 1);
-    server.stop(Duration::from_secs(20)).expect("drains");
+    server.stop().expect("drains");
 
     let mut server = Fanout::start_keeping(settings(), directory.path(), 1_000);
     assert_eq!(server.view.run(), run, "the same source continues its run");

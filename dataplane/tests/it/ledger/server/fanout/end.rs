@@ -5,11 +5,14 @@ use std::io::ErrorKind;
 use sluice::ledger::buffer::Outcome;
 
 use super::*;
+use crate::support::wait::BOUND;
 
 #[test]
 fn a_drain_finishes_the_live_ledger_and_sends_the_reason() {
     let directory = tempfile::tempdir().expect("a directory");
-    let mut server = Fanout::start_keeping(settings(), directory.path(), 100);
+    // Only the stop may close the silent connection.
+    let patient = sluice_settings(|settings| settings.audience.time.request_ns = 3_600_000 * MILLI);
+    let mut server = Fanout::start_keeping(patient, directory.path(), 100);
     let mut inside = Raw::subscribe(server.address, "start=1");
     let mut future = Raw::subscribe(server.address, "start=9");
     let mut silent = TcpStream::connect(server.address).expect("connects");
@@ -18,9 +21,9 @@ fn a_drain_finishes_the_live_ledger_and_sends_the_reason() {
     server.begin(1);
     server.chunks(&bytes[..20_000]);
     assert_eq!((inside.next(), inside.next()), (Got::Begin(1, true), Got::Chunk(1, 0)));
-    let stopped = server.stop_beside(Duration::from_secs(20));
+    let stopped = server.stop_beside();
     assert_eq!(future.next(), close(1012, "server draining"), "a subscriber between two ledgers is closed at once");
-    silent.set_read_timeout(Some(Duration::from_secs(5))).expect("a time-out");
+    silent.set_read_timeout(Some(BOUND)).expect("a time-out");
     let ended = silent.read(&mut [0]).map_err(|error| error.kind());
     assert!(matches!(ended, Ok(0) | Err(ErrorKind::ConnectionReset)), "and so is who has asked for nothing: {ended:?}");
     server.chunks(&bytes[20_000..]);
@@ -41,7 +44,7 @@ fn a_drain_is_bounded() {
     let mut raw = Raw::subscribe(server.address, "start=1");
     server.begin(1);
     assert_eq!(raw.next(), Got::Begin(1, true));
-    let stopped = server.stop_beside(Duration::from_secs(20));
+    let stopped = server.stop_beside();
     assert_eq!(raw.next(), close(1012, "server draining"), "inside a ledger that does not end");
     drop(raw);
     stopped.join().expect("the control thread is well").expect("drains");
@@ -126,7 +129,7 @@ fn a_source_that_does_not_continue_begins_another_run() {
     assert_eq!(server.view.run(), upstream);
     // The stop would wait 10 s for a client that does not answer its close.
     drop(raw);
-    server.stop(Duration::from_secs(20)).expect("drains");
+    server.stop().expect("drains");
     let server = Fanout::start_keeping(settings(), directory.path(), 100);
     assert_eq!(server.view.run(), upstream);
     server.until_is(FanoutCounter::Oldest, 60);
@@ -140,7 +143,7 @@ fn nothing_is_left_of_a_server_that_was_stopped() {
     let silent = TcpStream::connect(server.address).expect("connects");
     server.until_is(FanoutCounter::Connections, 11);
     server.begin(1);
-    server.stop(Duration::from_secs(20)).expect("ends");
+    server.stop().expect("ends");
     for raw in &mut raws {
         assert_eq!(raw.until(|got| *got == Got::Eof).last(), Some(&Got::Eof));
     }
