@@ -3,15 +3,15 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::Command;
 
 use serde_json::Value;
 use sluice::cli::stat::get;
 use sluice::store::Reader;
 
-use crate::support::Process;
+use crate::support::command::sluice_in;
 use crate::support::ring::mirrors::{Shm, tcp_address};
 use crate::support::wait::until;
+use crate::support::{self, Process};
 
 /// A feed's name that would be a program where it is taken for markup.
 pub const NAME: &str = "<img src=x onerror=alert(1)>";
@@ -27,8 +27,7 @@ pub struct Appliance {
 
 /// Runs a command of ours in `folder`; it must succeed.
 fn done(folder: &Path, args: &[&str]) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_sluice"));
-    let output = command.args(args).current_dir(folder).output().expect("our own program");
+    let output = sluice_in(folder, args);
     assert!(output.status.success(), "sluice {args:?}: {}", String::from_utf8_lossy(&output.stderr));
 }
 
@@ -89,6 +88,7 @@ fn config(folder: &Path, [feed, copy]: &[Shm; 2], control: &str, search: &str) -
         format!("{{ name = \"{name}\", source = \"file\", core = \"one\", file = \"{folder}/{file}\" }}")
     };
     let sides = [side("A", "a.pcap"), side("B", "b.pcap")].join(", ");
+    let section = support::control(&format!("listen = \"{control}\""));
     format!(
         "core = [{{ name = \"one\", cpu = {cpu} }}]\n\
          [[feed]]\nname = \"{NAME}\"\nprotocol = \"iex-tp\"\ncore = \"one\"\nstore = \"main\"\npublish = \"{feed}\"\nside = [{sides}]\n\
@@ -96,6 +96,6 @@ fn config(folder: &Path, [feed, copy]: &[Shm; 2], control: &str, search: &str) -
          [[ring.serve]]\nname = \"out\"\ncore = \"one\"\nring = \"{feed}\"\nbind = \"{bind}\"\n\
          [[ring.mirror]]\nname = \"copy\"\ncore = \"one\"\nsource = \"{bind}\"\nring = \"{copy}\"\nfrom = \"oldest\"\nreconnect = \"10ms\"\n\
          [ledger.serve]\ncore = \"one\"\nlisten = \"{ledger}\"\nsynthetic_interval = \"200ms\"\nsynthetic_size = \"20KiB\"\nretention = 500\nretention_bytes = 0\ndata_dir = \"{folder}/ledgers\"\n\
-         [control]\nlisten = \"{control}\"\n"
+         {section}"
     )
 }

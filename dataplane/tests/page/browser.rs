@@ -12,11 +12,9 @@ use sluice::units::{Side, StreamId};
 use sluice::wire::framing::marks::{Marks, Point};
 
 use super::appliance::{Appliance, NAME};
-use crate::support::Process;
-use crate::support::command::captured;
 use crate::support::ring::mirrors::{Shm, Tick, serve, tcp_address, tick};
-use crate::support::skip;
 use crate::support::wait::until;
+use crate::support::{self, Process, skip};
 
 /// Where `cargo xtask setup` puts the script's packages.
 fn modules() -> PathBuf {
@@ -50,17 +48,13 @@ fn browser() -> Option<PathBuf> {
 
 /// Runs a part of the script on the page of a process, and calls `passed` with the name of each step. Returns their number.
 fn drive(chromium: PathBuf, part: &str, (url, process): (&str, u32), mut passed: impl FnMut(&str)) -> usize {
-    let mut node = Command::new("node")
-        .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/page/drive.cjs"))
-        .args([modules(), chromium])
-        .args([part, url, &process.to_string(), NAME, env!("CARGO_TARGET_TMPDIR"), env!("CARGO_BIN_EXE_sluice")])
-        .stdout(Stdio::piped())
-        .stderr(captured())
-        .spawn()
-        .expect("node runs");
-    let lines = BufReader::new(node.stdout.take().expect("a pipe")).lines().map_while(Result::ok);
+    let mut command = Command::new("node");
+    command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/page/drive.cjs")).args([modules(), chromium]);
+    command.args([part, url, &process.to_string(), NAME, env!("CARGO_TARGET_TMPDIR"), env!("CARGO_BIN_EXE_sluice")]);
+    let mut node = Process::start_to(command.stdin(Stdio::null()), Stdio::piped());
+    let lines = BufReader::new(node.output()).lines().map_while(Result::ok);
     let steps = lines.filter(|line| line.strip_prefix("ok ").map(&mut passed).is_some()).count();
-    assert!(node.wait().expect("node ends").success(), "the script failed after {steps} steps");
+    assert!(node.wait().success(), "the script failed after {steps} steps");
     steps
 }
 
@@ -80,10 +74,11 @@ fn the_page_marks_a_reader_that_loses_records() {
     let mut producer = RingProducer::<Tick>::create(&ring, &settings).expect("makes the ring");
     let _server = serve(&ring, &source, &[]);
     let (folder, cpu) = (tempfile::tempdir().expect("a directory"), sluice::sys::process::cpu::allowed()[0]);
+    let section = support::control(&format!("listen = \"{control}\""));
     let text = format!(
         "core = [{{ name = \"one\", cpu = {cpu} }}]\n\
          [[ring.mirror]]\nname = \"book\"\ncore = \"one\"\nsource = \"{source}\"\nring = \"{}\"\nfrom = \"oldest\"\nreconnect = \"10ms\"\n\
-         [control]\nlisten = \"{control}\"\n",
+         {section}",
         copy.text()
     );
     let config = folder.path().join("mirror.toml");

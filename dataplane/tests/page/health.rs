@@ -2,15 +2,16 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::process::{Command, Output};
+use std::process::Output;
 
-use crate::support::Process;
 use crate::support::ring::mirrors::{Shm, Source, serve, tcp_address};
-use crate::support::wait::until;
+use crate::support::wait::{BOUND, until};
+use crate::support::{self, Process, command};
 
 /// The whole answer of one path.
 fn ask(control: &str, path: &str) -> Option<String> {
     let mut stream = TcpStream::connect(control).ok()?;
+    stream.set_read_timeout(Some(BOUND)).expect("a time");
     write!(stream, "GET {path} HTTP/1.1\r\n\r\n").ok()?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer).ok()?;
@@ -18,8 +19,7 @@ fn ask(control: &str, path: &str) -> Option<String> {
 }
 
 fn stat(control: &str, more: &[&str]) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_sluice"));
-    command.args(["stat", "--control", control]).args(more).output().expect("our own program")
+    command::sluice(&[&["stat", "--control", control], more].concat())
 }
 
 #[test]
@@ -28,18 +28,19 @@ fn a_mirror_and_a_relay_are_unhealthy_until_their_sources_come() {
     let (ring, copy) = (Shm::new("health-source"), Shm::new("health-copy"));
     let folder = tempfile::tempdir().expect("a directory");
     let cpu = sluice::sys::process::cpu::allowed()[0];
+    let section = support::control(&format!("listen = \"{control}\""));
     let text = format!(
         "core = [{{ name = \"one\", cpu = {cpu} }}]\n\
          [[ring.mirror]]\nname = \"book\"\ncore = \"one\"\nsource = \"{source}\"\nring = \"{}\"\nreconnect = \"50ms\"\n\
          [ledger.serve]\ncore = \"one\"\nlisten = \"{}\"\nsource = \"follow\"\nupstream = \"ws://{upstream}\"\ndata_dir = \"{}\"\n\
-         [control]\nlisten = \"{control}\"\n",
+         {section}",
         copy.text(),
         tcp_address(),
         folder.path().join("relay").display(),
     );
     let config = folder.path().join("health.toml");
     std::fs::write(&config, text).expect("writable");
-    let appliance = Process::sluice(&["run", config.to_str().expect("text")]);
+    let mut appliance = Process::sluice(&["run", config.to_str().expect("text")]);
 
     let told = until("it is started and its upstream unknown", || {
         ask(&control, "/readyz").filter(|answer| answer.contains("ledger_not_begun"))
@@ -68,6 +69,7 @@ fn a_mirror_and_a_relay_are_unhealthy_until_their_sources_come() {
         (well("/healthz") && well("/readyz")).then_some(())
     });
     assert_eq!(stat(&control, &["--check"]).status.code(), Some(0));
+    appliance.logs("over: mirror");
     let log = appliance.log();
     let lines = |part: &str| log.lines().filter(|line| line.contains(part)).count();
     assert_eq!(lines("unhealthy: mirror"), 1, "one line when it begins\n{log}");

@@ -9,10 +9,9 @@ use serde_json::Value;
 use sluice::cli::stat::get;
 
 use super::appliance::Appliance;
-use crate::support::Process;
 use crate::support::ring::mirrors::tcp_address;
-use crate::support::status_keys;
 use crate::support::wait::until;
+use crate::support::{self, Process, status_keys};
 
 /// The files below `src` that read a status, except those of `metrics/overview`.
 const READERS: [&str; 7] = [
@@ -62,10 +61,11 @@ fn status_of_a_relay() -> Value {
     let (folder, control) = (tempfile::tempdir().expect("a directory"), tcp_address());
     let [listen, upstream, rpc] = [(); 3].map(|()| tcp_address());
     let (cpu, data) = (sluice::sys::process::cpu::allowed()[0], folder.path().join("relay"));
+    let section = support::control(&format!("listen = \"{control}\""));
     let text = format!(
         "core = [{{ name = \"one\", cpu = {cpu} }}]\n\
          [ledger.serve]\ncore = \"one\"\nlisten = \"{listen}\"\nsource = \"follow\"\nupstream = \"ws://{upstream}\"\ndata_dir = {data:?}\n\
-         [rpc]\nlisten = \"{rpc}\"\n[control]\nlisten = \"{control}\"\n"
+         [rpc]\nlisten = \"{rpc}\"\n{section}"
     );
     let config = folder.path().join("relay.toml");
     std::fs::write(&config, text).expect("writable");

@@ -2,11 +2,10 @@
 
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::Duration;
 
 use super::appliance::Appliance;
-use crate::support::skip;
-use crate::support::wait::until;
+use crate::support::wait::{until, until_ok};
+use crate::support::{command, skip};
 
 /// A tmux server with one window of 80 x 24; dropped, it ends.
 struct Terminal {
@@ -51,15 +50,10 @@ impl Terminal {
     /// Waits until the screen is as `look` wants it; the screen.
     #[track_caller]
     fn until(&self, what: &str, look: impl Fn(&str) -> bool) -> String {
-        let end = std::time::Instant::now() + Duration::from_secs(30);
-        loop {
+        until_ok(what, || {
             let screen = self.screen();
-            if look(&screen) {
-                return screen;
-            }
-            assert!(std::time::Instant::now() < end, "{what}:\n{screen}");
-            std::thread::sleep(Duration::from_millis(50));
-        }
+            if look(&screen) { Ok(screen) } else { Err(format!("this screen:\n{screen}")) }
+        })
     }
 
     fn keys(&self, keys: &[&str]) {
@@ -211,7 +205,7 @@ fn top_ends_with_its_terminal() {
 
 #[test]
 fn top_without_a_terminal_names_stat() {
-    let output = Command::new(env!("CARGO_BIN_EXE_sluice")).arg("top").output().expect("our own program");
+    let output = command::sluice(&["top"]);
     assert_eq!(output.status.code(), Some(2));
     let told = String::from_utf8_lossy(&output.stderr);
     assert!(told.contains("standard output is not a terminal") && told.contains("sluice stat"), "{told}");
