@@ -1,23 +1,23 @@
 //! The real program in a test's namespace: its configuration, its process, its report, and a publisher of known segments.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Read;
-use std::net::Ipv4Addr;
+use std::io::ErrorKind;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
-use std::time::{Duration, Instant};
+use std::process::{Command, Output};
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 use serde_json::Value;
 use sluice::sys::clock;
 use sluice::sys::net::interface::Interface;
 use sluice::sys::process::cpu;
 
-use crate::support::command::{captured, tied_in};
+use crate::support::command::{json, text, tied_in};
 use crate::support::frames::Udp;
 use crate::support::netns::Veth;
-use crate::support::wait::{BOUND, stopped, until};
+use crate::support::wait::{until, until_ok};
+use crate::support::{Process, control};
 
 /// The group and port of every side; `feed generate` uses them too.
 pub const GROUP: Ipv4Addr = Ipv4Addr::new(239, 192, 0, 1);
@@ -27,7 +27,7 @@ pub const CONTROL: &str = "127.0.0.1:9480";
 
 /// Runs a command of ours to its end.
 pub fn output(directory: &Path, args: &[&str]) -> Output {
-    tied_in(directory, args).output().expect("setpriv (util-linux) is there")
+    Process::run(&mut tied_in(directory, args))
 }
 
 /// Runs a command that must end with 0; its standard output.
@@ -93,7 +93,7 @@ impl Config<'_> {
             );
         }
         text += &format!("[[store]]\nname = \"main\"\npath = \"store\"\ncore = \"{work}\"\n{}\n", self.store);
-        text + &format!("[control]\n{}\n", self.control)
+        text + &control(self.control)
     }
 
     /// Writes it into `directory`; its name there.
@@ -105,8 +105,22 @@ impl Config<'_> {
 
 /// `sluice run`, capturing. Dropped, it is killed.
 pub struct Run {
-    child: Child,
+    pub process: Process,
     directory: PathBuf,
+}
+
+impl Deref for Run {
+    type Target = Process;
+
+    fn deref(&self) -> &Process {
+        &self.process
+    }
+}
+
+impl DerefMut for Run {
+    fn deref_mut(&mut self) -> &mut Process {
+        &mut self.process
+    }
 }
 
 impl Run {
@@ -127,97 +141,55 @@ impl Run {
     /// Starts this `sluice run` and waits until it captures.
     #[track_caller]
     pub fn spawn(directory: &Path, mut command: Command) -> Run {
-        let log = std::fs::File::create(directory.join("run.log")).expect("writable");
-        let child = command.stdout(Stdio::null()).stderr(log).spawn().expect("starts");
-        let mut run = Run { child, directory: directory.into() };
-        until("the appliance answers", || {
-            let ended = run.child.try_wait().expect("a child of ours");
-            assert!(ended.is_none(), "it ended ({ended:?}): {}", run.log());
-            get("/readyz").ok()
-        });
-        run
-    }
-
-    /// Its process id.
-    pub fn id(&self) -> u32 {
-        self.child.id()
-    }
-
-    /// Its log.
-    pub fn log(&self) -> String {
-        std::fs::read_to_string(self.directory.join("run.log")).unwrap_or_default()
+        let mut process = Process::start(&mut command);
+        process.until("the appliance answers", |_| get("/readyz").ok());
+        Run { process, directory: directory.into() }
     }
 
     /// Its live status.
     pub fn status(&self) -> Value {
-        let body = get("/status").unwrap_or_else(|error| panic!("/status: {error}: {}", self.log()));
-        serde_json::from_str(&body).expect("JSON")
+        serde_json::from_str(&get("/status").expect("it answers")).expect("JSON")
     }
 
     /// Asks for the status until it satisfies `holds`.
     #[track_caller]
     pub fn until(&self, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
-        let started = Instant::now();
-        loop {
+        until_ok(what, || {
             let status = self.status();
-            if holds(&status) {
-                return status;
-            }
-            assert!(started.elapsed() < BOUND, "not within {BOUND:?}: {what}: {status:#}");
-            clock::sleep(Duration::from_millis(10));
-        }
-    }
-
-    pub fn signal(&self, signal: Signal) {
-        kill(Pid::from_raw(self.child.id() as i32), signal).expect("it runs");
-    }
-
-    /// Stops it, and waits until each of its threads is: the signal's sender does not.
-    pub fn halt(&self) {
-        self.signal(Signal::SIGSTOP);
-        stopped(self.child.id());
-    }
-
-    /// Its exit code, if it has ended by itself.
-    pub fn ended(&mut self) -> Option<i32> {
-        self.child.try_wait().expect("a child of ours").map(|status| status.code().unwrap_or(-1))
-    }
-
-    /// Kills it with SIGKILL.
-    pub fn kill(mut self) {
-        self.child.kill().expect("it runs");
-        self.child.wait().expect("a child of ours");
+            if holds(&status) { Ok(status) } else { Err(status) }
+        })
     }
 
     /// SIGTERM; it must drain and end with 0. Its report, with every residue 0.
     #[track_caller]
     pub fn stop(self) -> Value {
-        self.stop_by(Signal::SIGTERM)
+        self.stop_by(Signal::SIGTERM).0
     }
 
-    /// The same by another signal.
+    /// The same by any signal. Also returns the whole log.
     #[track_caller]
-    pub fn stop_by(mut self, signal: Signal) -> Value {
-        self.signal(signal);
-        let status = until("it drains and ends", || self.child.try_wait().expect("a child of ours"));
+    pub fn stop_by(self, signal: Signal) -> (Value, String) {
+        let Output { status, stderr, .. } = self.process.stop(signal);
         let report = std::fs::read_to_string(self.directory.join("report.json")).unwrap_or_default();
-        assert!(status.success(), "{status}: {}\n{report}", self.log());
+        assert!(status.success(), "{status}: {report}");
+
         let report: Value = serde_json::from_str(&report).expect("JSON");
         check_identities(&report);
-        report
-    }
-}
-
-impl Drop for Run {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        (report, text(&stderr))
     }
 }
 
 /// One GET from the appliance's control server.
 pub fn get(path: &str) -> std::io::Result<String> {
-    sluice::cli::stat::get(CONTROL.parse().expect("an address"), path)
+    get_from(CONTROL.parse().expect("an address"), path)
+}
+
+/// One GET from any server. The client of `stat` gives up after 5 s, which a busy host can exceed.
+pub fn get_from(address: SocketAddr, path: &str) -> std::io::Result<String> {
+    until_ok(path, || match sluice::cli::stat::get(address, path) {
+        Err(error) if error.kind() == ErrorKind::TimedOut => Err(error),
+        answer => Ok(answer),
+    })
 }
 
 /// Every row of the message balance is there and has residue 0.
@@ -388,31 +360,20 @@ impl Publisher {
 }
 
 /// A `sluice feed play` under way.
-pub struct Player(Child);
+pub struct Player(Process);
 
 impl Player {
     pub fn start(directory: &Path, file: &str, interface: &str, pace: &[&str]) -> Player {
         let args = [&["feed", "play", file, "--interface", interface, "--json"], pace].concat();
-        let mut command = tied_in(directory, &args);
-        Player(command.stdout(Stdio::piped()).stderr(captured()).spawn().expect("starts"))
+        Player(Process::start(&mut tied_in(directory, &args)))
     }
 
     /// Waits for its end; frames sent.
     #[track_caller]
-    pub fn sent(mut self) -> u64 {
-        let mut told = String::new();
-        self.0.stdout.take().expect("piped").read_to_string(&mut told).expect("text");
-        let status = self.0.wait().expect("a child of ours");
-        assert!(status.success(), "{status}: {told}");
-        let report: Value = serde_json::from_str(&told).expect("JSON");
-        report["sent"].as_u64().expect("a count")
-    }
-}
-
-impl Drop for Player {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+    pub fn sent(self) -> u64 {
+        let played = self.0.finish();
+        assert!(played.status.success(), "{played:?}");
+        json(&played)["sent"].as_u64().expect("a count")
     }
 }
 

@@ -11,6 +11,7 @@ use sluice::sys::xdp::program::{Destination, XdpMode, XdpProgram, XdpSettings};
 
 use crate::support::answers::{Answers, Outcome};
 use crate::support::netns::{self, Veth, command, ip};
+use crate::support::{Process, control};
 
 /// Everything of the interfaces and of the host that a tool could have changed.
 fn state(veth: &Veth) -> String {
@@ -62,12 +63,12 @@ fn configuration(directory: &Path, veth: &Veth, more: &str) -> String {
         veth.inside, veth.inside
     );
     let path = directory.join("sluice.toml");
-    std::fs::write(&path, text).expect("written");
+    std::fs::write(&path, text + &control("")).expect("written");
     path.to_str().expect("UTF-8").to_owned()
 }
 
 fn judged(command: &mut Command) -> Value {
-    let output = command.arg("--json").stdin(Stdio::null()).output().expect("runs");
+    let output = Process::run(command.arg("--json").stdin(Stdio::null()));
     let told = String::from_utf8_lossy(&output.stderr);
     assert!(matches!(output.status.code(), Some(0 | 1)), "{}: {told}", output.status);
     serde_json::from_slice(&output.stdout).expect("JSON")

@@ -121,12 +121,14 @@ impl Raw {
 
     /// Sends one frame; waits while the interface has no room.
     pub fn send(&self, frame: &[u8]) {
+        let deadline = super::wait::Deadline::new();
         loop {
             match nix::sys::socket::sendto(self.fd.as_raw_fd(), frame, &self.address, MsgFlags::empty()) {
                 Ok(bytes) => return assert_eq!(bytes, frame.len()),
                 Err(nix::Error::ENOBUFS | nix::Error::EAGAIN) => std::thread::yield_now(),
                 Err(error) => panic!("sending {} bytes: {error}", frame.len()),
             }
+            deadline.check("the interface has room");
         }
     }
 

@@ -1,10 +1,11 @@
 //! The scripts of `bench/nic`, each in its shortest form on a veth pair: they run, their counters match, their result is complete.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
+use crate::support::Process;
 use crate::support::netns;
 
 const LABEL: &str = "veth: software path, not a NIC";
@@ -30,7 +31,8 @@ fn result_of(script: &str, args: &[&str]) -> Option<Value> {
     let out = tempfile::tempdir().expect("a folder");
     let mut command = Command::new("python3");
     command.arg(folder().join(script)).args(["--veth", "--short", "--sluice", env!("CARGO_BIN_EXE_sluice"), "--out"]);
-    let done = command.arg(out.path()).args(args).env("PYTHONDONTWRITEBYTECODE", "1").output().expect("python3 starts");
+    command.arg(out.path()).args(args).env("PYTHONDONTWRITEBYTECODE", "1");
+    let done = Process::run(command.stdin(Stdio::null()));
     let (told, error) = (String::from_utf8_lossy(&done.stdout), String::from_utf8_lossy(&done.stderr));
     // The generator check ends with 1 where the machine is too busy for one.
     let busy = script == "generator_check.py" && done.status.code() == Some(1);
@@ -165,7 +167,7 @@ fn a_trial_removes_its_steering_rules() {
 /// Runs a test file of the scripts' own.
 fn python_test(name: &str) {
     let mut command = Command::new("python3");
-    let done = command.arg(folder().join("tests").join(name)).env("PYTHONDONTWRITEBYTECODE", "1").output();
-    let done = done.expect("python3 starts");
+    command.arg(folder().join("tests").join(name)).env("PYTHONDONTWRITEBYTECODE", "1");
+    let done = Process::run(command.stdin(Stdio::null()));
     assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
 }

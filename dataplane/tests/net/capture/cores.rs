@@ -236,7 +236,7 @@ fn readers_get_each_message_once_when_the_cores_change() {
             expected.extend((first..first + 20).map(|sequence| (sequence, sequence)));
             let is_complete = |lines: &str| printed(lines).into_values().eq([(); 4].map(|()| expected.clone()));
             for follower in &followers {
-                until("a follower has all messages", || is_complete(&follower.log()).then_some(()));
+                until("a follower has all messages", || is_complete(&follower.printed()).then_some(()));
             }
             let more = ["--store", "store", "--cursor", "cursor", "--idle", "100ms"];
             with_cursor += &done(directory, &[&tail[..], &more].concat());
@@ -284,12 +284,12 @@ fn a_channel_in_two_parts_is_unhealthy() {
             return;
         }
         let (folder, mut exchange) = (workspace(), Exchange::new(20));
-        let run = exchange.capture(folder.path(), &["rx", "work"], "hold = \"1ms\"", "segment = \"8MiB\"");
+        let mut run = exchange.capture(folder.path(), &["rx", "work"], "hold = \"1ms\"", "segment = \"8MiB\"");
         exchange.send(10, |channel| channel ^ 1);
         let line = "arrives in part 0 and in part 1";
         run.until("the health names it", |status| status["health"].to_string().contains(line));
         until("it is unhealthy", || get("/healthz").err());
-        assert!(run.log().contains(line), "{}", run.log());
+        run.logs(line);
     });
 }
 

@@ -8,7 +8,7 @@ use crate::appliance::{Config, GROUP, PORT, Publisher, Run, emitted, get, output
 use crate::support::command::tied_in;
 use crate::support::frames::{Udp, VLAN};
 use crate::support::netns::{self, Raw, Veth, command, ip};
-use crate::support::wait::{together, until, wait};
+use crate::support::wait::{together, wait};
 
 /// The exit code, and both outputs.
 pub fn answer(directory: &Path, args: &[&str]) -> (Option<i32>, String) {
@@ -75,7 +75,7 @@ fn one_side_is_enough_to_run_and_to_start() {
             assert!(!has(&status, "interface_missing", gone) && is_lost(gone), "{status:#}");
 
             ip(&format!("link del {}", left.inside));
-            assert_eq!(until("it ends without any side", || run.ended()), 4, "{}", run.log());
+            assert_eq!(run.wait().code(), Some(4), "it ends without any side");
             let counts: Vec<usize> = stored(folder.path(), "store").values().map(|stream| stream.len()).collect();
             assert_eq!(counts, [20], "the channel has one stream");
         });

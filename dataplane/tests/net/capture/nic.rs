@@ -73,12 +73,12 @@ fn a_driver_that_refuses_the_program_is_quoted() {
         ip(&format!("link add ao numrxqueues 1 numtxqueues 2 type veth peer name ai {one}"));
         ["ao", "ai"].iter().for_each(|link| ip(&format!("link set {link} up")));
         let config = Config { sides: vec!["ai"], ..Config::default() };
-        let run = Run::start(folder.path(), &config);
+        let mut run = Run::start(folder.path(), &config);
         let status = run.status();
         let mode = &status["capture"]["interfaces"][0];
         assert_eq!((mode["xdp"].as_str(), mode["zero_copy"].as_bool()), (Some("generic"), Some(false)));
-        let told = run.log();
-        assert!(told.contains("the kernel copies every frame") && told.contains(REASON), "{told}");
+        run.logs("the kernel copies every frame");
+        run.logs(REASON);
         assert_eq!(status["links"][0]["generic_path"], Value::Null, "veth is no NIC: nothing to cure");
         run.stop();
         let interface = "ring = 1024\nframes = 8192\nzero_copy = \"off\"\nmode = \"native\"";

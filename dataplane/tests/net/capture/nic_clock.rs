@@ -10,6 +10,7 @@ use sluice::sys::net::interface::Interface;
 use sluice::units::{NANOS_PER_MILLI as MS, NANOS_PER_SECOND as S};
 
 use crate::appliance::{Config, Publisher, Run, check_store, done, emitted, get, output, queues, workspace};
+use crate::support::Process;
 use crate::support::command::tied_in;
 use crate::support::netns::{self, Raw, Veth, command};
 use crate::support::status_keys;
@@ -133,7 +134,7 @@ fn a_drifting_card_is_named_with_its_distance_and_the_days_report_keeps_it() {
         let metrics = get("/metrics").expect("answers");
         assert_has(&metrics, &format!("sluice_capture_nic_clock_distance_seconds{{interface=\"{name}\"}} -0."));
         assert_has(&metrics, "sluice_clock_estimated_error_seconds NaN");
-        let doctor = tied_in(folder, &["doctor", "config.toml"]).envs([MOCK]).output().expect("starts");
+        let doctor = Process::run(tied_in(folder, &["doctor", "config.toml"]).envs([MOCK]));
         let doctor = String::from_utf8(doctor.stdout).expect("text");
         assert_has(&doctor, &format!("warn  clock.nic_offset {name}:"));
         assert_has(&doctor, "runs on TAI, 400.0 ms behind the host's clock");

@@ -2,41 +2,30 @@
 
 mod servers;
 
-use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use sluice::sys::clock;
 
 use crate::appliance::{Config, Run, done, emitted, get, number, stored, streams, workspace};
-use crate::support::command::{captured, tied_in};
+use crate::support::Process;
+use crate::support::command::tied_in;
 use crate::support::netns::{self, Veth};
-use crate::support::wait::until;
 
 const MESSAGES: u64 = 2_000;
 
 /// `sluice feed answer`, on a port of its own choice.
 struct Server {
-    child: Child,
+    _process: Process,
     address: String,
 }
 
 impl Server {
     fn start(directory: &Path, store: &str, listen: &str) -> Server {
-        let mut child = tied_in(directory, &["feed", "answer", store, "--listen", listen]);
-        let mut child = child.stdout(Stdio::piped()).stderr(captured()).spawn().expect("starts");
-        let mut line = String::new();
-        BufReader::new(child.stdout.as_mut().expect("piped")).read_line(&mut line).expect("readable");
+        let mut process = Process::start(&mut tied_in(directory, &["feed", "answer", store, "--listen", listen]));
+        let line = process.until("its address", |server| Some(server.printed()).filter(|line| line.ends_with('\n')));
         let address = line.trim().rsplit(' ').next().expect("an address").to_owned();
-        Server { child, address }
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        Server { _process: process, address }
     }
 }
 
@@ -105,7 +94,7 @@ fn a_gap_is_filled_when_the_server_has_its_messages_later() {
         run.until("all gaps are declared", |status| emitted(status) == MESSAGES - lost);
         clock::sleep(Duration::from_millis(100));
         let _server = Server::start(folder.path(), "whole", "127.0.0.1:17001");
-        until("the gaps are filled", || (emitted(&run.status()) == MESSAGES).then_some(()));
+        run.until("the gaps are filled", |status| emitted(status) == MESSAGES);
         let report = run.stop();
         let stream = &streams(&report)[0];
         // On a busy host, a side can be later than `hold`, and then brings late fills too.

@@ -1,12 +1,14 @@
 //! The exchange continues to count while the capture is stopped or killed. Store and ring report the numbers between as a gap.
 
-use std::fs::{self, File};
+use std::fs;
 use std::path::Path;
 
+use nix::sys::signal::Signal;
 use serde_json::Value;
 
-use crate::appliance::{Config, GROUP, PORT, Run, done, workspace};
-use crate::support::command::{captured, tied_in};
+use crate::appliance::{Config, GROUP, PORT, Run, done, output, workspace};
+use crate::support::Process;
+use crate::support::command::{text, tied_in};
 use crate::support::frames::Udp;
 use crate::support::mold::{body, packet};
 use crate::support::netns::{self, Raw, Veth};
@@ -30,7 +32,7 @@ fn capture(directory: &Path, side: &Veth, first: u64) -> Run {
     let sender = Raw::sender(&side.outside);
     [first, first + 10].iter().for_each(|&at| sender.send(&Udp::to(GROUP, PORT, &packet(at, 10, body)).frame()));
     until("the store has the messages", || {
-        let info = tied_in(directory, &["store", "info", "store", "--json"]).output().expect("runs");
+        let info = output(directory, &["store", "info", "store", "--json"]);
         let info: Value = serde_json::from_slice(&info.stdout).ok()?;
         (info["streams"][0]["last_sequence"] == first + 19).then_some(())
     });
@@ -47,26 +49,23 @@ fn the_messages_during_a_stop_and_after_a_kill_are_gaps() {
         fs::write(directory.join("config.toml"), config.text().replace("\"iex-tp\"", "\"moldudp64\""))
             .expect("writable");
         let run = capture(directory, &side, 5_703);
-        let tail =
-            ["ring", "tail", path, "--store", "store", "--from", "oldest", "--follow", "--json", "--idle", "30s"];
-        let printed = || fs::read_to_string(directory.join("tail.jsonl")).expect("readable");
-        let has = |messages| {
-            until("the reader has them", || (records(&printed(), "message").len() >= messages).then_some(()))
+        let tail = ["ring", "tail", path, "--store", "store", "--from", "oldest", "--follow", "--json"];
+        let mut reader = Process::start(&mut tied_in(directory, &tail));
+        let mut has = |messages| {
+            reader.until("the reader has them", |reader| {
+                (records(&reader.printed(), "message").len() >= messages).then_some(())
+            });
         };
-        let out = File::create(directory.join("tail.jsonl")).expect("writable");
-        let mut reader = tied_in(directory, &tail).stdout(out).stderr(captured()).spawn().expect("starts");
         has(20);
         run.stop();
         let run = capture(directory, &side, 7_544);
         has(40);
-        // This kills it.
-        drop(run);
+        run.process.kill();
         let run = capture(directory, &side, 9_000);
         has(60);
         run.stop();
-        reader.kill().expect("it runs");
-        reader.wait().expect("it ends");
-        for lines in [done(directory, &["store", "query", "store", "--format", "jsonl"]), printed()] {
+        let printed = text(&reader.stop(Signal::SIGKILL).stdout);
+        for lines in [done(directory, &["store", "query", "store", "--format", "jsonl"]), printed] {
             assert_eq!(records(&lines, "gap"), [(5_723, 7_543), (7_564, 8_999)]);
             assert_eq!(records(&lines, "message").len(), 60);
         }

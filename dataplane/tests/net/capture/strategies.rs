@@ -1,12 +1,13 @@
 //! The first programs of the manual read a live capture through a restart and a crash, and get each message once.
 
-use std::fs::{self, File};
+use std::fs;
 use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use crate::appliance::{Config, GROUP, PORT, Run, workspace};
+use crate::support::Process;
 use crate::support::command::tied_in;
 use crate::support::frames::Udp;
 use crate::support::mold::{body, numbers, packet};
@@ -14,28 +15,11 @@ use crate::support::netns::{self, Raw, Veth};
 use crate::support::ring::mirrors::Shm;
 use crate::support::wait::wait;
 
-/// A running program, and the file with its output.
-struct Strategy(Child, PathBuf);
-
-impl Strategy {
-    fn start(program: &Path) -> Strategy {
-        let out = program.with_extension("out");
-        Strategy(Command::new(program).stdout(File::create(&out).expect("writable")).spawn().expect("starts"), out)
-    }
-
-    /// Each line of a message ends with `SEQUENCE: N bytes`.
-    fn sequences(&self) -> Vec<u64> {
-        let text = fs::read_to_string(&self.1).expect("readable");
-        let messages = text.lines().filter(|line| line.ends_with(" bytes") && !line.ends_with(": 0 bytes"));
-        messages.filter_map(|line| line.split_once(':')?.0.rsplit(' ').next()?.parse().ok()).collect()
-    }
-}
-
-impl Drop for Strategy {
-    fn drop(&mut self) {
-        _ = self.0.kill();
-        _ = self.0.wait();
-    }
+/// The sequences that a program has printed. Each line of a message ends with `SEQUENCE: N bytes`.
+fn sequences(strategy: &Process) -> Vec<u64> {
+    let text = strategy.printed();
+    let messages = text.lines().filter(|line| line.ends_with(" bytes") && !line.ends_with(": 0 bytes"));
+    messages.filter_map(|line| line.split_once(':')?.0.rsplit(' ').next()?.parse().ok()).collect()
 }
 
 /// Builds the first programs of `c.md` and `rust.md`, and the former with a poll in place of its read.
@@ -107,11 +91,11 @@ fn each_message_comes_once_through_a_restart_and_a_crash() {
         fs::write(directory.join("config.toml"), config.text().replace("\"iex-tp\"", "\"moldudp64\""))
             .expect("writable");
 
+        let start = |program: &PathBuf| Process::start(Command::new(program).stdin(Stdio::null()));
         let mut strategies = None;
         for first in [1, 21, 41] {
             let run = Run::spawn(directory, tied_in(directory, &["run", "config.toml", "--report", "report.json"]));
-            let strategies =
-                strategies.get_or_insert_with(|| programs.each_ref().map(|program| Strategy::start(program)));
+            let strategies = strategies.get_or_insert_with(|| programs.each_ref().map(start));
             let sender = Raw::sender(&side.outside);
             [first, first + 10]
                 .iter()
@@ -123,13 +107,17 @@ fn each_message_comes_once_through_a_restart_and_a_crash() {
                     let (from, count) = numbers(&request);
                     server.send_to(&packet(from, count.min(10), body), capture).expect("sent");
                 }
-                strategies.iter().all(|strategy| strategy.sequences().contains(&(first + 19)))
+                strategies.iter().all(|strategy| sequences(strategy).contains(&(first + 19)))
             });
-            if first == 21 { run.kill() } else { drop(run.stop()) }
+            if first == 21 {
+                run.process.kill();
+            } else {
+                run.stop();
+            }
         }
 
-        for strategy in strategies.iter().flatten() {
-            assert_eq!(strategy.sequences(), Vec::from_iter(1..=60), "{}", strategy.1.display());
+        for (strategy, program) in strategies.iter().flatten().zip(&programs) {
+            assert_eq!(sequences(strategy), Vec::from_iter(1..=60), "{}", program.display());
         }
     });
 }

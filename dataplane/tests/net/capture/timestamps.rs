@@ -14,7 +14,7 @@ use sluice::units::{AreaId, CaptureClock, NANOS_PER_SECOND};
 use crate::appliance::{Config, PORT, Publisher, Run, check_sent, check_store, done, emitted, queues, workspace};
 use crate::support::frames::Udp;
 use crate::support::netns::{self, Raw, Veth};
-use crate::support::wait::until;
+use crate::support::wait::BOUND;
 
 /// The end of a frame that MetaWatch has passed on.
 fn trailer(time_ns: i64) -> Vec<u8> {
@@ -28,7 +28,7 @@ fn the_time_of_a_tap_is_stored_and_a_frame_without_one_has_the_kernels() {
         let folder = workspace();
         let veth = Veth::new("v", 1, 1500);
         let interface = "ring = 1024\nframes = 8192\nzero_copy = \"off\"\ntrailer = \"metamako\"";
-        let run = Run::start(folder.path(), &Config { sides: vec![&veth.inside], interface, ..Config::default() });
+        let mut run = Run::start(folder.path(), &Config { sides: vec![&veth.inside], interface, ..Config::default() });
         // Short frames too, which are padded before the tap sees them.
         let (sender, mut publisher) = (Raw::sender(&veth.outside), Publisher::new(7, 10));
         let before = clock::utc_ns();
@@ -40,7 +40,7 @@ fn the_time_of_a_tap_is_stored_and_a_frame_without_one_has_the_kernels() {
             sender.send(&frame);
         }
         run.until("captured", |status| emitted(status) == 4);
-        until("a warning", || run.log().contains("3600.0 s behind the capture time").then_some(()));
+        run.logs("3600.0 s behind the capture time");
         let report = run.stop();
         assert_eq!(["trailer_missing", "trailer_far"].map(|term| queues(&report, &veth.inside, term)), [1, 1]);
         check_sent(&report, &veth, 4);
@@ -91,7 +91,7 @@ fn bound(name: &str, mtu: u32) -> Vec<FrameToken> {
     let sent: Vec<Vec<u8>> = (0..10).map(|index| Udp::to(ADDRESS, PORT, &[index; 40]).frame()).collect();
     sent.iter().for_each(|frame| sender.send(frame));
     let (area, mut tokens) = (queue.area(), Vec::new());
-    while tokens.len() < sent.len() && queue.wait(5_000).expect("a working socket") {
+    while tokens.len() < sent.len() && queue.wait(BOUND.as_millis() as i32).expect("a working socket") {
         let offset_ns = i64::from(clock::tai_offset_seconds()) * NANOS_PER_SECOND;
         queue.receive(64, offset_ns, |token| tokens.push(token));
     }

@@ -92,8 +92,8 @@ fn a_failing_destination_is_unhealthy_and_loses_segments_only_to_a_full_disk() {
         assert_eq!(live.run.status()["stores"][0]["deleted_segments"], 0);
         live.seal(12);
         assert!(live.unhealthy("store_failing").contains("deleted before upload, on_seal or tables"));
-        let (log, report) = (path.join("run.log"), live.run.stop());
-        let (store, log) = (&report["stores"][0], fs::read_to_string(log).expect("the log"));
+        let (report, log) = live.run.stop_by(Signal::SIGTERM);
+        let store = &report["stores"][0];
         assert_eq!((&store["lost"], &store["missed_segments"]), (&0.into(), &store["deleted_segments"]));
         assert!(log.contains("will never get") && log.contains("is still missing"), "{log}");
     });
@@ -115,7 +115,7 @@ fn files_wait_for_a_slow_destination_on_a_small_disk() {
             status["stores"][0]["free_bytes"].as_u64() < Some(1 << 20) && destination(status)["late"] == true
         });
         fs::write(path.join("gate"), "").expect("writable");
-        assert_eq!(until("it ends", || run.ended()), 0, "{}", run.log());
+        assert_eq!(run.wait().code(), Some(0));
         let rows = done(&path, &["store", "query", "copies"]);
         assert!(rows.matches(",message,").count() >= 120_000);
     });
@@ -136,9 +136,9 @@ fn a_hanging_command_is_noticed_and_a_stop_waits_for_it() {
         });
         live.run.signal(Signal::SIGTERM);
         // This line comes after the cores have ended, so `drain` does not limit the deliveries.
-        until("it waits", || live.run.log().contains("delivering the last segments for at most 30 s").then_some(()));
+        live.run.logs("delivering the last segments for at most 30 s");
         fs::write(folder.path().join("gate"), "").expect("writable");
-        assert_eq!(until("it ends", || live.run.ended()), 0);
+        assert_eq!(live.run.wait().code(), Some(0));
         let report: Value =
             serde_json::from_slice(&fs::read(folder.path().join("report.json")).expect("written")).expect("JSON");
         let store = &report["stores"][0];

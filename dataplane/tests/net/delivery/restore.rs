@@ -2,14 +2,14 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use super::link::Link;
 use crate::appliance::workspace;
 use crate::ledger::s3::curl;
+use crate::support::Process;
 use crate::support::archive::{configure, generate, import};
 use crate::support::command::{command_in, text};
-use crate::support::wait::until;
 
 const SERVER: &str = "127.0.0.1:8333";
 const JUDGE: &str = "s3://lake/feed --time 2024-03-03 --check";
@@ -39,7 +39,7 @@ pub(super) fn judge_and_restore_a_day() {
     let folder = folder.path();
     let link = Link::to(SERVER, 10_000_000_000);
     let run = |code: i32, line: &str| {
-        let output = client(folder, &link, line).output().expect("it starts");
+        let output = Process::run(&mut client(folder, &link, line));
         assert_eq!(output.status.code(), Some(code), "{line}: {output:?}");
         text(&output.stdout)
     };
@@ -56,10 +56,9 @@ pub(super) fn judge_and_restore_a_day() {
 
     // The first piece would take a minute, and the second one does not wait for it.
     let slow = Link::to(SERVER, 1_000_000);
-    let mut killed =
-        client(folder, &slow, RESTORE).stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it starts");
-    until("both pieces are under way", || (segment_reads(&slow) == 2).then_some(()));
-    killed.kill().and_then(|()| killed.wait()).expect("it ends");
+    let mut killed = Process::start(&mut client(folder, &slow, RESTORE));
+    killed.until("both pieces are under way", |_| (segment_reads(&slow) == 2).then_some(()));
+    killed.kill();
     assert!(run(1, "copy --check").contains("the restore has not ended"));
     assert!(run(0, RESTORE).contains("\nComplete"));
     let large = segment_name(&folder.join("store"), 6);

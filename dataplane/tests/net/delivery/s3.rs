@@ -9,6 +9,7 @@ use sluice::sys::clock;
 use super::link::Link;
 use super::*;
 use crate::ledger::s3::{curl, with_server};
+use crate::support::wait::wait;
 
 /// A link, a host that captures, and the size of its segments.
 struct Trial {
@@ -37,12 +38,12 @@ impl Trial {
 
     /// Waits until the link has carried this many bytes.
     fn until_sent(&self, bytes: u64) {
-        patiently("the upload is under way", || self.link.bytes.load(Relaxed) >= bytes);
+        wait("the upload is under way", || self.link.bytes.load(Relaxed) >= bytes);
     }
 
     /// Waits for the uploads, stops, and compares each segment with its object. Returns the store's last status.
     fn finish(&self, live: Live, begun: Instant) -> Value {
-        patiently("nothing waits", || live.run.status()["stores"][0]["waiting_segments"] == 0);
+        live.run.until("nothing waits", |status| status["stores"][0]["waiting_segments"] == 0);
         let (taken, mut report) = (begun.elapsed(), live.run.stop());
         let files = fs::read_dir(self.folder.path().join("store"))
             .expect("a store")
@@ -54,13 +55,8 @@ impl Trial {
             let copy = self.folder.path().join("object");
             let flags = ["--retry", "3", "--output", copy.to_str().expect("UTF-8")];
             let found = curl(&flags, &format!("lake/day/{name}")).and_then(|_| fs::read(&copy).ok());
-            let log = fs::read_to_string(self.folder.path().join("run.log")).unwrap_or_default();
             let size = found.as_ref().map(Vec::len);
-            assert!(
-                found.as_ref() == Some(&bytes),
-                "{name}: the bucket gives {size:?} of {} bytes\n{log}",
-                bytes.len()
-            );
+            assert!(found.as_ref() == Some(&bytes), "{name}: the bucket gives {size:?} of {} bytes", bytes.len());
             sizes.push(bytes.len());
         }
         let (sent, failed) = (self.link.bytes.load(Relaxed), &destination(&report)["failed_tries"]);
@@ -72,14 +68,6 @@ impl Trial {
     }
 }
 
-fn patiently(what: &str, holds: impl Fn() -> bool) {
-    let begun = Instant::now();
-    while !holds() {
-        assert!(begun.elapsed() < Duration::from_secs(300), "not in time: {what}");
-        clock::sleep(Duration::from_millis(20));
-    }
-}
-
 #[test]
 fn segments_reach_s3_after_a_kill_and_an_outage_and_come_back() {
     with_server(|_| {
@@ -88,7 +76,7 @@ fn segments_reach_s3_after_a_kill_and_an_outage_and_come_back() {
         live.seal(2);
         trial.until_sent(1_200_000);
         trial.link.is_down.store(true, Relaxed);
-        live.run.kill();
+        live.run.process.kill();
         let (live, begun) = (trial.start(), Instant::now());
         live.run.until("a segment waits", |status| destination(status)["waiting_segments"].as_u64() > Some(0));
         trial.link.is_down.store(false, Relaxed);
@@ -117,7 +105,7 @@ fn a_large_segment_survives_a_kill_and_an_outage_of_a_minute() {
         let mut live = trial.start();
         live.seal(1);
         trial.until_sent(10 << 20);
-        live.run.kill();
+        live.run.process.kill();
         let (live, begun) = (trial.start(), Instant::now());
         // Four parts have arrived by then.
         trial.until_sent(trial.link.bytes.load(Relaxed) + (90 << 20));

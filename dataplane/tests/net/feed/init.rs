@@ -1,4 +1,4 @@
-//! `init`, then `run` with its unchanged file: the store of a live capture equals that of `feed arbitrate`.
+//! `init`, then `run` with its file: the store of a live capture equals that of `feed arbitrate`.
 
 use std::path::Path;
 
@@ -8,8 +8,8 @@ use sluice::wire::pcap::PcapWriter;
 
 use crate::appliance::{Run, done, queues, stored, workspace};
 use crate::support::command::tied_in;
-use crate::support::data;
 use crate::support::netns::{self, Veth};
+use crate::support::{control, data};
 
 const CME: &str = "feeds/Cme.Mdp3.Sbe.v1.6.Cme.Mdp3.Sbe.v6.1.pcap";
 const IEX: &str = "iex/DEEP10.first-7884.pcap.gz";
@@ -38,6 +38,8 @@ fn equals_arbitrate(real: &str, sides: usize, make: fn(&Path) -> Vec<&'static st
         with(&["init", "--store", "live", "--out", "site.toml"], |link| &link.inside);
         let config = sluice::config::load(&directory.join("site.toml")).expect("a configuration");
         assert_eq!(config.feeds[0].sides.len(), sides);
+        let site = std::fs::read_to_string(directory.join("site.toml")).expect("written");
+        std::fs::write(directory.join("site.toml"), site + &control("")).expect("writable");
         let run = Run::spawn(directory, tied_in(directory, &["run", "site.toml", "--report", "report.json"]));
         with(&["feed", "play", "--rate", "20k"], |link| &link.outside);
         for (link, capture) in links.iter().zip(&captures) {

@@ -1,21 +1,21 @@
 //! `sluice feed gaps` and `feed decode` on an interface: the same report and rows as from a file, and nothing stays attached.
 
-use std::io::Read;
+use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Child, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 use serde_json::Value;
 use sluice::sys::clock;
 use sluice::sys::net::interface::Interface;
 
 use crate::appliance::{GROUP, PORT, Player, detached, done, output, workspace};
 use crate::capture::nic::{lose_link, reports};
-use crate::support::command::tied_in;
+use crate::support::Process;
+use crate::support::command::{sluice, text, tied_in};
 use crate::support::netns::{self, Raw, Veth, ip};
-use crate::support::wait::{BOUND, until};
+use crate::support::wait::wait;
 
 /// The streams of a report. A capture that is played gets new capture times.
 fn without_times(report: &Value) -> Value {
@@ -26,55 +26,24 @@ fn without_times(report: &Value) -> Value {
     streams
 }
 
-/// A look under way. Dropped, it is killed.
-struct Look(Child);
-
-impl Look {
-    /// Starts a command of `feed` on the inside end, and waits until it captures.
-    fn start(directory: &Path, veth: &Veth, args: &[&str]) -> Look {
-        let group = format!("{GROUP}:{PORT}");
-        let all = [&["feed"], args, &["--interface", &veth.inside, "--group", &group]].concat();
-        let mut command = tied_in(directory, &all);
-        let mut look = Look(command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("starts"));
-        until("the program is attached", || {
-            assert!(look.0.try_wait().expect("a child of ours").is_none(), "it ended: {}", look.text().1);
-            Interface::find(&veth.inside).expect("there").xdp
-        });
-        look
-    }
-
-    fn text(&mut self) -> (String, String) {
-        let (mut out, mut told) = (String::new(), String::new());
-        self.0.stdout.take().expect("piped").read_to_string(&mut out).expect("text");
-        self.0.stderr.take().expect("piped").read_to_string(&mut told).expect("text");
-        (out, told)
-    }
-
-    /// Ctrl-C; what it wrote, what it said, and its exit code.
-    fn end(mut self) -> (String, String, Option<i32>) {
-        kill(Pid::from_raw(self.0.id() as i32), Signal::SIGINT).expect("it runs");
-        // The pipes are read while it ends: its rows are more than a pipe holds. One that does not end is killed.
-        let pid = self.0.id() as i32;
-        let (ended, waits) = std::sync::mpsc::channel();
-        let watchdog = std::thread::spawn(move || {
-            if waits.recv_timeout(BOUND).is_err() {
-                let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
-            }
-        });
-        let (out, told) = self.text();
-        let _ = ended.send(());
-        watchdog.join().expect("no panic in it");
-        let status = self.0.wait().expect("a child of ours");
-        assert!(status.code().is_some(), "it does not end: {status}");
-        (out, told, status.code())
-    }
+/// Starts a command of `feed` on the inside end, and waits until it captures.
+fn start_look(directory: &Path, veth: &Veth, args: &[&str]) -> Process {
+    start_look_by(Process::start, directory, veth, args)
 }
 
-impl Drop for Look {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
+fn start_look_by(start: fn(&mut Command) -> Process, directory: &Path, veth: &Veth, args: &[&str]) -> Process {
+    let group = format!("{GROUP}:{PORT}");
+    let all = [&["feed"], args, &["--interface", &veth.inside, "--group", &group]].concat();
+    let mut look = start(&mut tied_in(directory, &all));
+    look.until("the program is attached", |_| Interface::find(&veth.inside).expect("there").xdp);
+    look
+}
+
+/// Ctrl-C; what it wrote, what it said, and its exit code.
+fn end(look: Process) -> (String, String, Option<i32>) {
+    let ended = look.stop(Signal::SIGINT);
+    assert!(ended.status.code().is_some(), "it does not end by itself: {}", ended.status);
+    (text(&ended.stdout), text(&ended.stderr), ended.status.code())
 }
 
 /// A session with a restart, of which `a.pcap` lost some packets.
@@ -97,10 +66,10 @@ fn gaps_on_an_interface_are_those_of_the_file_that_is_played() {
         let directory = folder.path();
         session(directory);
         let veth = Veth::new("v", 2, 1500);
-        let look = Look::start(directory, &veth, &["gaps", "--json"]);
+        let look = start_look(directory, &veth, &["gaps", "--json"]);
         let sent = Player::start(directory, "a.pcap", &veth.outside, &["--rate", "2k"]).sent();
         settle();
-        let (out, told, exit) = look.end();
+        let (out, told, exit) = end(look);
         let live: Value = serde_json::from_str(&out).unwrap_or_else(|error| panic!("{error}: {out}{told}"));
         let seen = live["live"]["received"].as_u64().expect("a count");
         let lost: u64 = live["live"]["lost"].as_object().expect("counts").values().filter_map(Value::as_u64).sum();
@@ -128,12 +97,12 @@ fn rows_of_an_interface_are_those_of_the_file_that_is_played() {
         let directory = folder.path();
         session(directory);
         let veth = Veth::new("v", 1, 1500);
-        let look = Look::start(directory, &veth, &["decode", "--promiscuous"]);
+        let look = start_look(directory, &veth, &["decode", "--promiscuous"]);
         let promiscuous = std::fs::read_to_string("/proc/thread-self/net/igmp").expect("readable");
         assert!(promiscuous.contains("0100C0EF"), "the group is joined:\n{promiscuous}");
         Player::start(directory, "session.pcapng", &veth.outside, &["--rate", "2k"]).sent();
         settle();
-        let (live, told, exit) = look.end();
+        let (live, told, exit) = end(look);
         let file = done(directory, &["feed", "decode", "session.pcapng"]);
         if exit == Some(0) {
             assert_eq!(live.lines().count(), 4001, "{told}");
@@ -153,11 +122,11 @@ fn a_look_announces_its_group_again_when_a_lost_link_is_back() {
         let veth = Veth::new("v", 1, 1500);
         veth.address("10.9.0.2/24");
         let switch = Raw::listening(&veth.outside);
-        let look = Look::start(folder.path(), &veth, &["gaps"]);
+        let look = start_look(folder.path(), &veth, &["gaps"]);
         lose_link(&veth, &switch);
         let came = reports(&switch, Duration::from_secs(4));
         assert!(came.len() >= 2, "at once, and 2 s later: {came:x?}");
-        look.end();
+        end(look);
     });
 }
 
@@ -168,28 +137,24 @@ fn a_live_command_ends_by_itself_prints_rows_at_once_and_handles_a_closed_pipe()
         let veth = Veth::new("v", 1, 1500);
         let group = format!("{GROUP}:{PORT}");
         let on = ["--interface", &veth.inside, "--group", &group];
-        let quiet = std::process::Command::new(env!("CARGO_BIN_EXE_sluice"))
-            .args([&["feed", "gaps", "--for", "200ms"], &on[..]].concat())
-            .output()
-            .expect("it starts");
+        let quiet = sluice(&[&["feed", "gaps", "--for", "200ms"], &on[..]].concat());
         let text = String::from_utf8_lossy(&quiet.stderr);
         assert!(quiet.status.code() == Some(6) && text.contains("no frame at all"), "{quiet:?}");
         // One message, no further traffic: its row is there; then the reader goes away.
-        let mut look = Look::start(folder.path(), &veth, &["decode", "--protocol", "moldudp64"]);
+        let to_pipe = |command: &mut Command| Process::start_to(command, Stdio::piped());
+        let mut look = start_look_by(to_pipe, folder.path(), &veth, &["decode", "--protocol", "moldudp64"]);
         let mold =
             [&b"SESSION001"[..], &1_u64.to_be_bytes(), &1_u16.to_be_bytes(), &3_u16.to_be_bytes(), b"abc"].concat();
         let sender = Raw::sender(&veth.outside);
         let frame = crate::support::frames::Udp::to(GROUP, PORT, &mold).frame();
         sender.send(&frame);
-        let mut out = std::io::BufReader::new(look.0.stdout.take().expect("piped"));
-        let (mut head, mut row) = (String::new(), String::new());
-        std::io::BufRead::read_line(&mut out, &mut head).expect("text");
-        std::io::BufRead::read_line(&mut out, &mut row).expect("text");
-        assert!(row.contains("body=616263"), "{head}{row}");
-        drop(out);
+        let pipe = BufReader::new(look.output());
+        let reader = std::thread::spawn(move || Vec::from_iter(pipe.lines().map_while(Result::ok).take(2)));
+        wait("the head and the row", || reader.is_finished());
+        let lines = reader.join().expect("no panic");
+        assert!(lines.get(1).is_some_and(|row| row.contains("body=616263")), "{lines:?}");
         sender.send(&frame);
-        let status = until("it ends", || look.0.try_wait().expect("a child of ours"));
-        assert_eq!(status.code(), Some(0));
+        assert_eq!(look.wait().code(), Some(0));
         detached(&veth.inside);
     });
 }
@@ -218,7 +183,7 @@ fn a_live_command_reports_missing_arguments_and_rights() {
         if !cfg!(feature = "libpcap") {
             refused(&["gaps", "--interface", "vi", "--source", "libpcap"], 2, "--features libpcap");
         }
-        let _look = Look::start(folder.path(), &veth, &["gaps"]);
+        let _look = start_look(folder.path(), &veth, &["gaps"]);
         refused(&["gaps", "--interface", "vi", "--group", &group], 4, "");
         veth.address("10.9.0.2/24");
         ip("route add default via 10.9.0.1 dev vi");
@@ -236,9 +201,8 @@ fn a_look_through_libpcap_finds_the_same_gaps_tagged_or_not() {
         let veth = Veth::new("v", 1, 1500);
         let group = format!("{GROUP}:{PORT}");
         let args = ["feed", "gaps", "--interface", "vi", "--source", "libpcap", "--group", &group, "--json"];
-        let mut command = tied_in(directory, &args);
-        let look = Look(command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("starts"));
-        until("it listens", || {
+        let mut look = Process::start(&mut tied_in(directory, &args));
+        look.until("it listens", |_| {
             let sockets = std::fs::read_to_string("/proc/thread-self/net/packet").expect("readable");
             (sockets.lines().count() > 1).then_some(())
         });
@@ -251,7 +215,7 @@ fn a_look_through_libpcap_finds_the_same_gaps_tagged_or_not() {
         }
         sender.send(&Udp::to(GROUP, PORT + 1, b"another port").frame());
         settle();
-        let (out, told, exit) = look.end();
+        let (out, told, exit) = end(look);
         let live: Value = serde_json::from_str(&out).unwrap_or_else(|error| panic!("{error}: {out}{told}"));
         let file: Value = serde_json::from_str(&done(directory, &["feed", "gaps", "a.pcap", "--json"])).expect("JSON");
         assert_eq!(exit, Some(0), "{told}");

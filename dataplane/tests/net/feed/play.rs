@@ -1,13 +1,13 @@
 //! `sluice feed play` on veth pairs: the reported packets arrive, at the requested rate.
 
-use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
 use sluice::sys::net::interface::Interface;
 use sluice::sys::net::packet_socket::{Frames, Pace, PacketSender, play};
 
-use crate::support::command::sluice;
+use crate::support::Process;
+use crate::support::command::{command_in, sluice};
 use crate::support::netns::{self, Veth};
 
 /// Packets of a generated session whose pace is looked at: 0.2 s at 10,000 packets a second.
@@ -120,13 +120,12 @@ fn refusals_name_the_remedy() {
         netns::ip(&format!("link set {} down", veth.outside));
         refused(&[&veth.outside, "--flat-out"], 4, "link set");
         // Without the capability.
-        let unprivileged = Command::new("setpriv")
-            .args(["--bounding-set", "-all", "--inh-caps", "-all", "--", env!("CARGO_BIN_EXE_sluice")])
-            .args(["feed", "play", &file, "--interface", &veth.outside])
-            .output();
-        let Ok(done) = unprivileged else {
-            return crate::support::skip("no setpriv", false);
-        };
+        let done = Process::run(
+            Command::new("setpriv")
+                .args(["--bounding-set", "-all", "--inh-caps", "-all", "--", env!("CARGO_BIN_EXE_sluice")])
+                .args(["feed", "play", &file, "--interface", &veth.outside])
+                .stdin(Stdio::null()),
+        );
         let told = String::from_utf8_lossy(&done.stderr).into_owned();
         assert_eq!(done.status.code(), Some(4), "{told}");
         assert!(told.contains("CAP_NET_RAW"), "{told}");
@@ -143,13 +142,9 @@ fn a_long_silence_is_reported() {
     let (Some(first), Some(second)) = (reported("day1.pcap"), reported("day2.pcap")) else { return };
     netns::run(move || {
         let veth = Veth::new("s", 1, 1500);
-        let mut command = Command::new(env!("CARGO_BIN_EXE_sluice"));
-        command.args(["feed", "play", &first, &second, "--interface", &veth.outside]);
-        let mut playing = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
-        let mut line = String::new();
-        BufReader::new(playing.stderr.take().unwrap()).read_line(&mut line).unwrap();
-        playing.kill().unwrap();
-        playing.wait().unwrap();
+        let args = ["feed", "play", &first, &second, "--interface", &veth.outside];
+        let mut playing = Process::start(&mut command_in(Path::new("."), &args));
+        let line = playing.until("its first line", |playing| Some(playing.log().split_once('\n')?.0.to_owned()));
         assert!(line.contains("pause of 23h59m59s") || line.contains("pause of 1day"), "{line}");
         assert!(line.contains("--silence-max"), "{line}");
     });

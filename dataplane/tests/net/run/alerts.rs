@@ -12,7 +12,7 @@ use crate::support::command::tied_in;
 use crate::support::frames::Udp;
 use crate::support::netns::{self, Raw, Veth};
 use crate::support::wait::{until, wait};
-use crate::support::{mold, promtool};
+use crate::support::{control, mold, promtool};
 
 /// 13 minutes. No rule waits for more than 10, and a failed scrape makes it wait again.
 const SCRAPES: usize = 26;
@@ -47,7 +47,8 @@ fn sum(scrape: &Scrape, name: &str) -> f64 {
 fn start(folder: &Path, (name, port): (&str, u16), jobs: &str) -> Run {
     let (folder, cpu) = (folder.join(name), cpu::allowed()[0]);
     std::fs::create_dir(&folder).expect("a folder");
-    let text = format!("core = [{{ name = 'c', cpu = {cpu} }}]\ncontrol.listen = '127.0.0.1:{port}'\n{jobs}");
+    let control = control(&format!("listen = '127.0.0.1:{port}'"));
+    let text = format!("core = [{{ name = 'c', cpu = {cpu} }}]\n{control}{jobs}");
     std::fs::write(folder.join("config.toml"), text).expect("writable");
     Run::spawn(&folder, tied_in(&folder, &["run", "config.toml"]))
 }

@@ -1,8 +1,8 @@
 //! The checks that XDP bypasses: packets of foreign senders and damaged ones are unplaced, and change no stream.
 
 use std::net::Ipv6Addr;
-use std::path::Path;
 
+use nix::sys::signal::Signal;
 use serde_json::Value;
 
 use super::unplaced::{feed, stored_frames};
@@ -55,11 +55,6 @@ fn bring(run: &Run, veth: &Veth, frames: &[Vec<u8>]) {
     });
 }
 
-/// Stops the capture, and gives its report and its whole log.
-fn end(run: Run, folder: &Path) -> (Value, String) {
-    (run.stop(), std::fs::read_to_string(folder.join("run.log")).expect("a log"))
-}
-
 /// Side A has 20 good packets, one of a foreign sender, and 5 damaged ones. Side B has all 25.
 fn copies(session: u32, (shape, bytes): (Shape, usize)) -> [Vec<Vec<u8>>; 2] {
     let mut publisher = Publisher::new(session, bytes);
@@ -84,7 +79,7 @@ fn side_b_wins(config: Config<'static>) {
         let (a, b): (Vec<_>, Vec<_>) = (1..).zip(SHAPES).map(|(session, shape)| copies(session, shape).into()).unzip();
         bring(&run, &veths[0], &a.concat());
         bring(&run, &veths[1], &b.concat());
-        let (report, log) = end(run, folder.path());
+        let (report, log) = run.stop_by(Signal::SIGTERM);
 
         let bodies = |bytes| (1..=25).map(|sequence| (sequence, Publisher::body(sequence, bytes))).collect();
         let found = stored(folder.path(), "store");
@@ -147,7 +142,7 @@ fn a_frame_that_reached_the_tap_damaged_loses_without_a_udp_checksum() {
                 bring(&run, &veths[0], &a);
                 bring(&run, &veths[1], &plain.each_ref().map(|frame| tap(frame, 0)));
             }
-            let (report, log) = end(run, folder.path());
+            let (report, log) = run.stop_by(Signal::SIGTERM);
             let bodies = (1..=400).map(|sequence| (sequence, Publisher::body(sequence, 20))).collect();
             assert!(stored(folder.path(), "store").into_values().next() == Some(bodies), "a damaged copy has won");
             assert_eq!(stored_frames(folder.path()), refused);
@@ -168,7 +163,7 @@ fn foreign_senders_keep_no_group_live_and_do_not_fill_the_log() {
         let mut frames: Vec<_> = (100..200).map(|sender| v4(sender, &publisher.segment(1)).frame()).collect();
         frames.push(v4(100, b"no packet of the protocol").frame());
         bring(&run, &veth, &frames);
-        let (report, log) = end(run, folder.path());
+        let (report, log) = run.stop_by(Signal::SIGTERM);
         assert_eq!([number(feed(&report), "segments"), number(&feed(&report)["unplaced"], "sender")], [0, 101]);
         assert_eq!(feed(&report)["groups"][0].get("age_seconds"), Some(&Value::Null), "{report:#}");
         assert_eq!(["add it to join_from", "No more lines"].map(|line| log.matches(line).count()), [16, 1], "{log}");
@@ -221,7 +216,7 @@ fn the_test_begins_after_16_right_checksums_and_ends_after_16_wrong_ones() {
                 frames.push(frame);
             }
             bring(&run, &veth, &frames);
-            let (report, log) = end(run, folder.path());
+            let (report, log) = run.stop_by(Signal::SIGTERM);
             assert_eq!(emitted(&report) as usize, frames.len() - refused.len());
             assert!(!is_on || stored_frames(folder.path()) == refused);
             assert_eq!(log.matches("so the test stops").count(), usize::from(is_on), "{log}");

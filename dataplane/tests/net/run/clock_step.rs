@@ -94,7 +94,7 @@ fn a_clock_step_is_reported_and_loses_nothing() {
             ..Config::default()
         };
         let clock = WallClock::new(directory);
-        let run = Run::start_in(directory, &config, &clock.variables());
+        let mut run = Run::start_in(directory, &config, &clock.variables());
         let (stop, sent) = (AtomicBool::new(false), AtomicU64::new(0));
         std::thread::scope(|scope| {
             let _load = Load(&stop);
@@ -109,7 +109,7 @@ fn a_clock_step_is_reported_and_loses_nothing() {
         });
         run.until("what is in flight arrives", |status| status["capture"]["residue"] == 0);
         // A step makes nothing older: by age nothing left, although the clock went an hour and half an hour is kept.
-        assert!(run.log().contains("this deletes no stored ledgers"), "{}", run.log());
+        run.logs("this deletes no stored ledgers");
         let ledgers = run.status()["ledger"].clone();
         assert_eq!(ledgers["oldest"], 1, "{ledgers}");
         let latest = ledgers["durable"].as_u64().expect("a sequence");

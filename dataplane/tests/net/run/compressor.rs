@@ -8,6 +8,7 @@ use sluice::sys::process::cpu;
 
 use crate::appliance::{Config, Publisher, Run, check_store, done, emitted, get, number, workspace};
 use crate::run::stall::Held;
+use crate::support::Process;
 use crate::support::command::{tied_in, tied_program};
 use crate::support::netns::{self, Raw, Veth};
 use crate::support::wait::until;
@@ -89,7 +90,7 @@ fn a_halted_compressor_holds_up_no_burst_no_flush_and_no_stop() {
             until("its report", || serde_json::from_slice(&std::fs::read(directory.join("report.json")).ok()?).ok())
         };
         let report = std::thread::scope(|scope| scope.spawn(stop).join().expect("no panic"));
-        assert_eq!(until("it ends", || run.ended()), 0, "{}", run.log());
+        assert_eq!(run.wait().code(), Some(0));
         assert_eq!(report["stores"][0]["stored"], publisher.next - 1);
         check_store(&report, directory);
         done(directory, &["store", "verify", "store"]);
@@ -108,11 +109,11 @@ fn without_a_free_cpu_run_warns_and_compresses_nothing() {
             let args = [&["-c", &first, env!("CARGO_BIN_EXE_sluice")], args].concat();
             tied_program(Path::new("taskset"), directory, &args)
         };
-        let check = on_one_cpu(&["check", "config.toml"]).output().expect("it runs");
-        let run = Run::spawn(directory, on_one_cpu(&RUN));
+        let check = Process::run(&mut on_one_cpu(&["check", "config.toml"]));
+        let mut run = Run::spawn(directory, on_one_cpu(&RUN));
         let warning = "no free CPU for the compressor";
         assert!(check.status.success() && String::from_utf8_lossy(&check.stdout).contains(warning), "{check:?}");
-        until("run warns", || run.log().contains(warning).then_some(()));
+        run.logs(warning);
         assert!(compressors(&run).is_empty());
 
         send(&run, &veth, &mut Publisher::new(7, 1_000), 3);

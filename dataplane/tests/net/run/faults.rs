@@ -6,9 +6,8 @@
 use std::io::Write;
 use std::net::TcpStream;
 use std::path::Path;
-use std::process::{Child, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use serde_json::Value;
@@ -18,10 +17,11 @@ use crate::appliance::{
     Config, Publisher, Run, check_store, done, emitted, get, number, output, queues, stored, streams, workspace,
 };
 use crate::capture::job::SmallDisk;
+use crate::support::Process;
 use crate::support::command::tied_in;
 use crate::support::netns::{self, Raw, Veth, ip};
 use crate::support::ring::mirrors::Shm;
-use crate::support::wait::{BOUND, until};
+use crate::support::wait::{until, until_ok};
 
 /// Segments a second on each side: every fault below lasts for hundreds of them.
 const SEGMENTS_PER_SECOND: u64 = 2_000;
@@ -39,7 +39,7 @@ const DESCRIPTORS_MORE_MAX: usize = 8;
 /// What is in the process beside capture and store.
 fn sections(ring: &Shm) -> String {
     format!(
-        "stall = \"10s\"\n[[ring.serve]]\nname = \"deep\"\ncore = \"work\"\nring = \"{}\"\nbind = \"{MIRRORED}\"\n\
+        "[[ring.serve]]\nname = \"deep\"\ncore = \"work\"\nring = \"{}\"\nbind = \"{MIRRORED}\"\n\
          [ledger.serve]\ncore = \"work\"\nlisten = \"{LEDGERS}\"\nsource = \"synthetic\"\nsynthetic_size = \"64KiB\"\n\
          synthetic_interval = \"50ms\"\nemit_window = \"5ms\"\nretention = 40\ndata_dir = \"ledgers\"\nspin = \"never\"\n",
         ring.text()
@@ -83,30 +83,13 @@ fn resident_kib(process: u32) -> u64 {
     line.trim().trim_end_matches(" kB").parse().expect("a number")
 }
 
-/// A command of ours, killed when dropped.
-struct Other(Child);
-
-impl Other {
-    fn start(directory: &Path, words: &str) -> Other {
-        let words: Vec<&str> = words.split_whitespace().collect();
-        let mut command = tied_in(directory, &words);
-        Other(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("starts"))
-    }
-}
-
-impl Drop for Other {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 /// Readers come and are killed in the middle of what they get; some never say a word.
 fn churn(directory: &Path, copy: &Shm) {
     let mirror = format!("ring mirror {MIRRORED} {} --from oldest", copy.text());
     let follow = format!("ledger follow ws://{LEDGERS} --start 1");
     for _ in 0..4 {
-        let others = [Other::start(directory, &mirror), Other::start(directory, &follow)];
+        let others = [&mirror, &follow]
+            .map(|line| Process::start(&mut tied_in(directory, &Vec::from_iter(line.split_whitespace()))));
         let silent: Vec<TcpStream> =
             [MIRRORED, LEDGERS].iter().flat_map(|to| (0..8).filter_map(move |_| TcpStream::connect(to).ok())).collect();
         clock::sleep(Duration::from_millis(250));
@@ -174,36 +157,24 @@ fn rounds_of_faults(
 ///
 /// That head moves without messages too: the feed repeats the keys of its streams, and marks silent sides as down. So each look
 /// reads both heads.
-fn complete_mirror(run: &Run, directory: &Path, ring: &Shm, copy: &Shm) -> Other {
-    let log = directory.join("mirror.log");
+fn complete_mirror(run: &Run, directory: &Path, ring: &Shm, copy: &Shm) -> Process {
     let mut command = tied_in(directory, &["ring", "mirror", MIRRORED, copy.text(), "--from", "oldest"]);
-    command.env("SLUICE_LOG", "debug").stdout(Stdio::null()).stderr(std::fs::File::create(&log).expect("writable"));
-    let mut mirror = Other(command.spawn().expect("starts"));
+    let mut mirror = Process::start(command.env("SLUICE_LOG", "debug"));
     let stat = |ring: &Shm| -> Value {
         serde_json::from_slice(&output(directory, &["ring", "stat", ring.text(), "--json"]).stdout).unwrap_or_default()
     };
-    let started = Instant::now();
-    loop {
+    until_ok("the last mirror has the head of the ring", || {
         // The copy comes first, so equal heads mean that it lacked nothing.
         let (copied, published) = (stat(copy), stat(ring));
         let head = published["head"].as_u64().expect("the ring is there");
         if copied["head"] == head {
-            return mirror;
+            return Ok(());
         }
-        let ended = mirror.0.try_wait().expect("a child of ours");
-        assert!(
-            ended.is_none() && started.elapsed() < BOUND,
-            "the last mirror is at {} of {head} after {:?}, and {}\ncopy: {copied}\nring: {published}\n\
-             log of the mirror:\n{}\nlog of the server:\n{}\nstatus of the server: {}",
-            copied["head"],
-            started.elapsed(),
-            ended.map_or("runs".into(), |status| format!("has ended ({status})")),
-            std::fs::read_to_string(&log).unwrap_or_default(),
-            run.log(),
-            run.status()
-        );
-        clock::sleep(Duration::from_millis(10));
-    }
+        let seen = format!("copy: {copied}\nring: {published}\nstatus of the server: {}", run.status());
+        assert!(mirror.ended().is_none(), "the last mirror has ended\n{seen}");
+        Err(seen)
+    });
+    mirror
 }
 
 #[test]
@@ -275,7 +246,7 @@ fn durable_records_survive_a_kill_and_the_next_start_continues() {
                 // With fsync = "block" what is stored is durable.
                 durable += status["stores"][0]["stored"].as_u64().expect("a count");
                 last = status["ledger"]["durable"].as_u64().expect("a sequence");
-                run.kill();
+                run.process.kill();
             });
             // The next start generates its ledgers again, and deletes these.
             let dump = format!("dump-{round}");

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 
+use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
 use super::clock_step::WallClock;
@@ -16,8 +17,8 @@ use crate::support::command::tied_in;
 use crate::support::frames::{Udp, UdpV6};
 use crate::support::netns::{self, Raw, Veth};
 use crate::support::ring::mirrors::Shm;
-use crate::support::wait::{stopped, together, until};
-use crate::support::{mold, status_keys};
+use crate::support::wait::{together, until};
+use crate::support::{control, mold, status_keys};
 
 const BOTH: &[usize] = &[0, 1];
 const END_OF_SESSION: u16 = 0xffff;
@@ -238,11 +239,10 @@ fn a_lapped_reader_with_a_store_has_lost_nothing() {
     exchange.send(0, 1, BOTH);
     let reader = Process::sluice_in(folder.path(), &["ring", "tail", ring.text(), "--store", "store", "--follow"]);
     run.until("the reader", |status| status["ring"]["readers"][0].is_object());
-    reader.signal(nix::sys::signal::Signal::SIGSTOP);
-    stopped(reader.id());
+    reader.halt();
     (0..6).for_each(|_| _ = exchange.send(0, 100, BOTH));
     run.until("the lap", |status| status["ring"]["readers"][0]["lag"].as_u64() >= Some(600));
-    reader.signal(nix::sys::signal::Signal::SIGCONT);
+    reader.signal(Signal::SIGCONT);
     run.until("it has caught up", |status| verdict(status) == "Nothing is lost, and nothing is wrong.");
 }
 
@@ -273,8 +273,7 @@ fn silent_groups_are_named_everywhere_and_fail_with_the_key() {
         metric(&format!("group_{name}"), &["side=\"B\"", "239.192.1.1:"], value);
     }
     exchange.beat(&run, &[(0, BOTH), (1, &[0]), (2, BOTH)], |status| with_state(status, "silent") == "3A 3B 1B");
-    let day = run.stop()["report"]["day"].clone();
-    let log = std::fs::read_to_string(directory.join("run.log")).expect("readable");
+    let (first, log) = run.stop_by(Signal::SIGTERM);
     assert_has(&log, &["group is silent", "239.192.1.3:10378", "group is live again"]);
 
     let warnings = sluice::store::coverage::read(&directory.join("store"), None).expect("a store").warnings.concat();
@@ -291,7 +290,7 @@ fn silent_groups_are_named_everywhere_and_fail_with_the_key() {
     let report = done(directory, &["report", "config.toml"]);
     let last = run.stop();
     assert_eq!(last["capture"]["feeds"][0]["sides_live"], json!([true, true]), "the stop makes no side silent");
-    if last["report"]["day"] == day {
+    if last["report"]["day"] == first["report"]["day"] {
         assert_has(&report, &["239.192.1.1:10378 B 2 7 ", "239.192.1.3:10378 A 0 0 "]);
     }
 }
@@ -481,7 +480,7 @@ fn real_captures_raise_no_alarm(data: &Path) {
             assert!(pause_ns < feed.silent_after_ns(), "{protocol} {to}: {pause_ns} ns");
         }
     }
-    std::fs::write(folder.path().join("config.toml"), text).expect("writable");
+    std::fs::write(folder.path().join("config.toml"), text + &control("")).expect("writable");
     let run = Run::spawn(folder.path(), tied_in(folder.path(), &["run", "config.toml"]));
     let (sender, mut sent) = (Raw::sender(&veth.outside), 0);
     // Each feed begins at once. One that waited for the others would rightly be named as silent.

@@ -14,11 +14,12 @@ use crate::appliance::{CONTROL, Config, Publisher, Run, check_store, emitted, nu
 use crate::capture::job::SmallDisk;
 use crate::run::stall::Held;
 use crate::support::netns::{self, Raw, Veth};
-use crate::support::wait::until;
+use crate::support::wait::{BOUND, until, wait};
 
 /// The whole answer to one path.
 pub fn ask(path: &str) -> String {
     let mut stream = TcpStream::connect(CONTROL).expect("it listens");
+    stream.set_read_timeout(Some(BOUND)).expect("a time");
     write!(stream, "GET {path} HTTP/1.1\r\nHost: {CONTROL}\r\n\r\n").expect("it takes a request");
     let mut answer = String::new();
     stream.read_to_string(&mut answer).expect("text");
@@ -82,6 +83,7 @@ fn silent_sides_are_reported_until_they_send() {
         assert_eq!(checked.status.code(), Some(1), "{}", String::from_utf8_lossy(&checked.stdout));
         speak(&both, &|status| reasons(status).is_empty());
         healthy();
+        wait("the log has the end", || told(&run, "sides_silent") >= before + 2);
         assert_eq!(told(&run, "sides_silent"), before + 2, "one line as it began, one as it ended: {}", run.log());
         run.stop();
     });
@@ -127,6 +129,7 @@ fn a_full_disk_is_reported_until_there_is_space() {
         });
         // What was lost stays a reason for a minute after the last loss.
         unhealthy("store_losing: ");
+        wait("the log has the end", || told(&run, "store_full") >= 2);
         assert_eq!(told(&run, "store_full"), 2, "one line as it began, one as it ended: {}", run.log());
         run.stop();
     });
@@ -168,7 +171,6 @@ fn messages_that_a_stopped_store_loses_are_reported() {
         let config = Config {
             sides: vec![&veth.inside],
             feed,
-            control: "stall = \"60s\"",
             store_alone: true,
             // With IPv6 the store's core takes single frames, and not blocks.
             groups: [Config::default().groups, vec!["[ff05::1]:10378".into()]].concat(),
@@ -209,7 +211,6 @@ fn blocks_wait_for_a_stopped_store_core_and_later_messages_are_counted() {
         let config = Config {
             sides: vec![&veth.inside],
             store: "segment = \"8MiB\"\nblock = \"128KiB\"\nblocks_in_flight = 4\nzstd = 1",
-            control: "stall = \"60s\"",
             store_alone: true,
             ..Config::default()
         };

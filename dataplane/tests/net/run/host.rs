@@ -12,7 +12,7 @@ use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 use sluice::sys::process::cpu;
 
-use crate::appliance::{Config, Publisher, Run, done, emitted, get, output, queues, stored, workspace};
+use crate::appliance::{CONTROL, Config, Publisher, Run, done, emitted, get, output, queues, stored, workspace};
 use crate::support::command::{text, tied_in};
 use crate::support::netns::{self, Raw, Veth, command};
 use crate::support::ring::mirrors::Shm;
@@ -39,12 +39,12 @@ fn a_core_takes_an_isolated_cpu_and_returns_to_it() {
         done(directory, &["check", "--here", "--as", "caller", config]);
         let doctor = text(&output(directory, &["doctor", "--as", "caller", config]).stdout);
         assert!(doctor.contains("ok    cpu.allowed"), "{doctor}");
-        let run = Run::spawn(directory, tied_in(directory, &["run", config, "--report", "report.json"]));
+        let mut run = Run::spawn(directory, tied_in(directory, &["run", config, "--report", "report.json"]));
         let (id, cpus) = thread(&run, "sluice-work");
         assert_eq!([cpus, thread(&run, "sluice-control").1], [last, first].map(|cpu| cpu.to_string()));
         // The kernel does this when a CPU goes offline.
         command("taskset", &format!("-cp {first},{last} {id}"));
-        wait("the log shows it", || run.log().contains("pinned to its CPU again"));
+        run.logs("pinned to its CPU again");
         assert_eq!(thread(&run, "sluice-work").1, last.to_string());
         run.stop();
     });
@@ -105,20 +105,21 @@ fn a_stalled_disk_is_a_health_reason_and_stops_no_answer() {
         let directory = folder.path();
         let disk = LoopDisk::new(&directory.join("store"));
         let store = "segment = \"4MiB\"\nflush = \"50ms\"";
-        let run = Run::start(directory, &Config { sides: vec![&veth.inside], store, ..Config::default() });
+        let mut run = Run::start(directory, &Config { sides: vec![&veth.inside], store, ..Config::default() });
         let (sender, mut publisher) = (Raw::sender(&veth.outside), Publisher::new(7, 60));
         sender.send(&publisher.frame(10));
         run.until("stored", |status| status["stores"][0]["stored"] == 10);
 
         let stall = (block_readers(&disk.0.join("segments.spans")), disk.freeze());
         sender.send(&publisher.frame(10));
-        let report = get("/report").expect("answers");
+        // The answer must come within the time limit of a user's client.
+        let report = sluice::cli::stat::get(CONTROL.parse().expect("an address"), "/report").expect("answers");
         assert!(report.contains("the disk did not answer in time"), "{report}");
-        wait("the log shows the stall", || run.log().contains("store_stalled"));
+        run.logs("store_stalled");
         let health = run.status()["health"].to_string();
         assert!(health.contains("the disk of store does not answer") && get("/metrics").is_ok(), "{health}");
         run.signal(Signal::SIGHUP);
-        wait("the control loop runs", || run.log().contains("SIGHUP: "));
+        run.logs("SIGHUP: ");
         sender.send(&publisher.frame(10));
         run.until("the capture continues", |status| emitted(status) == 30);
 
@@ -143,12 +144,10 @@ fn frames_that_the_nic_counts_as_errors_are_lost_on_this_host() {
         let bad_frame = || assert!(socket.send_to(&packet, "127.0.0.1:4789").is_ok());
         bad_frame();
         let folder = workspace();
-        let run = Run::start(folder.path(), &Config { sides: vec!["nic"], ..Config::default() });
+        let mut run = Run::start(folder.path(), &Config { sides: vec!["nic"], ..Config::default() });
         (0..3).for_each(|_| bad_frame());
         run.until("only the new errors count", |status| status["capture"]["lost_here"][0]["frames"] == 3);
-        wait("the log has the remedy", || {
-            run.log().contains("(nic_error): the NIC counts frames as errors: check the cable")
-        });
+        run.logs("(nic_error): the NIC counts frames as errors: check the cable");
     });
 }
 

@@ -61,9 +61,9 @@ fn reported_everywhere(run: Run, directory: &Path, health: &str, [reason, cause]
         let named = |told: &Value| told["reason"] == health && told["what"].as_str().expect("text").contains(cause);
         status["health"]["healthy"] == false && reasons.any(named)
     });
-    let log = || std::fs::read_to_string(directory.join("run.log")).expect("readable").replace("\\\"", "\"");
+    let unquoted = |log: String| log.replace("\\\"", "\"");
     until("the log names the cause", || {
-        log().lines().any(|line| line.contains(health) && line.contains(cause)).then_some(())
+        unquoted(run.log()).lines().any(|line| line.contains(health) && line.contains(cause)).then_some(())
     });
     let label = &format!("({reason})");
     let line = ["lost on this host: ", label, cause];
@@ -73,7 +73,7 @@ fn reported_everywhere(run: Run, directory: &Path, health: &str, [reason, cause]
     has_line("the report", &today, &line);
     has_line("the report", &today, &["lost on every side; this host lost frames"]);
     let metrics = get("/metrics").expect("it answers");
-    let status = run.stop();
+    let (status, log) = run.stop_by(Signal::SIGTERM);
     status_keys::assert_has(&status, status_keys::OF_HOST_LOSS);
     assert!(status["overview"]["answers"][0]["rows"].to_string().contains("dropped by this host"), "{status}");
     let frames = lost(&status, reason);
@@ -81,7 +81,7 @@ fn reported_everywhere(run: Run, directory: &Path, health: &str, [reason, cause]
         let sample = format!("reason=\"{reason}\"}} {frames}");
         has_line("/metrics", &metrics, &["sluice_capture_host_lost_frames_total{", &sample]);
     }
-    has_line("the end of run", &log(), &["lost since the start: ", "this host lost ", label, cause]);
+    has_line("the end of run", &unquoted(log), &["lost since the start: ", "this host lost ", label, cause]);
     let day = status["report"]["day"].as_str().expect("a day");
     has_line("the day's file", &done(directory, &["report", "config.toml", "--day", day]), &line);
     status
@@ -155,7 +155,7 @@ fn a_run_for_a_set_time_fails_if_this_host_lost_a_frame() {
         let name = config(&veth.inside).write(folder.path());
         let mut run = Run::spawn(folder.path(), tied_in(folder.path(), &["run", name, "--for", "3s"]));
         Raw::sender(&veth.outside).send(&Publisher::new(7, 1_400).frame(1)[..PIECE_BYTES]);
-        assert_eq!(until("its end", || run.ended()), 4, "{}", run.log());
+        assert_eq!(run.wait().code(), Some(4));
         has_line("the end", &run.log(), &["incomplete: this host lost 1 frame on vi queue 0 (cut)", "check the tap"]);
     });
 }

@@ -5,6 +5,7 @@ use std::path::Path;
 use sluice::sys::clock;
 
 use crate::appliance::{Config, Publisher, Run, done, emitted, output, workspace};
+use crate::support::Process;
 use crate::support::command::{text, tied_in};
 use crate::support::netns::{self, Raw, Veth};
 
@@ -84,7 +85,7 @@ fn a_host_without_the_zone_of_a_store_says_so_for_the_last_day() {
         run.stop();
 
         let mut command = tied_in(folder.path(), &["./store", "--day", "last"]);
-        let said = text(&command.env("TZDIR", "/usr/share/zoneinfo/Europe").output().expect("it runs").stderr);
+        let said = text(&Process::run(command.env("TZDIR", "/usr/share/zoneinfo/Europe")).stderr);
         assert!(said.contains("does not know the time zone \"America/Chicago\""), "{said}");
     });
 }

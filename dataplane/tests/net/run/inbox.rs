@@ -2,7 +2,7 @@
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use sluice::store::repair::inbox::Repair;
 use sluice::store::{FLAG_LATE_FILL, RecordKind, RecordMeta};
@@ -10,7 +10,8 @@ use sluice::sys::clock;
 use sluice::units::{Side, StreamId};
 
 use crate::appliance::{CONTROL, Config, Publisher, Run, done, emitted, output, read_rows, stored, workspace};
-use crate::support::command::{captured, text, tied_in};
+use crate::support::Process;
+use crate::support::command::{text, tied_in};
 use crate::support::netns::{self, Raw, Veth};
 use crate::support::ring::mirrors::Shm;
 use crate::support::wait::wait;
@@ -55,8 +56,8 @@ fn repair_beside_live_packets(store_alone: bool) {
         ..Config::default()
     };
     let run = Run::start(directory, &config);
-    let mut recorder = tied_in(directory, &["ring", "record", ring, "--out", "recorded", "--flush", "50ms"]);
-    let mut recorder = recorder.stdout(Stdio::null()).stderr(captured()).spawn().expect("starts");
+    let record = ["ring", "record", ring, "--out", "recorded", "--flush", "50ms"];
+    let mut recorder = Process::start(&mut tied_in(directory, &record));
     let sender = Raw::sender(&veth.outside);
     let mut publisher = Publisher::new(7, BODY_BYTES);
     let frames: Vec<_> = (0..10).map(|_| publisher.frame(10)).collect();
@@ -76,7 +77,7 @@ fn repair_beside_live_packets(store_alone: bool) {
     }
     run.until("all came", |status| emitted(status) == 90);
     assert_eq!(run.stop()["stores"][0]["lost"], 0);
-    assert!(recorder.wait().expect("a child of ours").success());
+    assert!(recorder.wait().success());
     for store in ["store", "recorded"] {
         let expected = (1..=100).map(|number| (number, Publisher::body(number, BODY_BYTES)));
         assert_eq!(stored(directory, store)[KEY], expected.collect(), "{store}");

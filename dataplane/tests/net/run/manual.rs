@@ -6,14 +6,13 @@
 use std::fmt::Write;
 use std::fs;
 use std::path::Path;
-use std::process::{Command, Stdio};
 
 use crate::appliance::workspace;
-use crate::support::{data, netns};
+use crate::support::command::tied_program;
+use crate::support::wait::until_ok;
+use crate::support::{Process, data, netns};
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
-/// Longest time for all commands of a page, in seconds.
-const PATIENCE: &str = "120";
 
 struct Example<'a> {
     command: String,
@@ -59,15 +58,16 @@ fn run(page: &str, folder: &Path) {
         writeln!(script, "{{ {}\n}} >output.{at} 2>&1", example.command.replace("sudo ", "")).expect("a string");
     }
     let programs = Path::new(env!("CARGO_BIN_EXE_sluice")).parent().expect("a directory");
-    let status = Command::new("timeout")
-        .args(["--signal=KILL", PATIENCE, "unshare", "--pid", "--kill-child", "--mount-proc", "bash", "-euc", &script])
-        .current_dir(folder)
-        .env("PATH", format!("{}:{}", programs.display(), std::env::var("PATH").expect("set")))
-        .stdin(Stdio::null())
-        .status()
-        .expect("coreutils");
+    let args = ["--pid", "--kill-child", "--mount-proc", "bash", "-euc", &script];
+    let path = format!("{}:{}", programs.display(), std::env::var("PATH").expect("set"));
+    let mut shell = Process::start(tied_program("unshare".as_ref(), folder, &args).env("PATH", path));
+
     let output = |at: usize| fs::read_to_string(folder.join(format!("output.{at}"))).unwrap_or_default();
-    let all: String = examples.iter().enumerate().map(|(at, it)| format!("$ {}\n{}", it.command, output(at))).collect();
+    let so_far = || -> String {
+        examples.iter().enumerate().map(|(at, it)| format!("$ {}\n{}", it.command, output(at))).collect()
+    };
+    let status = until_ok("the commands end", || shell.ended().ok_or_else(so_far));
+    let all = so_far();
     assert!(status.success(), "{status}:\n{all}");
     for (at, Example { command, shown }) in examples.iter().enumerate() {
         let output = output(at);

@@ -5,9 +5,9 @@ use std::path::Path;
 use sluice::sys::clock;
 
 use crate::appliance::{Config, Publisher, Run, done, emitted, workspace};
+use crate::support::Process;
 use crate::support::command::tied_in;
 use crate::support::netns::{self, Raw, Veth, command};
-use crate::support::wait::until;
 
 /// Builds the library, and returns its path.
 fn library(directory: &Path) -> String {
@@ -45,7 +45,7 @@ fn each_command_finds_a_real_lack_and_names_an_mtu_that_works() {
         let library = library(directory);
         for args in [&["check", "--here", file][..], &["doctor", file], &["run", file]] {
             let variables = [("LD_PRELOAD", library.as_str()), ("NO_MULTI_BUFFER", "1")];
-            let output = tied_in(directory, args).envs(variables).output().expect("it runs");
+            let output = Process::run(tied_in(directory, args).envs(variables));
             let text = String::from_utf8([output.stdout, output.stderr].concat()).expect("text");
             let is_told = text.contains("this kernel refuses them") && text.contains("mtu 3498");
             assert!(!output.status.success() && is_told, "{args:?}: {text}");
@@ -59,8 +59,8 @@ fn a_driver_is_woken_where_a_receive_does_not_wake_it() {
     netns::run(|| {
         let folder = workspace();
         let veth = Veth::new("v", 1, 1500);
-        let run = start(folder.path(), &veth, ("DRIVER_SLEEPS", "1"));
-        until("the driver is woken", || run.log().contains("the driver is awake").then_some(()));
+        let mut run = start(folder.path(), &veth, ("DRIVER_SLEEPS", "1"));
+        run.logs("the driver is awake");
         run.stop();
     });
 }

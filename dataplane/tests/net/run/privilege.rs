@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use nix::sys::signal::Signal;
 
-use crate::appliance::{Config, Publisher, Run, check_store, done, emitted, get, output, workspace};
+use crate::appliance::{Config, Publisher, Run, check_store, done, emitted, output, workspace};
 use crate::support::netns::{self, Raw, Veth, command};
 use crate::support::wait::until;
 
@@ -112,9 +112,9 @@ fn root_without_a_user_to_become_keeps_no_capability_either() {
             store: "segment = \"512KiB\"\nblock = \"128KiB\"",
             ..Config::default()
         };
-        let run = Run::start(folder.path(), &config);
+        let mut run = Run::start(folder.path(), &config);
         check_powerless(run.id(), None);
-        assert!(run.log().contains("runs as root, without capabilities: set process.user"), "{}", run.log());
+        run.logs("runs as root, without capabilities: set process.user");
         send_all(&veth, &run);
         let report = run.stop();
         check_store(&report, folder.path());
@@ -133,27 +133,16 @@ fn ambient_capabilities_are_used_to_start_and_given_up() {
         let config = Config { sides: vec![&veth.inside], ..Config::default() }.write(directory);
         command("chown", &format!("-R nobody {}", directory.display()));
         let capabilities = "-all,+bpf,+perfmon,+net_admin,+net_raw,+ipc_lock";
-        let log = std::fs::File::create(directory.join("run.log")).expect("writable");
-        let mut child = Command::new("setpriv")
+        let mut setpriv = Command::new("setpriv");
+        setpriv
             .args(["--pdeathsig", "KILL", "--reuid", "nobody", "--regid", "nogroup", "--clear-groups"])
             .args(["--inh-caps", capabilities, "--ambient-caps", capabilities, "--bounding-set", capabilities])
             .args(["--", env!("CARGO_BIN_EXE_sluice"), "run", config])
             .current_dir(directory)
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(log)
-            .spawn()
-            .expect("setpriv is there");
-        let told = || std::fs::read_to_string(directory.join("run.log")).unwrap_or_default();
-        until("it answers", || {
-            let ended = child.try_wait().expect("a child of ours");
-            assert!(ended.is_none(), "it ended ({ended:?}): {}", told());
-            get("/readyz").ok()
-        });
-        check_powerless(child.id(), Some(nobody()));
-        nix::sys::signal::kill(nix::unistd::Pid::from_raw(child.id() as i32), Signal::SIGTERM).expect("it runs");
-        let ended = until("it ends", || child.try_wait().expect("a child of ours"));
-        assert!(ended.success(), "{ended}: {}", told());
+            .stdin(Stdio::null());
+        let run = Run::spawn(directory, setpriv);
+        check_powerless(run.id(), Some(nobody()));
+        assert_eq!(run.process.terminate(), Some(0));
     });
 }
 
@@ -191,8 +180,7 @@ fn a_nic_that_gets_other_queues_or_loses_the_program_ends_the_process_with_the_r
         let config = Config { sides: vec![&veth.inside], ..Config::default() };
         let mut run = Run::start(folder.path(), &config);
         command("ethtool", &format!("-L {} rx 2", veth.inside));
-        let code = until("it ends", || run.ended());
-        assert_eq!(code, 4, "{}", run.log());
+        assert_eq!(run.wait().code(), Some(4));
         assert!(run.log().contains("has 2 receive queues now, but had 1"), "{}", run.log());
     });
 }
@@ -219,8 +207,7 @@ fn frames_of_a_queue_without_a_socket_are_counted_and_reported() {
             sender.send(&frame);
         }
         run.signal(Signal::SIGCONT);
-        let code = until("it ends", || run.ended());
-        assert_eq!(code, 4, "{}", run.log());
+        assert_eq!(run.wait().code(), Some(4));
         let report = std::fs::read_to_string(folder.path().join("report.json")).expect("written");
         let report: serde_json::Value = serde_json::from_str(&report).expect("JSON");
         let rows = report["capture"]["xdp"].as_array().expect("rows").iter().filter(|row| row["queue"] != 0);
@@ -248,7 +235,7 @@ fn sighup_reloads_limits_and_names_keys_that_need_a_restart() {
         let (many, few) = (ledgers(10_000), ledgers(3));
         let stores = "segment = \"512KiB\"\nblock = \"128KiB\"";
         let config = Config { sides: vec![&veth.inside], store: stores, control: &many, ..Config::default() };
-        let run = Run::start(directory, &config);
+        let mut run = Run::start(directory, &config);
         send_all(&veth, &run);
         run.until("ledgers are kept", |status| status["ledger"]["latest"].as_u64() > Some(20));
         assert_eq!(run.status()["ledger"]["oldest"], 1);
@@ -257,17 +244,16 @@ fn sighup_reloads_limits_and_names_keys_that_need_a_restart() {
 
         std::fs::write(directory.join("config.toml"), "[[core]]\nname = \"rx\"\ncpu = 0\n").expect("writable");
         run.signal(Signal::SIGHUP);
-        let told = |text: &'static str| until(text, || run.log().contains(text).then_some(()));
-        told("the old configuration stays in use");
+        run.logs("the old configuration stays in use");
         assert_eq!(run.status()["ledger"]["oldest"], 1);
 
         let bounded = "segment = \"512KiB\"\nblock = \"128KiB\"\nretain = \"1MiB\"";
         let feed = "link = 1024\nhold = \"300ms\"";
         Config { store: bounded, feed, control: &few, ..config.clone() }.write(directory);
         run.signal(Signal::SIGHUP);
-        told("hold = \\\"300ms\\\" (before: \\\"200ms\\\")");
-        told("SIGHUP: this change needs a restart");
-        told("ledger.serve: retention = 3 (before: 10000): now in use");
+        run.logs("hold = \\\"300ms\\\" (before: \\\"200ms\\\")");
+        run.logs("SIGHUP: this change needs a restart");
+        run.logs("ledger.serve: retention = 3 (before: 10000): now in use");
         run.until("older ledgers go", |status| {
             let number = |key: &str| status["ledger"][key].as_u64().expect("a number");
             number("latest") - number("oldest") <= 3
@@ -328,16 +314,15 @@ fn sighup_reloads_certificate_tokens_and_log_level() {
         let (old, old_token) = (certificate(directory, "old"), token(directory, "old"));
         let config = Config { sides: vec![&veth.inside], control: &info, ..Config::default() };
         // With the variable set the configuration's level would not hold.
-        let run = Run::start_in(directory, &config, &[]);
+        let mut run = Run::start_in(directory, &config, &[]);
         run.until("ledgers are there", |status| status["ledger"]["latest"].as_u64() > Some(2));
         follows(directory, &old, &old_token).expect("the first pair");
 
         let (new, new_token) = (certificate(directory, "new"), token(directory, "new"));
         follows(directory, &old, &old_token).expect("nothing changes by itself");
         run.signal(Signal::SIGHUP);
-        let told = |text: &'static str| until(text, || run.log().contains(text).then_some(()));
-        told("certificate read again");
-        told("tokens read again");
+        run.logs("certificate read again");
+        run.logs("tokens read again");
         follows(directory, &new, &new_token).expect("the new pair");
         let refused = follows(directory, &new, &old_token).expect_err("the old token");
         assert!(refused.contains("401"), "{refused}");
@@ -346,11 +331,11 @@ fn sighup_reloads_certificate_tokens_and_log_level() {
 
         Config { control: &error, ..config }.write(directory);
         run.signal(Signal::SIGHUP);
-        told("now in use");
+        run.logs("now in use");
         // A file that would be refused is an error, and told.
         std::fs::write(directory.join("config.toml"), "[[core]]\nname = \"rx\"\ncpu = 0\n").expect("writable");
         run.signal(Signal::SIGHUP);
-        told("the old configuration stays in use");
+        run.logs("the old configuration stays in use");
         follows(directory, &new, &new_token).expect("it continues");
         let log = run.log();
         let (before, after) = log.split_once("now in use").expect("told");

@@ -1,12 +1,13 @@
 //! Cases that `sluice run` refuses, with reason and remedy, and the setting that allows them.
 
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use sluice::sys::net::interface::Interface;
 use sluice::sys::xdp::program::{Destination, XdpProgram, XdpSettings};
 
 use crate::appliance::{Config, GROUP, PORT, Publisher, Run, check_sent, emitted, output, workspace};
+use crate::support::Process;
 use crate::support::netns::{self, Raw, Veth, ip};
 
 /// `run` must end with `exit` and say every one of `said`; nothing stays attached.
@@ -76,13 +77,13 @@ fn frame_bytes_sets_the_size_unless_the_mtu_is_too_large() {
         let said = ["frame_bytes = 2048 is enough up to MTU 1754, but the MTU is 3000", "set frame_bytes = 4096"];
         refused(folder.path(), &Config { interface, ..on(&large.inside) }, 4, &said);
         let interface = "ring = 1024\nframes = 8192\nframe_bytes = 4096";
-        let run = Run::start(folder.path(), &Config { interface, ..on(&usual.inside) });
+        let mut run = Run::start(folder.path(), &Config { interface, ..on(&usual.inside) });
         // The headers of Ethernet, IP, UDP and IEX-TP, and the message's length, take 84 bytes.
         let frame = Publisher::new(9, 1514 - 84).frame(1);
         assert_eq!(frame.len(), 1514);
         Raw::sender(&usual.outside).send(&frame);
         run.until("captured", |status| emitted(status) == 1);
-        assert!(run.log().contains("\"chunk_bytes\":4096"), "{}", run.log());
+        run.logs("\"chunk_bytes\":4096");
         run.stop();
     });
 }
@@ -96,10 +97,10 @@ fn a_driver_without_xdp_gets_small_chunks_and_no_other_advice() {
         let interface = "ring = 1024\nframes = 8192\nmode = \"native\"";
         let said = ["bridge has no XDP: use an interface with another driver, or set mode = \"generic\""];
         refused(folder.path(), &Config { interface, ..on("bridge0") }, 4, &said);
-        let run = Run::start(folder.path(), &Config { interface: "ring = 1024\nframes = 8192", ..on("bridge0") });
-        run.until("it answers", |_| true);
+        let mut run = Run::start(folder.path(), &Config { interface: "ring = 1024\nframes = 8192", ..on("bridge0") });
+        run.logs("\"chunk_bytes\":2048");
         let log = run.log();
-        assert!(log.contains("\"chunk_bytes\":2048") && !log.contains("ethtool -L"), "{log}");
+        assert!(!log.contains("ethtool -L"), "{log}");
         run.stop();
     });
 }
@@ -190,15 +191,15 @@ fn without_capabilities_the_missing_ones_are_named() {
         let veth = Veth::new("v", 1, 1500);
         on(&veth.inside).write(folder.path());
         open_to_all(folder.path());
+        let run_with = |how: &[&str]| {
+            let mut setpriv = Command::new("setpriv");
+            setpriv.args(how).args(["--", env!("CARGO_BIN_EXE_sluice"), "run", "config.toml", "--for", "5s"]);
+            Process::run(setpriv.current_dir(folder.path()).stdin(Stdio::null()))
+        };
         let none = ["--bounding-set", "-all", "--inh-caps", "-all"];
         let other = ["--reuid", "65534", "--regid", "65534", "--clear-groups"];
         for how in [none.to_vec(), [&none[..], &other[..]].concat(), other.to_vec()] {
-            let done = Command::new("setpriv")
-                .args(&how)
-                .args(["--", env!("CARGO_BIN_EXE_sluice"), "run", "config.toml", "--for", "5s"])
-                .current_dir(folder.path())
-                .output()
-                .expect("setpriv (util-linux)");
+            let done = run_with(&how);
             let told = String::from_utf8_lossy(&done.stderr);
             if told.contains("setpriv: failed to execute") {
                 crate::support::skip("the binary is not readable for another user", false);
@@ -211,12 +212,7 @@ fn without_capabilities_the_missing_ones_are_named() {
         }
         // One alone is missing.
         let keep = ["--bounding-set", "-net_raw", "--inh-caps", "-net_raw"];
-        let done = Command::new("setpriv")
-            .args(keep)
-            .args(["--", env!("CARGO_BIN_EXE_sluice"), "run", "config.toml", "--for", "5s"])
-            .current_dir(folder.path())
-            .output()
-            .expect("setpriv (util-linux)");
+        let done = run_with(&keep);
         let told = String::from_utf8_lossy(&done.stderr);
         assert_eq!(done.status.code(), Some(4), "{told}");
         assert!(told.contains("capture needs CAP_NET_RAW, which"), "{told}");

@@ -17,6 +17,7 @@ use nix::sys::socket::{ControlMessageOwned, MsgFlags, recvmsg};
 use sluice::sys::net::interface::Interface;
 
 use crate::appliance::{Config, GROUP, PORT, Publisher, Run, detached, emitted, number, output, streams, workspace};
+use crate::support::Process;
 use crate::support::command::tied_in;
 use crate::support::frames::Udp;
 use crate::support::netns::{self, Raw, Veth, ip};
@@ -210,13 +211,13 @@ fn without_a_process_frames_go_to_the_kernel_and_the_saved_program_is_known() {
         assert!(!reaches_kernel(&frame), "the socket takes it");
         until("the link is stored", || (!manager.names().is_empty()).then_some(()));
         let first = manager.link();
-        run.kill();
+        run.process.kill();
         // The kernel releases the sockets of a killed process a little later.
         until("the program stays, and finds no socket", || reaches_kernel(&frame).then_some(()));
         // What ExecStartPre= runs: it has neither the link nor the right to ask whose program it is.
         let checked =
-            tied_in(folder.path(), &["check", "config.toml"]).env("RUNTIME_DIRECTORY", folder.path()).output();
-        let told = String::from_utf8(checked.expect("starts").stdout).expect("text");
+            Process::run(tied_in(folder.path(), &["check", "config.toml"]).env("RUNTIME_DIRECTORY", folder.path()));
+        let told = String::from_utf8(checked.stdout).expect("text");
         assert!(!told.contains("XDP program"), "{told}");
         let other = output(folder.path(), &["check", "config.toml"]);
         let told = String::from_utf8_lossy(&other.stdout);
@@ -246,10 +247,10 @@ fn a_saved_link_that_does_not_match_is_detached() {
         let first = manager.link().0;
 
         let generic = "ring = 1024\nframes = 8192\nzero_copy = \"off\"\nmode = \"generic\"";
-        let run = manager.start(&Config { interface: generic, ..config.clone() });
+        let mut run = manager.start(&Config { interface: generic, ..config.clone() });
         stored(format!("xdp-{}", index(&one)));
         assert_ne!(manager.link().0, first, "another mode");
-        assert!(run.log().contains("the earlier program runs in another mode"), "{}", run.log());
+        run.logs("the earlier program runs in another mode");
         run.stop();
 
         [&one.outside, &one.inside].iter().for_each(|link| ip(&format!("link set {link} mtu 9000")));

@@ -7,10 +7,10 @@ use nix::sys::signal::Signal;
 use serde_json::Value;
 
 use crate::appliance::{Config, GROUP, PORT, Publisher, Run, check_store, emitted, queues, workspace};
+use crate::support::Process;
 use crate::support::command::tied_in;
 use crate::support::frames::Udp;
 use crate::support::netns::{self, Raw, Veth, command};
-use crate::support::wait::until;
 
 const TABLE_ENTRIES: usize = 128;
 const SHORT_RINGS: &str = "which share the buffer";
@@ -90,7 +90,7 @@ impl Host {
 
     fn answer(&self, words: &[&str]) -> String {
         let words = [words, &[self.config().write(self.folder.path())]].concat();
-        let output = tied_in(self.folder.path(), &words).env("LD_PRELOAD", &self.library).output().expect("starts");
+        let output = Process::run(tied_in(self.folder.path(), &words).env("LD_PRELOAD", &self.library));
         String::from_utf8(output.stdout).expect("text")
     }
 
@@ -152,13 +152,13 @@ fn a_table_that_changes_loses_nothing_silently() {
         let [first, second] = host.flows();
         let mut publisher = Publisher::new(7, 20);
         host.lead_to([first, first]);
-        let run = host.start();
+        let mut run = host.start();
         host.pause(&run, &mut publisher, [first, first], 500);
         host.lead_to([first, second]);
         host.pause(&run, &mut publisher, [first, second], 500);
         assert_eq!(host.lost_of(&run, 1_000), [0, 0]);
         let warning = format!("frames arrive on queue {}, which", second.queue);
-        until("the warning, before any loss", || run.log().contains(&warning).then_some(()));
+        run.logs(&warning);
         run.until("the health shows it", |status| status["health"]["reasons"].to_string().contains("spare_queue"));
 
         host.pause(&run, &mut publisher, [first, second], 3_000);

@@ -64,11 +64,11 @@ fn a_core_that_makes_no_round_ends_the_process_with_its_name() {
         (0..10).for_each(|_| sender.send(&publisher.frame(1)));
         run.until("stored", |status| emitted(status) == 10 && status["stores"][0]["stored"] == 10);
         let held = Held::new(run.id(), "sluice-rx");
-        let code = until("it ends", || {
+        let status = until("it ends", || {
             held.bury();
             run.ended()
         });
-        assert_eq!(code, 4, "{}", run.log());
+        assert_eq!(status.code(), Some(4));
         let log = run.log();
         let last = log.lines().last().unwrap_or_default();
         assert!(

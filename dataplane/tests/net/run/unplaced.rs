@@ -6,7 +6,6 @@ use crate::appliance::{CONTROL, Config, GROUP, PORT, Publisher, Run, done, emitt
 use crate::support::frames::Udp;
 use crate::support::netns::{self, Raw, Veth};
 use crate::support::status_keys;
-use crate::support::wait::until;
 
 pub(super) fn feed(status: &Value) -> &Value {
     &status["capture"]["feeds"][0]
@@ -30,7 +29,7 @@ fn sides_that_differ_are_named_everywhere_and_stored() {
         let folder = workspace();
         let veths = [Veth::new("a", 1, 1500), Veth::new("b", 1, 1500)];
         let sides = veths.iter().map(|veth| veth.inside.as_str()).collect();
-        let run =
+        let mut run =
             Run::start(folder.path(), &Config { sides, control: "[report]\ndir = \"reports\"", ..Config::default() });
         let (mut a, mut b, mut refused) = (Publisher::new(7, 20), Publisher::new(7, 30), Vec::new());
         let senders = veths.each_ref().map(|veth| Raw::sender(&veth.outside));
@@ -45,7 +44,7 @@ fn sides_that_differ_are_named_everywhere_and_stored() {
         status_keys::assert_has(&status, status_keys::OF_FINDINGS);
         run.until("all are counted", |status| feed(status)["unplaced"]["differs"] == 12);
         let line = format!("{GROUP}:{PORT} (side A) and {GROUP}:{PORT} (side B) differ in message 1");
-        until("the log names both sides", || run.log().contains(&line).then_some(()));
+        run.logs(&line);
         let stat = String::from_utf8(output(folder.path(), &["stat", "--control", CONTROL]).stdout).expect("text");
         assert!(stat.contains(&line) && stat.contains("12 packets unplaced (differs)"), "{stat}");
         let metrics = get("/metrics").expect("it answers");

@@ -17,10 +17,11 @@ use sluice::units::AreaId;
 use tracing::Level;
 
 use crate::appliance::{Config, Publisher, Run, check_sent, check_store, done, emitted, queues, workspace};
+use crate::support::Process;
 use crate::support::command::tied_program;
 use crate::support::frames::Udp;
 use crate::support::netns::{self, Raw, Veth};
-use crate::support::wait::until;
+use crate::support::wait::{BOUND, until};
 
 const GROUP: Ipv4Addr = Ipv4Addr::new(239, 1, 2, 3);
 const PORT: u16 = 10_378;
@@ -122,7 +123,7 @@ fn a_kernel_that_refuses_timestamps_still_captures_every_frame() {
         sent.iter().for_each(|frame| sender.send(frame));
         let area = queue.area();
         let mut received = Vec::new();
-        while received.len() < sent.len() && queue.wait(5_000).expect("a working socket") {
+        while received.len() < sent.len() && queue.wait(BOUND.as_millis() as i32).expect("a working socket") {
             let mut tokens = Vec::new();
             queue.receive(64, 0, |token| tokens.push(token));
             for token in tokens {
@@ -265,11 +266,11 @@ fn run_and_doctor_report_a_refused_program_in_the_same_line() {
         let veth = Veth::new("v", 1, 1500);
         let config = Config { sides: vec![&veth.inside], ..Config::default() };
         let (program, config) = (sluice_with(&object_without(MAP_LOOKUP), folder.path()), config.write(folder.path()));
-        let run = tied_program(&program, folder.path(), &["run", config]).output().expect("starts");
+        let run = Process::run(&mut tied_program(&program, folder.path(), &["run", config]));
         let text = String::from_utf8(run.stderr).expect("text");
         assert_eq!((run.status.code(), text.lines().count()), (Some(4), 1), "{text}");
         let line = text.trim_end().strip_prefix("sluice: ").expect("the program's name");
-        let doctor = tied_program(&program, folder.path(), &["doctor", config, "--json"]).output().expect("starts");
+        let doctor = Process::run(&mut tied_program(&program, folder.path(), &["doctor", config, "--json"]));
         let report: Value = serde_json::from_slice(&doctor.stdout).expect("JSON");
         let findings = report["findings"].as_array().expect("findings");
         let finding = findings.iter().find(|finding| finding["id"] == "kernel.xdp_program").expect("the finding");

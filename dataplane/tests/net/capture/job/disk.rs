@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::appliance::CONTROL;
-use crate::support::wait::BOUND;
+use crate::support::wait::Deadline;
 
 #[test]
 fn a_full_disk_loses_exactly_the_reported_messages_and_writing_resumes() {
@@ -16,7 +16,7 @@ fn a_full_disk_loses_exactly_the_reported_messages_and_writing_resumes() {
         std::fs::write(&filler, vec![1; 15 << 20]).expect("room");
         let veth = Veth::new("v", 1, 1500);
         let store = "segment = \"4MiB\"\nblock = \"128KiB\"\nblocks_in_flight = 8\nflush = \"50ms\"";
-        let run = Run::start(directory, &Config { sides: sides([&veth]), store, ..Config::default() });
+        let mut run = Run::start(directory, &Config { sides: sides([&veth]), store, ..Config::default() });
         let (sender, mut publisher) = (Raw::sender(&veth.outside), Publisher::new(7, 1300));
         let mut send = |frames: u64| {
             for _ in 0..frames {
@@ -25,10 +25,10 @@ fn a_full_disk_loses_exactly_the_reported_messages_and_writing_resumes() {
             }
         };
         let lost = |status: &Value| status["stores"][0]["lost_by_cause"]["no_space"].as_u64().expect("a count");
-        let started = Instant::now();
+        let deadline = Deadline::new();
         while lost(&run.status()) < 500 {
             send(500);
-            assert!(started.elapsed() < BOUND, "the disk does not fill: {:#}", run.status()["stores"]);
+            deadline.check(format_args!("the disk fills: {:#}", run.status()["stores"]));
         }
         assert!(get("/readyz").is_ok(), "the capture continues");
         for _ in 0..20 {
@@ -36,14 +36,14 @@ fn a_full_disk_loses_exactly_the_reported_messages_and_writing_resumes() {
             clock::sleep(Duration::from_millis(50));
         }
         std::fs::remove_file(&filler).expect("there");
-        let (freed, before) = (Instant::now(), run.status()["stores"][0]["stored"].as_u64().expect("a count"));
+        let (deadline, before) = (Deadline::new(), run.status()["stores"][0]["stored"].as_u64().expect("a count"));
         while run.status()["stores"][0]["stored"].as_u64().expect("a count") == before {
             send(20);
-            assert!(freed.elapsed() < BOUND, "writing does not resume: {:#}", run.status()["stores"]);
+            deadline.check(format_args!("writing resumes: {:#}", run.status()["stores"]));
         }
-        let resumed = freed.elapsed();
         send(50);
         run.until("it is not full any more", |status| status["stores"][0]["full"] == false);
+        run.logs("has space again");
         let told = |what: &str| run.log().lines().filter(|line| line.contains(what)).count();
         assert_eq!((told("no segment"), told("has space again")), (1, 1), "{}", run.log());
         let store = &run.status()["stores"][0];
@@ -67,9 +67,6 @@ fn a_full_disk_loses_exactly_the_reported_messages_and_writing_resumes() {
         let store = &report["stores"][0];
         assert_eq!(number(&verified, "arrival_holes"), ranges + number(store, "lost_marks"), "{store:#}");
         assert_eq!(number(&verified, "records"), number(store, "stored") + number(store, "stored_marks"), "{store:#}");
-        eprintln!("writing resumed {resumed:?} after space was freed");
-        // The product's word is a second; a busy machine gets its share of patience.
-        assert!(resumed < BOUND, "{resumed:?}");
     });
 }
 

@@ -13,8 +13,7 @@ fn an_interface_that_goes_away_ends_the_process_with_a_reason() {
         (0..10).for_each(|_| sender.send(&publisher.frame(1)));
         run.until("captured", |status| emitted(status) == 10);
         ip(&format!("link del {}", veth.outside));
-        let code = until("it ends", || run.ended());
-        assert_eq!(code, 4, "{}", run.log());
+        assert_eq!(run.wait().code(), Some(4));
         assert!(
             run.log().contains("interface \\\"vi\\\" is gone") || run.log().contains("\"vi\" is gone"),
             "{}",

@@ -1,9 +1,8 @@
 //! Each reader of a store that has dropped messages on a full disk.
 
-use std::io::{BufRead, BufReader};
-use std::process::Stdio;
-
 use super::*;
+use crate::appliance::get_from;
+use crate::support::Process;
 use crate::support::command::{json, sluice_line, text, tied_in};
 
 #[test]
@@ -71,13 +70,10 @@ fn check_commands(directory: &Path, (first, last): (u64, u64)) {
 }
 
 fn check_server(directory: &Path) {
-    let mut command = tied_in(directory, &["store", "serve", "store", "--listen", "127.0.0.1:0"]);
-    let mut server = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("it starts");
-    let line = BufReader::new(server.stdout.take().expect("a pipe")).lines().next().expect("a line").expect("text");
+    let mut server = Process::start(&mut tied_in(directory, &["store", "serve", "store", "--listen", "127.0.0.1:0"]));
+    let line = server.until("its address", |server| Some(server.printed()).filter(|line| line.ends_with('\n')));
     let address = line.split('/').nth(2).expect("a URL").parse().expect("an address");
-    let [records, streams, coverage] =
-        ["/records", "/streams", "/coverage"].map(|path| sluice::cli::stat::get(address, path));
-    server.kill().and_then(|()| server.wait()).expect("it ends");
+    let [records, streams, coverage] = ["/records", "/streams", "/coverage"].map(|path| get_from(address, path));
     assert!(records.is_err());
     assert!([streams, coverage].into_iter().all(|answer| answer.expect("200").contains("lost on this host")));
 }

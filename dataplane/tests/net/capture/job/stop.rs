@@ -46,7 +46,7 @@ fn started_and_stopped_under_full_traffic(directory: &Path, veths: [&Veth; 2], m
     let run = Run::start(directory, &config);
     let status = run.until("traffic", |status| emitted(status) > 500);
     assert_eq!(status["capture"]["interfaces"][0]["xdp"], mode);
-    let report = run.stop_by(signal);
+    let (report, _) = run.stop_by(signal);
     drop(flood);
     veths.iter().for_each(|veth| detached(&veth.inside));
     check_store(&report, directory);
@@ -214,7 +214,7 @@ fn after_kill_9_nothing_is_attached_and_the_store_recovers_by_itself() {
             (0..20).for_each(|_| sender.send(&publisher.frame(5)));
             run.until("stored", |status| status["stores"][0]["stored"].as_u64() == Some(burst * 100));
         }
-        run.kill();
+        run.process.kill();
         detached(&veth.inside);
         // What a cut during the last write leaves: the last block's second half is missing.
         let entry =
@@ -231,7 +231,7 @@ fn after_kill_9_nothing_is_attached_and_the_store_recovers_by_itself() {
         assert!((100..300).contains(&kept.len()), "the last block is gone, the others are there: {}", kept.len());
         assert!(kept.keys().copied().eq(1..=kept.len() as u64), "whole blocks from the beginning");
         // The next start recovers by itself, reports the loss, and continues in a new segment.
-        let run = Run::start(directory, &config);
+        let mut run = Run::start(directory, &config);
         sender.send(&publisher.frame(5));
         let status = run.until("recovered", |status| status["stores"][0]["told"].to_string().contains("recovered"));
         let said = status["stores"][0]["told"].to_string();
@@ -239,7 +239,7 @@ fn after_kill_9_nothing_is_attached_and_the_store_recovers_by_itself() {
         let first_lost = kept.len() as u64 + 1;
         assert!(said.contains(&name) && said.contains("bytes at"), "file, bytes, offset: {said}");
         assert!(said.contains(&format!("from {first_lost}")), "the first sequence lost, {first_lost}: {said}");
-        assert!(run.log().contains("recovered"), "{}", run.log());
+        run.logs("recovered");
         run.until("captured", |status| emitted(status) == 5);
         run.stop();
         let all = output(directory, &["store", "query", "store", "--format", "jsonl"]);

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::net::UdpSocket;
 use std::path::Path;
-use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
@@ -21,8 +20,8 @@ use crate::support::frames::Udp;
 use crate::support::mold::{self, SESSION, body, header, packet};
 use crate::support::netns::{self, Raw, Veth};
 use crate::support::ring::mirrors::Shm;
-use crate::support::status_keys;
-use crate::support::wait::until;
+use crate::support::wait::{BOUND, until};
+use crate::support::{Process, status_keys, uninterrupted};
 
 const SERVER: &str = "127.0.0.1:17000";
 /// With the default sizes, a debug build takes a second to start.
@@ -155,9 +154,9 @@ fn warns(server: fn() -> Option<Mock>, cause: &'static str, words: &'static str)
     netns::run(move || {
         let (folder, side) = (workspace(), Veth::new("a", 1, 1500));
         let server = server();
-        let run = start(folder.path(), &side, "side_timeout = \"1min\"");
+        let mut run = start(folder.path(), &side, "side_timeout = \"1min\"");
         send(&side, lossy(3));
-        until("the log has the line", || run.log().contains("does not help").then_some(()));
+        run.logs("does not help");
         let is_shown = |reason: &Value| reason["reason"] == "recover_fails" && reason["level"] == "shown";
         let has_reason = |status: &Value| status["health"]["reasons"].as_array().expect("reasons").iter().any(is_shown);
         let status = run.until("the reason is shown", has_reason);
@@ -209,9 +208,9 @@ fn feed_answer_answers_from_the_address_that_was_asked() {
         for (listen, from, to) in ways.into_iter().chain([("[::]", "[::1]", "[2001:db8::2]")]) {
             let _server = Server::start(folder.path(), "store", &format!("{listen}:17000"));
             let client = UdpSocket::bind(format!("{from}:0")).expect("the loopback");
-            client.set_read_timeout(Some(Duration::from_secs(20))).expect("a time");
+            client.set_read_timeout(Some(BOUND)).expect("a time");
             client.send_to(&request, format!("{to}:17000")).expect("sent");
-            let (_, sender) = client.recv_from(&mut [0; 2_000]).expect("an answer");
+            let (_, sender) = uninterrupted(|| client.recv_from(&mut [0; 2_000])).expect("an answer");
             assert_eq!(sender.to_string(), format!("{to}:17000"), "listening on {listen}");
         }
     });
@@ -223,13 +222,11 @@ fn a_second_box_answers_within_three_seconds() {
     netns::run(|| {
         let (folder, second) = (workspace(), workspace());
         let (side, other_side) = (Veth::new("a", 1, 1500), Veth::new("b", 1, 1500));
-        let server = Server::start(second.path(), "store", SERVER);
+        let _server = Server::start(second.path(), "store", SERVER);
         configure(second.path(), &other_side, "", "listen = \"127.0.0.1:9481\"");
-        let mut capture = tied_in(second.path(), &["run", "config.toml"]);
-        let child = capture.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("starts");
-        let _capture = Server { child, address: server.address.clone() };
+        let mut capture = Process::start(&mut tied_in(second.path(), &["run", "config.toml"]));
         let control = "127.0.0.1:9481".parse().expect("an address");
-        until("the second box captures", || sluice::cli::stat::get(control, "/readyz").ok());
+        capture.until("the second box captures", |_| sluice::cli::stat::get(control, "/readyz").ok());
         let run = start(folder.path(), &side, "hold = \"3s\"\nside_timeout = \"1min\"");
         send(&other_side, (0..21).map(|at| packet(1 + 5 * at, 5, body)));
         send(&side, lossy(10));

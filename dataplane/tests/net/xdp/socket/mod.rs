@@ -8,7 +8,7 @@ mod processes;
 mod receive;
 mod setup;
 
-use std::io::{BufRead, Write};
+use std::io::Write;
 use std::net::Ipv4Addr;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -24,12 +24,10 @@ use sluice::units::{AreaId, NANOS_PER_SECOND};
 use crate::support::frames::Udp;
 use crate::support::netns;
 use crate::support::netns::{Raw, Veth, ip};
+use crate::support::wait::Deadline;
 
 const GROUP: Ipv4Addr = Ipv4Addr::new(239, 1, 2, 3);
 const PORT: u16 = 10_378;
-
-/// How long a test waits for frames that must come: far above what it takes, so that only a defect runs into it.
-const PATIENCE: Duration = Duration::from_secs(5);
 
 /// Frames that must not come are waited for this long.
 const SILENCE: Duration = Duration::from_millis(50);
@@ -115,12 +113,13 @@ impl Rig {
         packets
     }
 
-    /// Receives until `count` packets are there (or the patience ends), then makes sure that no more come.
+    /// Receives until `count` packets are there, then makes sure that no more come.
     fn receive(&mut self, count: usize) -> Vec<Packet> {
         let mut packets = Vec::new();
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Deadline::new();
         let mut silence = Instant::now() + SILENCE;
-        while Instant::now() < deadline && (packets.len() < count || Instant::now() < silence) {
+        while packets.len() < count || Instant::now() < silence {
+            deadline.check(format_args!("{count} packets come, not {}", packets.len()));
             let tokens = self.tokens();
             if tokens.is_empty() {
                 std::thread::yield_now();

@@ -1,14 +1,12 @@
 //! Processes that are killed, stopped or without privileges.
 
-use std::io::BufReader;
-use std::process::Child;
+use std::process::ChildStdin;
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 
 use super::*;
-use crate::support::command::captured;
-use crate::support::wait::{stopped, wait};
+use crate::support::Process;
+use crate::support::wait::{until_ok, wait};
 
 /// A process of its own that captures on the interface in `SLUICE_TEST_CHILD`, with rings of 64: it tells "attached",
 /// then answers each line with "received redirected dropped". Started by the tests below inside their namespace.
@@ -40,10 +38,11 @@ fn child_process() {
     }
 }
 
-/// The child; killed when dropped, also by a panic.
+/// The child, and the dialogue with it.
 struct Capture {
-    child: Child,
-    answers: std::io::Lines<BufReader<std::process::ChildStdout>>,
+    process: Process,
+    questions: ChildStdin,
+    lines_read: usize,
 }
 
 impl Capture {
@@ -52,44 +51,41 @@ impl Capture {
     }
 
     fn start_as(veth: &Veth, test: &str) -> Capture {
-        let mut child = Command::new(std::env::current_exe().expect("this test"))
-            .args(["--exact", test, "--ignored", "--nocapture", "--test-threads=1"])
-            .env("SLUICE_TEST_CHILD", &veth.inside)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(captured())
-            .spawn()
-            .expect("this test again");
-        let answers = BufReader::new(child.stdout.take().expect("piped")).lines();
-        let mut capture = Capture { child, answers };
+        let mut command = Command::new(std::env::current_exe().expect("this test"));
+        command.args(["--exact", test, "--ignored", "--nocapture", "--test-threads=1"]);
+        let mut process = Process::start(command.env("SLUICE_TEST_CHILD", &veth.inside).stdin(Stdio::piped()));
+        let mut capture = Capture { questions: process.input(), process, lines_read: 0 };
         capture.line("attached");
         capture
     }
 
-    /// The first line that contains `wanted`; the test harness writes lines of its own.
+    /// The next line that contains `wanted`; the test harness writes lines of its own.
     fn line(&mut self, wanted: &str) -> String {
-        let mut lines = self.answers.by_ref().map_while(Result::ok);
-        lines.find(|line| line.contains(wanted)).unwrap_or_else(|| panic!("the child ended without {wanted:?}"))
+        let (at, line) = self.process.until(&format!("a line with {wanted:?}"), |child| {
+            let printed = child.printed();
+            let mut lines = printed.split_inclusive('\n').map(String::from).enumerate().skip(self.lines_read);
+            lines.find(|(_, line)| line.ends_with('\n') && line.contains(wanted))
+        });
+        self.lines_read = at + 1;
+        line
     }
 
     /// (received, redirected, lost) of the child.
     fn ask(&mut self) -> (u64, u64, u64) {
-        writeln!(self.child.stdin.as_mut().expect("piped"), "?").expect("the child reads");
+        writeln!(self.questions, "?").expect("the child reads");
         let line = self.line(" ");
         let numbers: Vec<u64> = line.split_whitespace().filter_map(|word| word.parse().ok()).collect();
         let [received, redirected, lost] = numbers[..] else { panic!("three numbers, not {line:?}") };
         (received, redirected, lost)
     }
 
-    fn signal(&self, signal: Signal) {
-        kill(Pid::from_raw(self.child.id() as i32), signal).expect("the child lives");
-    }
-}
-
-impl Drop for Capture {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+    /// Waits until the child has received or lost so many frames. Returns both numbers.
+    #[track_caller]
+    fn counted(&mut self, sent: u64) -> (u64, u64) {
+        until_ok("each frame is counted", || match self.ask() {
+            (received, redirected, lost) if redirected == sent && received + lost == sent => Ok((received, lost)),
+            counts => Err(format!("(received, redirected, lost) = {counts:?} of {sent}")),
+        })
     }
 }
 
@@ -97,10 +93,9 @@ impl Drop for Capture {
 fn a_killed_process_leaves_nothing_attached() {
     netns::run(|| {
         let veth = Veth::new("v", 1, 1500);
-        let mut capture = Capture::start(&veth);
+        let capture = Capture::start(&veth);
         assert!(Interface::find(&veth.inside).expect("there").xdp.is_some());
-        capture.signal(Signal::SIGKILL);
-        capture.child.wait().expect("killed");
+        capture.process.kill();
         wait("nothing is attached", || Interface::find(&veth.inside).expect("there").xdp.is_none());
         // Idempotent start: the next one finds no trace.
         let mut rig = Rig::new(&veth);
@@ -122,24 +117,13 @@ fn a_stopped_process_recovers_and_counts_the_lost_packets() {
             }
         };
         send(0, 100);
-        capture.signal(Signal::SIGSTOP);
-        stopped(capture.child.id());
+        capture.process.halt();
         send(100, 1100);
-        capture.signal(Signal::SIGCONT);
-        clock::sleep(SILENCE);
-        let (before, _, lost) = capture.ask();
+        capture.process.signal(Signal::SIGCONT);
+        let (before, lost) = capture.counted(1100);
         assert!(lost > 0, "1,000 frames do not fit rings of 64");
         send(1100, 1200);
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            let (received, redirected, lost) = capture.ask();
-            if redirected == 1200 && received + lost == 1200 {
-                assert!(received > before, "it receives again");
-                break;
-            }
-            assert!(Instant::now() < deadline, "received {received}, redirected {redirected}, lost {lost} of 1200");
-            clock::sleep(Duration::from_millis(20));
-        }
+        assert!(capture.counted(1200).0 > before, "it receives again");
     });
 }
 
@@ -199,15 +183,15 @@ fn errors_name_the_missing_capability_and_the_memory_limit() {
 fn opened_with(program: &std::path::Path, veth: &Veth, capabilities: &str, frames: &str) -> String {
     let kept: String =
         capabilities.split(',').filter(|name| !name.is_empty()).map(|name| format!(",+{name}")).collect();
-    let done = Command::new("prlimit")
+    let mut prlimit = Command::new("prlimit");
+    prlimit
         .args(["--memlock=8388608:8388608", "setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"])
         .args([format!("--inh-caps=-all{kept}"), format!("--ambient-caps=-all{kept}")])
         .arg(program)
         .args(["--exact", "xdp::socket::processes::child_opens", "--ignored", "--nocapture", "--test-threads=1"])
         .env("SLUICE_TEST_CHILD", &veth.inside)
-        .env("SLUICE_TEST_FRAMES", frames)
-        .output()
-        .expect("util-linux");
+        .env("SLUICE_TEST_FRAMES", frames);
+    let done = Process::run(prlimit.stdin(Stdio::null()));
     let text = String::from_utf8_lossy(&done.stdout).into_owned();
     let told = text.lines().find_map(|line| line.split_once("told: ")).map(|(_, told)| told.to_owned());
     told.unwrap_or_else(|| panic!("{text}\n{}", String::from_utf8_lossy(&done.stderr)))

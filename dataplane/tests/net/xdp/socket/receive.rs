@@ -7,6 +7,8 @@ use sluice::sys::xdp::socket::BusyPoll;
 
 use super::*;
 use crate::support::frames::{SERVICE, VLAN, ethernet, ipv4};
+use crate::support::uninterrupted;
+use crate::support::wait::{BOUND, wait};
 
 /// The index in a frame of [`numbered`] without tags.
 fn index_of(packet: &Packet) -> u32 {
@@ -178,7 +180,7 @@ fn polling_wakes_when_a_packet_comes() {
         let mut rig = Rig::new(&Veth::new("v", 1, 1500));
         assert!(!rig.queues[0].wait(0).expect("poll"), "nothing sent yet");
         rig.sender.send(&numbered(0, 100));
-        assert!(rig.queues[0].wait(5000).expect("poll"));
+        assert!(rig.queues[0].wait(BOUND.as_millis() as i32).expect("poll"));
         assert_eq!(rig.queues[0].available(), 1);
         assert_eq!(rig.receive(1).len(), 1);
         assert_eq!(rig.queues[0].available(), 0);
@@ -240,15 +242,15 @@ fn a_link_that_goes_down_and_comes_back_receives_again() {
         assert_eq!(rig.receive(1).len(), 1);
         ip(&format!("link set {} down", veth.inside));
         let index = Interface::find(&veth.inside).expect("still there").index;
-        assert!(watch(
+        watch(
             &mut watcher,
-            |event| matches!(event, LinkEvent::State { interface, up: false, .. } if interface == index)
-        ));
+            |event| matches!(event, LinkEvent::State { interface, up: false, .. } if interface == index),
+        );
         rig.sender.try_send(&numbered(1, 100));
         assert_eq!(rig.receive(0).len(), 0);
         veth.plug_in();
         let up = |event| matches!(event, LinkEvent::State { interface, up: true, carrier: true } if interface == index);
-        assert!(watch(&mut watcher, up));
+        watch(&mut watcher, up);
         for index in 2..66 {
             rig.sender.send(&numbered(index, 100));
         }
@@ -257,21 +259,14 @@ fn a_link_that_goes_down_and_comes_back_receives_again() {
         let up = Interface::find(&veth.inside).expect("still there");
         assert!(up.up && up.carrier && up.xdp.is_some());
         ip(&format!("link delete {}", veth.inside));
-        assert!(watch(&mut watcher, |event| event == LinkEvent::Removed { interface: index }));
+        watch(&mut watcher, |event| event == LinkEvent::Removed { interface: index });
         assert!(matches!(up.refresh(), Err(NicError::Unknown { .. })));
     });
 }
 
-fn watch(watcher: &mut LinkWatcher, wanted: impl Fn(LinkEvent) -> bool) -> bool {
-    let deadline = Instant::now() + PATIENCE;
-    while Instant::now() < deadline {
-        match watcher.change().expect("readable") {
-            Some(event) if wanted(event) => return true,
-            Some(_) => {}
-            None => std::thread::yield_now(),
-        }
-    }
-    false
+#[track_caller]
+fn watch(watcher: &mut LinkWatcher, wanted: impl Fn(LinkEvent) -> bool) {
+    wait("the link's event", || std::iter::from_fn(|| watcher.change().expect("readable")).any(&wanted));
 }
 
 #[test]
@@ -290,12 +285,9 @@ fn igmp_reaches_the_kernel_which_answers_for_the_held_groups() {
         let all_hosts = Ipv4Addr::new(224, 0, 0, 1);
         let packet = ipv4(2, Ipv4Addr::new(10, 9, 0, 254), all_hosts, &[0x94, 4, 0, 0], 0, &query);
         router.send(&ethernet([1, 0, 0x5e, 0, 0, 1], &[], 0x0800, &packet));
-        let deadline = Instant::now() + PATIENCE;
-        let mut answered = false;
-        while !answered && Instant::now() < deadline {
-            answered = router.heard().is_some_and(|frame| is_igmp_report(&frame, GROUP));
-        }
-        assert!(answered, "the kernel reports the group");
+        wait("the kernel reports the group", || {
+            std::iter::from_fn(|| router.heard()).any(|frame| is_igmp_report(&frame, GROUP))
+        });
         assert!(rig.program.queue_counters(0).expect("readable").get(Reason::Passed) >= 1);
         assert_eq!(rig.queues[0].counters().received, 0);
     });
@@ -312,13 +304,13 @@ fn other_packets_reach_the_kernel() {
         veth.address("10.9.0.2/24");
         let rig = Rig::new(&veth);
         let kernel = std::net::UdpSocket::bind(("10.9.0.2", 5000)).expect("free");
-        kernel.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+        kernel.set_read_timeout(Some(BOUND)).expect("a timeout");
         let mac: [u8; 6] = rig.program.interface().address.clone().try_into().expect("Ethernet");
         let mut frame = Udp::to(Ipv4Addr::new(10, 9, 0, 2), 5000, b"for the kernel").frame();
         frame[..6].copy_from_slice(&mac);
         rig.sender.send(&frame);
         let mut buffer = [0; 64];
-        let bytes = kernel.recv(&mut buffer).expect("the kernel has it");
+        let bytes = uninterrupted(|| kernel.recv(&mut buffer)).expect("the kernel has it");
         assert_eq!(&buffer[..bytes], b"for the kernel");
     });
 }
