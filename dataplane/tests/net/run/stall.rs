@@ -56,7 +56,8 @@ fn a_core_that_makes_no_round_ends_the_process_with_its_name() {
         let config = Config {
             sides: vec![&veth.inside],
             store: "segment = \"512KiB\"\nblock = \"128KiB\"\nflush = \"50ms\"",
-            control: "stall = \"1s\"\ndrain = \"1s\"",
+            // `stall` applies from the start, so it must outlast the pauses of a busy host.
+            control: "stall = \"5s\"\ndrain = \"1s\"",
             ..Config::default()
         };
         let mut run = Run::start(directory, &config);
@@ -72,9 +73,12 @@ fn a_core_that_makes_no_round_ends_the_process_with_its_name() {
         let log = run.log();
         let last = log.lines().last().unwrap_or_default();
         assert!(
-            last.starts_with("sluice: ") && last.contains("core \"rx\" is stuck: no loop iteration for 1s"),
+            last.starts_with("sluice: ") && last.contains("core \"rx\" is stuck: no loop iteration for 5s"),
             "{log}"
         );
+        // A busy host can make other workers late too.
+        let (_, late) = last.split_once("these workers did not finish their data in 1s: ").expect("a late stop");
+        assert!(late.contains(&format!("\"rx {} queue 0\" on core \"rx\"", veth.inside)), "{last}");
         // Nothing stays on the interface, and what was stored before is there.
         detached(&veth.inside);
         let verified = output(directory, &["store", "verify", "store"]);

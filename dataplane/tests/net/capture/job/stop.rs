@@ -260,7 +260,7 @@ fn a_stopped_process_counts_its_losses_and_continues_by_itself() {
             interface: "ring = 256\nframes = 2048\nzero_copy = \"off\"",
             feed: "link = 256",
             // Shorter than the stop: a process that was stopped as a whole has no stalled core.
-            control: "stall = \"1500ms\"",
+            control: "stall = \"5s\"",
             ..Config::default()
         };
         let mut run = Run::start(directory, &config);
@@ -278,7 +278,7 @@ fn a_stopped_process_counts_its_losses_and_continues_by_itself() {
         run.until("captured", |status| emitted(status) > 100);
         run.halt();
         let stopped = Instant::now();
-        while stopped.elapsed() < Duration::from_secs(2) {
+        while stopped.elapsed() < Duration::from_secs(6) {
             send(100, Duration::from_micros(500));
         }
         run.signal(Signal::SIGCONT);
@@ -291,7 +291,7 @@ fn a_stopped_process_counts_its_losses_and_continues_by_itself() {
         assert!(run.ended().is_none(), "it must not end itself: {}", run.log());
         let report = run.stop();
         let lost = queues(&report, &veth.inside, "rx_ring_full") + queues(&report, &veth.inside, "rx_dropped");
-        assert!(lost > 0, "2 s of 2,000 packets a second do not fit 256 descriptors: {report}");
+        assert!(lost > 0, "6 s of 2,000 packets a second do not fit 256 descriptors: {report}");
         check_sent(&report, &veth, sent);
         check_store(&report, directory);
     });
