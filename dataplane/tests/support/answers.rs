@@ -5,6 +5,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
+use super::Process;
 use super::command::{SLUICE, json, text};
 
 /// The right answer. Each text is a part of the line that `check` prints.
@@ -28,7 +29,7 @@ impl Answers {
         let ask = |words: &[&str]| {
             let mut shell = Command::new("sh");
             shell.args(["-euc", &format!("{before} \"$@\""), "sh", SLUICE]).args(words).arg(config);
-            shell.current_dir(config.parent().expect("a folder")).stdin(Stdio::null()).output().expect("sh starts")
+            Process::run(shell.current_dir(config.parent().expect("a folder")).stdin(Stdio::null()))
         };
         let (check, doctor) = (ask(&["check", "--here", "--json"]), ask(&["doctor", "--json"]));
         let run = ask(&["run", "--for", "200ms"]);

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use super::command::sluice_line;
+use super::control;
 
 /// Makes `DAY.pcapng`, a whole session on this day of March 2024.
 pub fn generate(folder: &Path, day: u32, flags: &str) {
@@ -21,8 +22,9 @@ pub fn import(folder: &Path, day: u32) {
 
 /// Writes `run.toml`, which adds a generated day to `store`. `keys` are for that store.
 pub fn configure(folder: &Path, day: u32, keys: &str) {
+    let control = control("listen = '127.0.0.1:0'");
     let text = format!(
-        "[control]\nlisten = \"127.0.0.1:0\"\n[[core]]\nname = \"c\"\n\
+        "{control}[[core]]\nname = \"c\"\n\
          [[feed]]\nname = \"deep\"\nprotocol = \"iex-tp\"\ncore = \"c\"\nstore = \"main\"\n\
          [[feed.side]]\nname = \"A\"\nsource = \"file\"\nfile = \"{day}.pcapng\"\ncore = \"c\"\n\
          [[store]]\nname = \"main\"\npath = \"store\"\ncore = \"c\"\nblock = \"128KiB\"\nblocks_in_flight = 8\n{keys}\n"

@@ -9,6 +9,7 @@ use sluice::store::plan::start_compressor;
 use sluice::sys::io_uring::CoreRing;
 
 use super::*;
+use crate::support::wait::Deadline;
 
 /// The workers of all cores, in the order of the cores' names. The configuration has one store.
 pub struct ByHand {
@@ -116,8 +117,9 @@ impl ByHand {
         let has_all = |facts: &Arc<Facts>| {
             facts.get(|f| &f.left) == 0 || facts.get(|f| &f.redirected) >= facts.get(|f| &f.released)
         };
-        let mut idle = 0;
-        for _ in 0..10_000_000_u64 {
+        let (deadline, mut idle) = (Deadline::new(), 0);
+        loop {
+            deadline.check("the packets pass");
             let work = self.round();
             let is_behind = facts.iter().any(|facts| facts.get(|f| &f.waiting) > 0);
             assert!(work >= BATCH_FRAMES || !is_behind, "after {work} items a core would nap, but frames wait");
@@ -126,7 +128,6 @@ impl ByHand {
                 return;
             }
         }
-        panic!("the packets did not pass");
     }
 
     /// The status of the stopped capture.
@@ -146,12 +147,12 @@ impl ByHand {
 
     /// Stops and drains the workers in their order.
     pub fn stop(&mut self) {
-        let end = clock::monotonic_ns() + WAIT_NS_MAX;
+        let deadline = Deadline::new();
         for place in 0..self.workers.len() {
             let now = self.now.unwrap_or_else(clock::monotonic_ns);
             self.workers[place].stop(&mut Turn::new(now, &mut self.ring, place as u16, &mut self.fault));
             while !self.workers[place].drained() {
-                assert!(clock::monotonic_ns() < end, "{} does not drain", self.workers[place].name());
+                deadline.check(format_args!("{} drains", self.workers[place].name()));
                 self.round();
                 std::thread::yield_now();
             }

@@ -39,13 +39,11 @@ use sluice::wire::packet::LinkType;
 use sluice::wire::pcap::PcapWriter;
 
 use crate::support::memory_queue::{Facts, Faults, MemoryQueue, Scripted};
+use crate::support::wait::{BOUND, until_ok};
 
 #[allow(unused_imports)] // Not each test program uses it.
 pub use by_hand::ByHand;
 use tampering::{Blocker, SlowDisk, Thief, rob};
-
-/// Bound of every wait: far beyond what any of them takes on a busy machine.
-const WAIT_NS_MAX: i64 = 60_000_000_000;
 
 /// A message's place: run (in order of appearance), sequence.
 pub type Place = (u32, u64);
@@ -330,14 +328,16 @@ fn cores(
 }
 
 impl Running {
-    /// Waits until `done`; a bound that is reached fails the test.
+    /// Waits until `done`. A worker's fault fails the test at once.
+    #[track_caller]
     pub fn wait(&self, what: &str, mut done: impl FnMut(&Running) -> bool) {
-        let end = clock::monotonic_ns() + WAIT_NS_MAX;
-        while !done(self) {
-            assert!(clock::monotonic_ns() < end, "no end of waiting for {what}: {}", self.capture.glance());
+        until_ok(what, || {
+            if done(self) {
+                return Ok(());
+            }
             assert_eq!(self.launched.fault(), None, "while waiting for {what}");
-            clock::sleep(Duration::from_micros(500));
-        }
+            Err(self.capture.glance())
+        });
     }
 
     /// Waits until every file has ended.
@@ -352,7 +352,7 @@ impl Running {
 
     /// Drains, and returns the counters.
     pub fn stop(self) -> Finished {
-        self.launched.stop(Duration::from_secs(30)).expect("drained in time");
+        self.launched.stop(BOUND).expect("drained in time");
         let (_, capture) = self.capture.status();
         let report = self.capture.reports().remove(0).1.expect("a last report");
         let report = ArbiterReport::clone(&report);
@@ -467,7 +467,7 @@ pub fn robbed_before_the_arbiter(packets: Vec<Scripted>, frames: u32, every: u64
     launched.go();
     let running = Running { launched, capture: Arc::new(capture), stores: Vec::new() };
     running.wait_for(&[facts]);
-    running.launched.stop(Duration::from_secs(30)).expect("drained in time");
+    running.launched.stop(BOUND).expect("drained in time");
     let status = running.capture.status().1;
     let missing = u64::from(frames) - number(&status["queues"][0]["frames_home"]);
     (status["conservation"].clone(), residue(&running.capture.conservation()), missing)
