@@ -1,7 +1,5 @@
 //! A store worker with a full link, turn by turn.
 
-use std::time::Duration;
-
 use sluice::feed::arbiter::output::StoreItem;
 use sluice::runtime::link::{Doorbell, link};
 use sluice::runtime::worker::Turn;
@@ -11,6 +9,8 @@ use sluice::sys::clock;
 use sluice::sys::io_uring::CoreRing;
 use sluice::sys::xdp::frame::{Areas, FramePool};
 use sluice::units::{AreaId, Side};
+
+use crate::support::wait::until_ok;
 
 const FRAMES: u32 = 2_048;
 const FRAME_BYTES: usize = 6_000;
@@ -44,14 +44,7 @@ fn a_turn_fills_few_blocks_and_writes_all_of_them() {
     ring.enable(&[], 0).expect("enabled");
     let mut turn = Turn::new(clock::monotonic_ns(), &mut ring, 0, &mut fault);
     worker.start(&mut turn).expect("started");
-    let deadline = turn.now + 60_000_000_000;
-    let pause = |what: &str| {
-        assert!(clock::monotonic_ns() < deadline, "{what}: {}", store.status());
-        clock::sleep(Duration::from_millis(1));
-    };
-    while worker.turn(&mut turn) == 0 {
-        pause("no first segment");
-    }
+    until_ok("the first segment", || (worker.turn(&mut turn) > 0).then_some(()).ok_or_else(|| store.status()));
 
     while let Some(frame) = pool.take() {
         let token = frame.into_token(FRAME_BYTES, 1);
@@ -66,12 +59,12 @@ fn a_turn_fills_few_blocks_and_writes_all_of_them() {
             taken += 1;
         }
         // No further turn, as in a nap.
-        while store.stored() + FRAMES_OF_A_BLOCK < taken {
-            pause("frames are lost, or wait for another turn");
+        until_ok("the frames are stored without another turn", || {
             turn.ring.submit().expect("submitted");
             while let Some(done) = turn.ring.next_completion() {
                 worker.complete(&mut turn, done.user_data, done.result);
             }
-        }
+            if store.stored() + FRAMES_OF_A_BLOCK < taken { Err(store.status()) } else { Ok(()) }
+        });
     }
 }

@@ -12,6 +12,7 @@ use sluice::sys::xdp::frame::{Areas, FramePool};
 use sluice::units::{AreaId, Side};
 
 use crate::support::command::sluice_line;
+use crate::support::control;
 use crate::support::pipeline::number;
 use crate::support::wait::{BOUND, wait};
 
@@ -80,10 +81,10 @@ fn an_import_on_one_core_waits_for_a_slow_compressor() {
         r#"core = [{{ name = "c", cpu = {} }}]
         feed = [{{ name = "f", protocol = "iex-tp", core = "c", store = "s", side = [{{ name = "A", source = "file", file = "a.pcap", core = "c" }}] }}]
         store = [{{ name = "s", path = "store", core = "c", segment = "8MiB", block = "128KiB", blocks_in_flight = 4, zstd = 15 }}]
-        control.listen = "127.0.0.1:0""#,
+        "#,
         cpu::allowed()[0]
     );
-    std::fs::write(folder.path().join("site.toml"), text).expect("written");
+    std::fs::write(folder.path().join("site.toml"), text + &control("listen = '127.0.0.1:0'")).expect("written");
     for line in [
         "feed generate --protocol deep --messages 12000 --out a.pcap",
         "run site.toml --report report.json",

@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use serde_json::Value;
 use sluice::feed::arbiter::publish::{PublishedMessage, Publisher};
 use sluice::feed::generate::{Product, Settings};
 use sluice::feed::split::SideSplit;
-use sluice::history::{Begin, CursorReader, HistoryReader, HistorySettings, PlaySettings, Save, play};
+use sluice::history::{Begin, CursorReader, HistoryReader, HistorySettings, PlaySettings, Position, Save, play};
 use sluice::ring::feed::follow::FeedFollower;
 use sluice::ring::feed::publish::{FeedPublisher, PublishSettings};
 use sluice::ring::{ConsumerSettings, Received, StartAt, Wait};
@@ -19,6 +18,8 @@ use sluice::units::{CaptureClock, Side, StreamId};
 use sluice::wire::feed_record::{FeedMeta, FeedRecord, StampOrigin};
 use sluice::wire::framing::segment::SessionKey;
 
+use crate::support::Process;
+use crate::support::command::sluice;
 use crate::support::feed::session;
 use crate::support::memory_queue::{Faults, MemoryQueue, Pace};
 use crate::support::pipeline::{Lines, PATIENT, Tampering, live_config, merged, reread, sides, start};
@@ -213,9 +214,8 @@ fn history_continues_at_the_cursor_of_the_last_reader() {
     (1..=2_000).for_each(|sequence| feed.message(sequence, true));
     feed.store.flush().expect("written");
     let tail = |arguments: &[&str]| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_sluice"));
-        command.args(["ring", "tail", ring.text(), "--json", "--store"]).arg(&store).args(arguments);
-        let done = command.output().expect("runs");
+        let args = ["ring", "tail", ring.text(), "--json", "--store", store.to_str().expect("text")];
+        let done = sluice(&[&args, arguments].concat());
         (
             done.status.code(),
             String::from_utf8(done.stdout).expect("text"),
@@ -294,6 +294,8 @@ fn history_repeats_only_the_messages_that_a_program_had_not_processed() {
     let mut reader = open("waiting", Save::EachSecond);
     assert_eq!(read(&mut reader, 2_000, 0), (1, 2_000));
     while reader.recv(Wait::default(), Duration::from_millis(1_500)).expect("readable") != Received::TimedOut {}
+    let saved = || Position::read(&directory.path().join("waiting")).expect("a cursor");
+    wait("its thread has written the file", || saved().is_some_and(|position| position.sequence == 2_000));
     std::fs::copy(directory.path().join("waiting"), directory.path().join("crashed")).expect("written");
     let mut reader = open("crashed", Save::EachSecond);
     feed.message(2_001, true);
@@ -342,10 +344,8 @@ fn played(store: &Path, ring: &Shm) -> Vec<Record> {
     })
 }
 
-fn recorder(ring: &Shm, store: &Path) -> Child {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_sluice"));
-    command.args(["ring", "record", ring.text(), "--flush", "20ms", "--out"]).arg(store);
-    command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("runs")
+fn recorder(ring: &Shm, store: &Path) -> Process {
+    Process::sluice(&["ring", "record", ring.text(), "--flush", "20ms", "--out", store.to_str().expect("text")])
 }
 
 #[test]
@@ -355,7 +355,7 @@ fn history_recorded_from_a_ring_survives_a_kill_and_plays_as_it_was() {
     let ring = Shm::new("history-record");
     let mut feed = Feed::begin(&ring, &store, 4_096);
     let original = FeedFollower::open(ring.path(), StartAt::Oldest, &ConsumerSettings::default()).expect("opens");
-    let mut first = recorder(&ring, &recorded);
+    let first = recorder(&ring, &recorded);
     (1..=1_000).for_each(|sequence| feed.message(sequence, true));
     feed.gap(1_001, 1_010);
     let stored = || {
@@ -363,12 +363,11 @@ fn history_recorded_from_a_ring_survives_a_kill_and_plays_as_it_was() {
         Some(reader.streams().first()?.sequences?.1)
     };
     wait("the flush", || stored() == Some(1_000));
-    first.kill().expect("killed");
-    first.wait().expect("ended");
+    first.kill();
     // The store has the flushed records. The ring still has those that came while no recorder was running.
     assert_eq!(stored(), Some(1_000));
     (1_011..=2_000).for_each(|sequence| feed.message(sequence, true));
-    let second = recorder(&ring, &recorded);
+    let mut second = recorder(&ring, &recorded);
     (2_001..=3_000).for_each(|sequence| feed.message(sequence, true));
     feed.ring.stream_end(StreamId(0), 9);
     let end = RecordMeta { kind: RecordKind::StreamEnd, ..RecordMeta::message(StreamId(0), Side::A, 0, 9) };
@@ -380,8 +379,7 @@ fn history_recorded_from_a_ring_survives_a_kill_and_plays_as_it_was() {
     });
     drop(feed.ring);
     feed.store.close().expect("closed");
-    let done = second.wait_with_output().expect("ended");
-    assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
+    assert!(second.wait().success());
     let original = all_of(original);
     assert_eq!(original.len(), 1 + 2_990 + 1 + 1);
     let again = played(&recorded, &Shm::new("history-played"));
@@ -409,21 +407,12 @@ fn history_plays_at_its_own_pace_into_a_ring() {
     }
     writer.close().expect("closed");
     let ring = Shm::new("history-pace");
-    let player = Command::new(env!("CARGO_BIN_EXE_sluice"))
-        .args(["ring", "play"])
-        .arg(&store)
-        .args([ring.text(), "--speed", "20", "--silence-max", "1s", "--readers", "1"])
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .expect("runs");
-    let tail = Command::new(env!("CARGO_BIN_EXE_sluice"))
-        .args(["ring", "tail", ring.text(), "--follow", "--from", "oldest", "--json", "--count", "11"])
-        .output()
-        .expect("runs");
+    let play = ["ring", "play", store.to_str().expect("text"), ring.text()];
+    let mut player =
+        Process::sluice(&[&play[..], &["--speed", "20", "--silence-max", "1s", "--readers", "1"]].concat());
+    let tail = sluice(&["ring", "tail", ring.text(), "--follow", "--from", "oldest", "--json", "--count", "11"]);
     let text = String::from_utf8(tail.stdout).expect("text");
     assert_eq!(text.lines().filter(|line| line.contains("\"kind\":\"message\"")).count(), 10, "{text}");
-    let played = player.wait_with_output().expect("ended");
-    assert!(played.status.success(), "{}", String::from_utf8_lossy(&played.stderr));
-    assert!(String::from_utf8_lossy(&played.stdout).contains("10 messages played"));
+    assert!(player.wait().success());
+    assert!(player.printed().contains("10 messages played"));
 }

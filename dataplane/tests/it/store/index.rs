@@ -3,7 +3,6 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::SystemTime;
 
 use sluice::store::retention::{Retention, enforce};
@@ -11,6 +10,7 @@ use sluice::store::{QueryResult, Reader, RecordMeta, Select, SyncSettings, SyncS
 use sluice::units::{Side, StreamId};
 
 use crate::store::operation::{filled, sealed};
+use crate::support::command::sluice;
 
 const INDEX: &str = "segments.index";
 
@@ -130,7 +130,7 @@ fn commands_that_read_change_nothing_in_the_directory() {
     let (before, modified) = (names(), fs::metadata(folder.path()).unwrap().modified().unwrap());
     let path = folder.path().to_str().unwrap();
     for args in [&["info", path][..], &["query", path, "--limit", "1"], &["verify", path]] {
-        let output = Command::new(env!("CARGO_BIN_EXE_sluice")).arg("store").args(args).output().unwrap();
+        let output = sluice(&[&["store"], args].concat());
         assert_eq!(output.status.code(), Some(0), "{args:?}: {output:?}");
     }
     assert_eq!((names(), fs::metadata(folder.path()).unwrap().modified().unwrap()), (before, modified));

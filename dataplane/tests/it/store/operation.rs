@@ -3,15 +3,15 @@
 use std::fs;
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::{Duration, SystemTime};
 
 use sluice::store::retention::{Retention, enforce, list};
 use sluice::store::{Reader, RecordMeta, Select, SyncSettings, SyncStore, Wanted};
 use sluice::units::{Side, StreamId};
 
-use crate::support;
-use crate::support::command::{json, sluice, text};
+use crate::support::command::{command_in, json, sluice, sluice_to, text};
+use crate::support::{self, Process};
 
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -286,26 +286,20 @@ fn an_interrupted_query_reports_its_position_and_a_full_disk_is_reported() {
         store.append(&RecordMeta::message(StreamId(0), Side::A, sequence, 1), &[5; 20]).unwrap();
     }
     store.close().unwrap();
-    let mut child = Command::new(env!("CARGO_BIN_EXE_sluice"))
-        .args(["store", "query", path])
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
+    let mut child = Process::start_to(&mut command_in(folder.path(), &["store", "query", path]), Stdio::piped());
     // It has begun, and cannot end: the pipe holds a small part of the rows.
-    let mut rows = vec![0; 10];
-    child.stdout.as_mut().unwrap().read_exact(&mut rows).unwrap();
-    nix::sys::signal::kill(nix::unistd::Pid::from_raw(child.id() as i32), nix::sys::signal::Signal::SIGINT).unwrap();
-    child.stdout.as_mut().unwrap().read_to_end(&mut rows).unwrap();
-    let output = child.wait_with_output().unwrap();
+    let (mut pipe, mut rows) = (child.output(), vec![0; 10]);
+    pipe.read_exact(&mut rows).unwrap();
+    child.signal(nix::sys::signal::Signal::SIGINT);
+    pipe.read_to_end(&mut rows).unwrap();
+    let output = child.finish();
     let printed = text(&rows).lines().count() - 1;
     assert_eq!(output.status.code(), Some(3), "{output:?}");
     assert!(text(&output.stderr).contains(&format!("interrupted after {printed} records")), "{printed}: {output:?}");
     assert!(printed < 50_000 && rows.ends_with(b"\n"));
     for command in ["query", "info", "verify"] {
         let full = fs::File::options().write(true).open("/dev/full").unwrap();
-        let output = Command::new(env!("CARGO_BIN_EXE_sluice")).args(["store", command, path]).stdout(full).output();
-        assert_eq!(output.unwrap().status.code(), Some(4), "{command}");
+        assert_eq!(sluice_to(&["store", command, path], full).status.code(), Some(4), "{command}");
     }
 }
 

@@ -1,11 +1,9 @@
 //! Rings that are not of a feed: recorded into a store, and played as the same kind of ring.
 
-use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Child, Command, Output, Stdio};
+use std::process::Output;
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 use sluice::ring::inspect::inspect;
 use sluice::ring::{
     BlobConsumer, BlobProducer, ConsumerSettings, Received, Record, RingConsumer, RingError, RingProducer,
@@ -13,20 +11,20 @@ use sluice::ring::{
 };
 use sluice::store::{QueryResult, Reader, RecordKind, Select};
 
-use crate::support::command::{SLUICE, sluice};
+use crate::support::Process;
+use crate::support::command::sluice;
 use crate::support::ring::mirrors::Shm;
 use crate::support::wait::{BOUND, until};
 
-fn recorder(ring: &Shm, store: &Path, more: &[&str]) -> Child {
-    let mut command = Command::new(SLUICE);
-    command.args(["ring", "record", ring.text(), "--flush", "20ms", "--out"]).arg(store).args(more);
-    command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("runs")
+fn recorder(ring: &Shm, store: &Path, more: &[&str]) -> Process {
+    let args = ["ring", "record", ring.text(), "--flush", "20ms", "--out", store.to_str().expect("text")];
+    Process::sluice(&[&args, more].concat())
 }
 
 /// Starts a recorder, and waits until it reads the ring.
-fn record(ring: &Shm, store: &Path) -> Child {
-    let child = recorder(ring, store, &[]);
-    until("the recorder reads the ring", || {
+fn record(ring: &Shm, store: &Path) -> Process {
+    let mut child = recorder(ring, store, &[]);
+    child.until("the recorder reads the ring", |child| {
         inspect(ring.path()).ok()?.readers.iter().any(|reader| reader.pid == child.id()).then_some(())
     });
     child
@@ -46,11 +44,11 @@ fn stored(store: &Path) -> Vec<(RecordKind, u64, u64)> {
 
 /// Plays the store as fast as `read` takes it, and returns what `read` did.
 fn played<T>(store: &Path, ring: &Shm, read: impl FnOnce() -> T) -> T {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_sluice"));
-    command.args(["ring", "play"]).arg(store).args([ring.text(), "--flat-out", "--arena", "4KiB", "--capacity", "64"]);
-    let player = command.stderr(Stdio::piped()).stdout(Stdio::null()).spawn().expect("runs");
+    let store = store.to_str().expect("text");
+    let mut player =
+        Process::sluice(&["ring", "play", store, ring.text(), "--flat-out", "--arena", "4KiB", "--capacity", "64"]);
     let records = read();
-    succeeded(&player.wait_with_output().expect("ends"));
+    assert!(player.wait().success());
     records
 }
 
@@ -89,18 +87,17 @@ fn records_of_any_ring_survive_a_kill_of_the_recorder_and_play_as_they_were() {
         }
     };
     push(1..=500);
-    let mut first = record(&ring, &store);
+    let first = record(&ring, &store);
     push(501..=600);
     // All is on the disk after the time of --flush, while the recorder still runs.
     until("the records are flushed", || (stored(&store).len() == 600).then_some(()));
-    first.kill().expect("our own process");
-    first.wait().expect("ended");
+    first.kill();
     assert_eq!(stored(&store).len(), 600);
     push(601..=1_000);
     let second = record(&ring, &store);
     push(1_001..=1_200);
     drop(producer);
-    let output = second.wait_with_output().expect("ends");
+    let output = second.finish();
     succeeded(&output);
     assert!(String::from_utf8_lossy(&output.stdout).contains("600 records recorded"), "{output:?}");
     assert!(stored(&store).iter().copied().eq((1..=1_200).map(|sequence| (RecordKind::Raw, sequence, sequence))));
@@ -125,15 +122,14 @@ fn blobs_of_any_ring_are_recorded_and_lost_ones_leave_a_gap() {
         producer.push(&number, number as u32 + 9, &blob(number)).expect("short enough");
     };
     (1..=5).for_each(&mut push);
-    let mut first = record(&ring, &store);
+    let first = record(&ring, &store);
     until("the records are flushed", || (stored(&store).len() == 5).then_some(()));
-    first.kill().expect("our own process");
-    first.wait().expect("ended");
+    first.kill();
     // Nobody records, and the ring turns.
     (6..=100).for_each(&mut push);
     let second = record(&ring, &store);
     drop(producer);
-    let output = second.wait_with_output().expect("ends");
+    let output = second.finish();
     assert_eq!(output.status.code(), Some(3), "{output:?}");
     assert!(String::from_utf8_lossy(&output.stderr).contains("87 records overwritten"), "{output:?}");
     let expected = (1..=5).map(|sequence| (RecordKind::Raw, sequence, sequence)).chain([(RecordKind::Gap, 6, 92)]);
@@ -162,19 +158,16 @@ fn a_following_recorder_waits_for_its_ring_and_play_replaces_no_ring_by_itself()
     let directory = tempfile::tempdir().expect("a directory");
     let (store, ring) = (directory.path().join("store"), Shm::new("record-early"));
     let mut recorder = recorder(&ring, &store, &["--follow"]);
-    let mut line = String::new();
-    BufReader::new(recorder.stderr.take().expect("piped")).read_line(&mut line).expect("text");
-    assert!(line.contains("waiting for a writer"), "{line}");
+    recorder.logs("waiting for a writer");
     let settings = RingSettings { capacity: 8, keep: true, ..RingSettings::default() };
     let mut producer = RingProducer::<[u32; 3]>::create(ring.path(), &settings).expect("a ring");
     producer.push(&[1, 2, 3]);
     until("the record is flushed", || (stored(&store).len() == 1).then_some(()));
-    kill(Pid::from_raw(recorder.id().cast_signed()), Signal::SIGINT).expect("our own process");
-    assert!(recorder.wait().expect("ends").success());
+    succeeded(&recorder.stop(Signal::SIGINT));
 
     drop(producer);
-    let mut command = Command::new(env!("CARGO_BIN_EXE_sluice"));
-    let output = command.args(["ring", "play"]).arg(&store).arg(ring.text()).output().expect("runs");
+    let play = ["ring", "play", store.to_str().expect("text"), ring.text()];
+    let output = sluice(&play);
     assert_eq!(output.status.code(), Some(4), "{output:?}");
     assert!(String::from_utf8_lossy(&output.stderr).contains("exists: choose another name"), "{output:?}");
     assert_eq!(
@@ -183,5 +176,5 @@ fn a_following_recorder_waits_for_its_ring_and_play_replaces_no_ring_by_itself()
             .try_recv(),
         Some([1, 2, 3])
     );
-    succeeded(&command.arg("--force").output().expect("runs"));
+    succeeded(&sluice(&[&play[..], &["--force"]].concat()));
 }

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 #[cfg(feature = "parquet")]
 use std::fs::File;
-use std::io::{BufRead, BufReader, Read};
+use std::io::Read;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 
 #[cfg(feature = "parquet")]
 use arrow_array::{RecordBatch, cast::AsArray, types::Int64Type};
@@ -19,64 +19,46 @@ use sluice::feed::split::SideSplit;
 use sluice::store::{Reader, RecordMeta, Select, SyncSettings, SyncStore};
 use sluice::units::{Side, StreamId};
 
+use crate::support::Process;
+use crate::support::command::{command_in, sluice};
 use crate::support::feed::session;
 use crate::support::memory_queue::{Faults, MemoryQueue, Pace};
 use crate::support::pipeline::{Lines, PATIENT, SMALL_STORE, Tampering, live_config, number, sides, start};
-use crate::support::wait::until;
+use crate::support::wait::BOUND;
 
 /// A running `store serve`.
 pub(crate) struct Server {
-    child: Child,
+    pub(super) process: Process,
     url: String,
-    log: tempfile::NamedTempFile,
 }
 
 impl Server {
     pub(crate) fn start(store: &Path, arguments: &[&str]) -> Server {
-        Server::start_with(Command::new(env!("CARGO_BIN_EXE_sluice")), store, arguments)
+        Server::start_with(command_in(Path::new("."), &[]), store, arguments)
     }
 
     /// `command` runs the program.
     pub(super) fn start_with(mut command: Command, store: &Path, arguments: &[&str]) -> Server {
-        let log = tempfile::NamedTempFile::new().expect("a file");
-        command.stderr(log.reopen().expect("a file"));
         command.args(["store", "serve"]).arg(store).args(["--listen", "127.0.0.1:0"]).args(arguments);
-        let mut child = command.stdout(Stdio::piped()).spawn().expect("runs");
-        let mut line = String::new();
-        BufReader::new(child.stdout.take().expect("piped")).read_line(&mut line).expect("a line");
+        let mut process = Process::start(&mut command);
+        let line = process.until("it listens", |server| Some(server.printed().split_once('\n')?.0.to_owned()));
         let url = line.trim().rsplit(' ').next().expect("a URL").to_owned();
         assert!(url.starts_with("http"), "{line}");
-        Server { child, url, log }
-    }
-
-    #[cfg(feature = "object-store")]
-    pub(super) fn id(&self) -> u32 {
-        self.child.id()
+        Server { process, url }
     }
 
     pub(super) fn address(&self) -> &str {
         self.url.split('/').nth(2).expect("a URL")
     }
 
-    /// What it has logged, as soon as there is a line.
-    pub(super) fn log(&self) -> String {
-        until("a line in the log", || std::fs::read_to_string(self.log.path()).ok().filter(|log| log.contains('\n')))
-    }
-
     /// The exit code of curl, the status, and the body.
     pub(crate) fn curl(&self, query: &str, arguments: &[&str]) -> (Option<i32>, u16, Vec<u8>) {
         let mut command = Command::new("curl");
-        command.args(["--silent", "--max-time", "60", "--write-out", "%{stderr}%{http_code}"]).args(arguments);
+        command.args(["--silent", "--max-time", &BOUND.as_secs().to_string()]);
+        command.args(["--write-out", "%{stderr}%{http_code}"]).args(arguments);
         let done = command.arg(format!("{}{query}", self.url)).output().expect("curl runs");
         let status = String::from_utf8_lossy(&done.stderr).trim().parse().unwrap_or(0);
         (done.status.code(), status, done.stdout)
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 
@@ -95,10 +77,7 @@ fn store_serve_answers_as_the_commands_print() {
     let directory = tempfile::tempdir().expect("a directory");
     store(directory.path(), 10_000);
     let server = Server::start(directory.path(), &[]);
-    let command = |arguments: &[&str]| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_sluice"));
-        command.arg("store").args(arguments).output().expect("runs").stdout
-    };
+    let command = |arguments: &[&str]| sluice(&[&["store"], arguments].concat()).stdout;
     let path = directory.path().to_str().expect("text");
     for (query, flags) in [
         ("", vec![]),
@@ -146,9 +125,9 @@ fn arrow_has_the_rows_and_types_of_parquet_over_http_and_in_files() {
     store(&data, 10_000);
     let exported = |name: &str| {
         let out = directory.path().join(name);
-        let mut command = Command::new(env!("CARGO_BIN_EXE_sluice"));
-        command.args(["store", "export", "--sequence", "101..", "--out"]).args([&out, &data]);
-        let done = command.output().expect("runs");
+        let done = Process::run(
+            command_in(Path::new("."), &["store", "export", "--sequence", "101..", "--out"]).args([&out, &data]),
+        );
         assert!(done.status.success() && String::from_utf8_lossy(&done.stdout).contains("9900 read back"), "{done:?}");
         File::open(out).expect("written")
     };
@@ -168,8 +147,7 @@ fn arrow_has_the_rows_and_types_of_parquet_over_http_and_in_files() {
     assert!(file == body);
     assert_eq!(only(FileReader::try_new(exported("a.feather"), None).expect("a file")), wanted);
     exported("a.arrows.zst");
-    let mut command = Command::new(env!("CARGO_BIN_EXE_sluice"));
-    let refused = command.args(["store", "export", "--out", "a.arrow.gz"]).arg(&data).output().expect("runs");
+    let refused = sluice(&["store", "export", "--out", "a.arrow.gz", data.to_str().expect("text")]);
     assert!(refused.status.code() == Some(2) && String::from_utf8_lossy(&refused.stderr).contains(".arrows.zst"));
 }
 
@@ -190,12 +168,7 @@ fn store_serve_asks_for_a_token_over_tls() {
     let token = "Authorization: Bearer 0123456789abcdef0123456789abcdef";
     let (code, status, body) = server.curl("?limit=3", &[&trust[..], &["--header", token]].concat());
     assert_eq!((code, status, body.iter().filter(|&&byte| byte == b'\n').count()), (Some(0), 200, 4));
-    let refused = Command::new(env!("CARGO_BIN_EXE_sluice"))
-        .args(["store", "serve"])
-        .arg(&data)
-        .args(["--listen", "0.0.0.0:0"])
-        .output()
-        .expect("runs");
+    let refused = sluice(&["store", "serve", data.to_str().expect("text"), "--listen", "0.0.0.0:0"]);
     assert_eq!(refused.status.code(), Some(2));
     assert!(String::from_utf8_lossy(&refused.stderr).contains("without TLS"), "{refused:?}");
 }

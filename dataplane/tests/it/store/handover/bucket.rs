@@ -177,7 +177,7 @@ fn a_bucket_that_cannot_work_is_refused_with_the_reason() {
     ] {
         for words in [RUN, &["check", "--here", "run.toml"]] {
             let mut command = client(folder.path(), words, &endpoint);
-            let output = command.env("AWS_ALLOW_HTTP", allows_http).output().expect("it starts");
+            let output = Process::run(command.env("AWS_ALLOW_HTTP", allows_http));
             let told = text(&[output.stdout, output.stderr].concat());
             let is_refused = if words == RUN { output.status.code() == Some(code) } else { !output.status.success() };
             assert!(is_refused && told.contains(expected), "{words:?}: {}: {told}", output.status);

@@ -37,7 +37,7 @@ fn a_command_that_moves_each_segment_away_raises_no_alarm() {
         let (status, told) = run(folder, 0);
         assert!(status["missed_segments"] == 0 && !told.contains("ERROR") && !told.contains("missing"), "{told}");
         for words in [&["store", "coverage", "store"][..], &["store", "verify", "store"]] {
-            let output = command_in(folder, words).output().expect("it starts");
+            let output = sluice_in(folder, words);
             assert!(
                 !matches!(output.status.code(), Some(1 | 3)) && !output.stdout.starts_with(b"Incomplete"),
                 "{output:?}"

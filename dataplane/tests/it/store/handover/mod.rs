@@ -10,16 +10,16 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 use serde_json::Value;
 use sluice::sys::clock;
 use sluice::sys::process::cpu;
 
-use crate::support::command::{command_in, text};
+use crate::support::command::{command_in, sluice_in, text};
 use crate::support::wait::until;
+use crate::support::{Process, control};
 
 /// Enough for several segments of 512 KiB.
 const MESSAGES: &str = "25000";
@@ -27,7 +27,7 @@ const MESSAGES: &str = "25000";
 /// Standard output and standard error of a command that must end with `code`.
 #[track_caller]
 fn ended(mut command: Command, code: i32) -> (String, String) {
-    let output = command.output().expect("it starts");
+    let output = Process::run(&mut command);
     let told = text(&output.stderr);
     assert_eq!(output.status.code(), Some(code), "{command:?}: {told}");
     (text(&output.stdout), told)
@@ -58,8 +58,9 @@ fn folder(store: &str) -> tempfile::TempDir {
 
 fn configure(folder: &Path, store: &str) {
     let cpu = cpu::allowed()[0];
+    let control = control("listen = '127.0.0.1:0'");
     let text = format!(
-        "[control]\nlisten = \"127.0.0.1:0\"\n[[core]]\nname = \"c\"\ncpu = {cpu}\n\
+        "{control}[[core]]\nname = \"c\"\ncpu = {cpu}\n\
          [[feed]]\nname = \"deep\"\nprotocol = \"iex-tp\"\ncore = \"c\"\nstore = \"main\"\n\
          [[feed.side]]\nname = \"A\"\nsource = \"file\"\nfile = \"a.pcapng\"\ncore = \"c\"\n\
          [[store]]\nname = \"main\"\npath = \"store\"\ncore = \"c\"\nsegment = \"512KiB\"\nblock = \"128KiB\"\n\
@@ -190,15 +191,13 @@ fn a_command_that_hangs_ends_with_sluice_or_at_its_limit() {
     let folder = folder(HANGS);
     let folder = folder.path();
     for (signal, code) in [(Signal::SIGINT, Some(3)), (Signal::SIGKILL, None)] {
-        let log = fs::File::create(folder.join("log")).expect("writable");
-        let mut running =
-            command_in(folder, &["run", "run.toml"]).stdout(Stdio::null()).stderr(log).spawn().expect("it starts");
+        let mut running = Process::start(&mut command_in(folder, &["run", "run.toml"]));
         let process = hanging_process(folder);
-        let log = || fs::read_to_string(folder.join("log")).expect("the log");
-        until("it waits for the command", || log().contains("delivering the last segments").then_some(()));
-        kill(Pid::from_raw(running.id() as i32), signal).expect("it runs");
-        assert_eq!(running.wait().expect("a child").code(), code, "{}", log());
-        assert!(code.is_none() || log().contains("is still missing") && !log().contains("data in memory"), "{}", log());
+        running.logs("delivering the last segments");
+        running.signal(signal);
+        assert_eq!(running.wait().code(), code);
+        let log = running.log();
+        assert!(code.is_none() || log.contains("is still missing") && !log.contains("data in memory"));
         until_gone(process);
         fs::remove_file(folder.join("pid")).expect("there");
     }
@@ -247,11 +246,11 @@ fn a_destination_that_cannot_work_is_refused() {
         configure(folder, &lines);
         assert!(ended(command_in(folder, &["run", "run.toml"]), code).1.contains(expected), "{lines}");
         assert!(!folder.join("store").exists(), "{lines}");
-        let output = command_in(folder, &["check", "--here", "run.toml"]).output().expect("it starts");
+        let output = sluice_in(folder, &["check", "--here", "run.toml"]);
         let told = text(&[output.stdout, output.stderr].concat());
         assert!(!output.status.success() && told.contains(expected), "{lines}: {told}");
     }
-    let report = text(&command_in(folder, &["doctor", "run.toml"]).output().expect("it starts").stdout);
+    let report = text(&sluice_in(folder, &["doctor", "run.toml"]).stdout);
     assert!(report.contains("whose interpreter"), "{report}");
 }
 

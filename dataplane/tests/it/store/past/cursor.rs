@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::support::Process;
-use crate::support::ring::mirrors::until;
+use crate::support::wait::until;
 
 #[test]
 fn a_cursor_has_one_owner_until_it_ends() {

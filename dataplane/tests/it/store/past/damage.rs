@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::support::Process;
-use crate::support::ring::mirrors::until;
+use crate::support::wait::until;
 
 const OLDEST: [&str; 2] = ["--from", "oldest"];
 
@@ -156,7 +156,8 @@ fn a_limit_of_descriptors_is_no_damage() {
     for (limit, may_fail) in [(20, false), (6, true)] {
         let tail = format!("ulimit -n {limit}; exec \"$0\" ring tail {NO_RING} --store \"$1\" --from oldest --json");
         let mut shell = std::process::Command::new("sh");
-        let output = shell.args(["-c", &tail, crate::support::command::SLUICE, site.path()]).output().expect("runs");
+        shell.args(["-c", &tail, crate::support::command::SLUICE, site.path()]);
+        let output = Process::run(shell.stdin(std::process::Stdio::null()));
         let (code, printed) = (output.status.code(), Ranges::of_lines(&text(&output.stdout)));
         assert!((code, printed.as_str()) == (Some(0), "1..2400") || (may_fail && code == Some(4)), "{output:?}");
     }
@@ -182,8 +183,9 @@ fn the_request_server_reports_damage_that_a_request_meets() {
         let site = Site::with_segments(4);
         site.zero(3);
         site.delete(1..2);
-        let server = Process::sluice(&[&["feed", "answer", site.path(), "--listen", "127.0.0.1:0"], more].concat());
-        let address = until("it listens", || Some(server.log().split_once(" at ")?.1.split_once('\n')?.0.to_owned()));
+        let mut server = Process::sluice(&[&["feed", "answer", site.path(), "--listen", "127.0.0.1:0"], more].concat());
+        let address = server
+            .until("it listens", |server| Some(server.printed().split_once(" at ")?.1.split_once('\n')?.0.to_owned()));
         let client = std::net::UdpSocket::bind("127.0.0.1:0").expect("the loopback");
         client.connect(address).expect("an address");
         assert!(mold::ask(&client, 5, 1, BOUND).is_some());

@@ -24,7 +24,8 @@ use sluice::units::{CaptureClock, Side, StreamId};
 use sluice::wire::feed_record::{FeedMeta, FeedRecord, StampOrigin};
 
 use crate::support::command::{sluice, text};
-use crate::support::ring::mirrors::{BOUND, Shm};
+use crate::support::ring::mirrors::Shm;
+use crate::support::wait::BOUND;
 
 const MONDAY: &str = "moldudp64/SESSION001/r0";
 const TUESDAY: &str = "moldudp64/SESSION002/r0";

@@ -1,10 +1,9 @@
 //! A repair stores older messages behind newer ones. The history reader and a replay return them in their place.
 
-use std::process::Stdio;
-
 use sluice::store::StampSource;
 
 use super::*;
+use crate::support::Process;
 use crate::support::command::tied_in;
 
 pub(super) const SECOND_RUN: Stream = Stream { key: "moldudp64/SESSION001/r1", ..FIRST_DAY };
@@ -76,12 +75,11 @@ impl Site {
 fn replayed(site: &Site) -> String {
     let ring = Shm::new("past-replay");
     let play = ["ring", "play", site.path(), ring.text(), "--flat-out", "--arena", "1MiB"];
-    let mut player =
-        tied_in(site.folder.path(), &play).stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("starts");
+    let mut player = Process::start(&mut tied_in(site.folder.path(), &play));
     crate::support::wait::wait("the ring is there", || sluice::ring::inspect::inspect(ring.path()).is_ok());
 
     let printed = sluice(&["ring", "tail", ring.text(), "--json", "--from", "oldest"]);
-    assert!(player.wait().expect("ends").success());
+    assert!(player.wait().success());
     Ranges::of_lines(&text(&printed.stdout))
 }
 

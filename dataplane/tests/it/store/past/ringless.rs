@@ -4,7 +4,6 @@ use sluice::ring::ConsumerSettings;
 
 use super::*;
 use crate::support::Process;
-use crate::support::ring::mirrors::until;
 
 #[test]
 fn the_past_is_read_without_a_ring() {
@@ -42,9 +41,9 @@ fn tail_waits_for_its_store() {
     let site = Site::new();
     let mut tail =
         Process::sluice(&["ring", "tail", NO_RING, "--store", site.path(), "--follow", "--json", "--count", "5"]);
-    until("it waits", || tail.log().contains("to make the store").then_some(()));
+    tail.logs("to make the store");
     site.segment(FIRST_DAY).messages(1..=9).close();
-    assert_eq!((tail.wait().code(), Ranges::of_lines(&tail.log()).as_str()), (Some(0), "1..5"));
+    assert_eq!((tail.wait().code(), Ranges::of_lines(&tail.printed()).as_str()), (Some(0), "1..5"));
 }
 
 #[test]
@@ -92,7 +91,7 @@ fn late_fills_that_come_after_their_gap_was_printed_are_counted() {
     let args =
         ["ring", "tail", NO_RING, "--store", site.path(), "--follow", "--from", "oldest", "--json", "--count", "15"];
     let mut tail = Process::sluice(&args);
-    until("the gap is printed", || Ranges::of_lines(&tail.log()).ends_with("13..15").then_some(()));
+    tail.until("the gap is printed", |tail| Ranges::of_lines(&tail.printed()).ends_with("13..15").then_some(()));
     site.segment(FIRST_DAY).late(11, 15).messages(16..=16).close();
     assert_eq!(tail.wait().code(), Some(3));
     assert!(tail.log().contains("1 late fill stored after the gap was printed"));

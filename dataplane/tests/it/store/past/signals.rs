@@ -1,17 +1,17 @@
 //! A signal ends each loop. Without it, each of these commands would take longer than the test waits.
 
 use std::io::Read;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
-use nix::sys::signal::{Signal, kill};
+use nix::sys::signal::Signal;
 use sluice::ring::feed::follow::FeedFollower;
 use sluice::ring::inspect::inspect;
 use sluice::ring::{ConsumerSettings, StartAt};
 
 use super::*;
 use crate::support::Process;
-use crate::support::command::SLUICE;
-use crate::support::ring::mirrors::until;
+use crate::support::command::command_in;
+use crate::support::wait::until;
 
 fn long_store() -> Site {
     let site = Site::new();
@@ -39,15 +39,13 @@ fn a_signal_ends_a_replay_at_each_pace() {
 fn a_signal_ends_tail_with_3_only_while_it_is_in_the_past() {
     let site = long_store();
     let args = ["ring", "tail", NO_RING, "--store", site.path(), "--follow", "--from"];
-    let mut command = Command::new(SLUICE);
-    let mut tail =
-        command.args(args).arg("oldest").stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("starts");
+    let mut tail = Process::start_to(command_in(site.folder.path(), &args).arg("oldest"), Stdio::piped());
     // The rest does not fit into the pipe.
-    tail.stdout.as_mut().expect("a pipe").read_exact(&mut [0]).expect("it prints");
-    kill(nix::unistd::Pid::from_raw(tail.id() as i32), Signal::SIGINT).expect("our own process");
-    until("it ends", || tail.try_wait().expect("our own process"));
-    assert_eq!(tail.wait().expect("ended").code(), Some(3));
-    let tail = Process::sluice(&[&args[..], &["9990", "--json"]].concat());
-    until("it has printed all", || (Ranges::of_lines(&tail.log()) == "9990..10000").then_some(()));
+    let mut pipe = tail.output();
+    pipe.read_exact(&mut [0]).expect("it prints");
+    tail.signal(Signal::SIGINT);
+    assert_eq!(tail.wait().code(), Some(3));
+    let mut tail = Process::sluice(&[&args[..], &["9990", "--json"]].concat());
+    tail.until("it has printed all", |tail| (Ranges::of_lines(&tail.printed()) == "9990..10000").then_some(()));
     assert_eq!(tail.terminate(), Some(0));
 }

@@ -6,6 +6,7 @@ use std::net::TcpStream;
 use super::*;
 use crate::store::serve::Server;
 use crate::support::command::text;
+use crate::support::control;
 
 /// The answer to a request as it is written here.
 fn raw(server: &Server, request: &str) -> String {
@@ -28,7 +29,7 @@ fn served(messages: u64, arguments: &[&str]) -> (tempfile::TempDir, Server) {
 
 #[test]
 fn known_damage_is_an_error_status_unless_the_client_accepts_what_there_is() {
-    let (folder, server) = served(300, &[]);
+    let (folder, mut server) = served(300, &[]);
     let segment = &sealed(folder.path())[2];
     let (first, last) = sequences(segment);
     fs::remove_file(segment).unwrap();
@@ -45,7 +46,7 @@ fn known_damage_is_an_error_status_unless_the_client_accepts_what_there_is() {
     let all = text(&body);
     assert_eq!((code, status, all.matches(",message,").count() as u64), (Some(0), 200, 300 - (last - first + 1)));
     assert!(field(&all, "Sluice-Note").unwrap().contains("segment 3 is missing"));
-    assert!(server.log().contains("failed with 500: the answer would be incomplete"), "{}", server.log());
+    server.process.logs("failed with 500: the answer would be incomplete");
 }
 
 #[test]
@@ -159,11 +160,11 @@ fn many_clients_get_complete_answers_with_few_descriptors() {
 fn a_segment_that_begins_inside_a_packet_says_so_in_each_selection() {
     let folder = tempfile::tempdir().unwrap();
     let run = |line: &str| crate::support::command::sluice_line(folder.path(), line);
-    let config = "control.listen = '127.0.0.1:0'\ncore = [{ name = 'c' }]\n\
+    let config = "core = [{ name = 'c' }]\n\
         store = [{ name = 's', path = 'store', core = 'c', segment = '512KiB', block = '128KiB' }]\n\
         [[feed]]\nname = 'f'\nprotocol = 'opra'\ncore = 'c'\nstore = 's'\n\
         side = [{ name = 'A', source = 'file', file = 'opra.pcapng', core = 'c' }]";
-    fs::write(folder.path().join("site.toml"), config).unwrap();
+    fs::write(folder.path().join("site.toml"), format!("{config}\n{}", control("listen = '127.0.0.1:0'"))).unwrap();
     assert!(run("feed generate --protocol opra --messages 300k --out opra.pcapng").status.success());
     assert!(run("run site.toml").status.success());
 

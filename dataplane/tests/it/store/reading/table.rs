@@ -7,7 +7,9 @@ use sluice::store::{Answer, QueryResult, RecordKind, Selection};
 
 use super::*;
 use crate::store::serve::Server;
-use crate::support::command::{SLUICE, text};
+use crate::support::Process;
+use crate::support::command::{SLUICE, command_in, text};
+use crate::support::wait::BOUND;
 
 const MESSAGES: u64 = 280;
 
@@ -57,9 +59,9 @@ enum Outcome {
 
 /// The program, with a limit of open files.
 pub(super) fn limited(descriptors: Option<u32>) -> Command {
-    let Some(descriptors) = descriptors else { return Command::new(SLUICE) };
+    let Some(descriptors) = descriptors else { return command_in(Path::new("."), &[]) };
     let mut command = Command::new("sh");
-    command.args(["-c", &format!("ulimit -n {descriptors} && exec \"$0\" \"$@\""), SLUICE]);
+    command.args(["-c", &format!("ulimit -n {descriptors} && exec \"$0\" \"$@\""), SLUICE]).stdin(Stdio::null());
     command
 }
 
@@ -104,8 +106,8 @@ impl Reading<'_> {
         let server = Server::start_with(limited(self.descriptors), &self.folder.join("s"), &[]);
         let url = format!("http://{}/records?format={format}", server.address());
         let mut curl = Command::new("curl");
-        curl.args(["--silent", "--show-error", "--fail", "--max-time", "300", &url]).args(more);
-        run(&mut curl, (format == "csv").then_some(",message,"), &[18, 22], meanwhile)
+        curl.args(["--silent", "--show-error", "--fail", "--max-time", &BOUND.as_secs().to_string(), &url]).args(more);
+        run(curl.stdin(Stdio::null()), (format == "csv").then_some(",message,"), &[18, 22], meanwhile)
     }
 
     fn library(&self, meanwhile: impl FnOnce()) -> Outcome {
@@ -123,12 +125,12 @@ impl Reading<'_> {
 
 /// `row` is a text in each line with a message. `incomplete` are the exit codes of an incomplete result.
 fn run(command: &mut Command, row: Option<&str>, incomplete: &[i32], meanwhile: impl FnOnce()) -> Outcome {
-    let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    let (mut out, mut bytes) = (BufReader::new(child.stdout.take().unwrap()), Vec::new());
+    let mut child = Process::start_to(command, Stdio::piped());
+    let (mut out, mut bytes) = (BufReader::new(child.output()), Vec::new());
     out.fill_buf().unwrap();
     meanwhile();
     out.read_to_end(&mut bytes).unwrap();
-    let output = child.wait_with_output().unwrap();
+    let output = child.finish();
     match output.status.code() {
         Some(0) => Outcome::Success(row.map(|row| text(&bytes).matches(row).count() as u64)),
         Some(code) if incomplete.contains(&code) => Outcome::Incomplete,
@@ -304,15 +306,10 @@ fn a_lack_of_descriptors_is_never_called_damage() {
 fn a_query_ends_after_a_signal_although_no_program_reads_its_output() {
     let folder = tempfile::tempdir().unwrap();
     write_store(folder.path(), SESSION, MESSAGES);
-    let mut command = Command::new(SLUICE);
-    let mut child = command
-        .args(["store", "query"])
-        .arg(folder.path())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::null())
-        .spawn()
-        .unwrap();
-    child.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
-    nix::sys::signal::kill(nix::unistd::Pid::from_raw(child.id() as i32), nix::sys::signal::Signal::SIGTERM).unwrap();
-    assert_eq!(child.wait().unwrap().code(), Some(3));
+    let mut child =
+        Process::start_to(command_in(Path::new("."), &["store", "query"]).arg(folder.path()), Stdio::piped());
+    let mut pipe = child.output();
+    pipe.read_exact(&mut [0]).unwrap();
+    child.signal(nix::sys::signal::Signal::SIGTERM);
+    assert_eq!(child.wait().code(), Some(3));
 }

@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -13,7 +13,8 @@ use sluice::units::{Side, StreamId};
 
 use super::sources::{exported, mitch};
 use super::{HOUR_MS, MESSAGES, MONDAY_S, Server, bodies, count_of, expect, import, import_payloads, two_hosts};
-use crate::support::command::text;
+use crate::support::command::{SLUICE, text};
+use crate::support::{Process, control};
 
 const MONDAY: &str = "--time 2024-01-08";
 /// The packets of each channel, and those that `own` lacks.
@@ -24,8 +25,7 @@ const RESTART: u64 = 70;
 
 /// Runs a line of the shell, in which `$0` is sluice.
 pub(super) fn shell(folder: &Path, line: &str) -> String {
-    let output =
-        Command::new("sh").args(["-ec", line, env!("CARGO_BIN_EXE_sluice")]).current_dir(folder).output().unwrap();
+    let output = Process::run(Command::new("sh").args(["-ec", line, SLUICE]).current_dir(folder).stdin(Stdio::null()));
     assert!(output.status.success(), "{line}: {}{}", text(&output.stdout), text(&output.stderr));
     text(&output.stdout)
 }
@@ -166,7 +166,7 @@ fn a_further_gap_reads_no_list_of_older_segments() {
         std::thread::sleep(Duration::from_millis(50));
         let command = bytes_read_by(folder, &format!("store repair own http://{} {MONDAY}", server.address()));
         assert!(exported(folder, &format!("own {MONDAY}")) == exported(folder, &format!("other {MONDAY}")));
-        let served = bytes_read(&std::fs::read_to_string(format!("/proc/{}/io", server.id())).unwrap());
+        let served = bytes_read(&std::fs::read_to_string(format!("/proc/{}/io", server.process.id())).unwrap());
         [command, served, size(&folder.join("other/segments.index"))]
     };
 
@@ -208,7 +208,7 @@ fn the_server_sees_each_change_of_its_store_and_keeps_no_segment_open() {
     std::fs::write(oldest, bytes).unwrap();
     assert_eq!(served(), Ok(40));
 
-    assert!(!shell(&path, &format!("ls -l /proc/{}/fd || true", server.id())).contains(".tri"));
+    assert!(!shell(&path, &format!("ls -l /proc/{}/fd || true", server.process.id())).contains(".tri"));
     std::fs::remove_file(oldest).unwrap();
     assert_eq!(served(), Ok(30));
 }
@@ -309,9 +309,9 @@ fn a_short_import_that_the_store_refuses_fails() {
     let segment = segments(&folder.join("own"))[0].display().to_string();
     shell(folder, &format!("cp -p {segment} date; printf x | dd conv=notrunc of={segment}; touch -r date {segment}"));
 
-    let config = "control.listen = '127.0.0.1:0'\ncore = [{ name = 'c' }]\nstore = [{ name = 's', core = 'c', path = 'own' }]\n\
+    let config = "core = [{ name = 'c' }]\nstore = [{ name = 's', core = 'c', path = 'own' }]\n\
         [[feed]]\nname = 'f'\nprotocol = 'moldudp64'\ncore = 'c'\nstore = 's'\n\
         side = [{ name = 'A', source = 'file', core = 'c', file = 'other.pcap' }]";
-    std::fs::write(folder.join("run.toml"), config).unwrap();
+    std::fs::write(folder.join("run.toml"), format!("{config}\n{}", control("listen = '127.0.0.1:0'"))).unwrap();
     assert!(expect(folder, "run run.toml", 4).lines().last().unwrap().contains("not a segment"));
 }

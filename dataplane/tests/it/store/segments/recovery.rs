@@ -1,7 +1,8 @@
 //! Restarts, kill -9, full disks and clock steps.
 
 use super::*;
-use crate::support::command::captured;
+use crate::support::Process;
+use crate::support::command::tied_program;
 use crate::support::wait::wait;
 
 #[test]
@@ -202,30 +203,17 @@ fn kill_nine_child() {
 
 #[test]
 fn kill_nine_loses_nothing_that_was_flushed() {
-    use std::io::BufRead;
     let directory = tempfile::tempdir().unwrap();
     for round in 0..4 {
         let store = directory.path().join(format!("round-{round}"));
-        let mut child = std::process::Command::new(std::env::current_exe().unwrap())
-            .args(["--ignored", "--nocapture", "--exact", "store::segments::recovery::kill_nine_child"])
-            .env("SLUICE_TEST_KILL_DIR", &store)
-            .stdout(std::process::Stdio::piped())
-            .stderr(captured())
-            .spawn()
-            .unwrap();
-        let lines = std::io::BufReader::new(child.stdout.take().unwrap()).lines();
-        let mut flushed = 0;
-        for line in lines {
-            // The harness prints the test's name on the same line as its first output.
-            if let Some((_, sequence)) = line.unwrap().split_once("flushed ") {
-                flushed = sequence.parse().unwrap();
-                if flushed >= 3000 * (round + 1) {
-                    break;
-                }
-            }
-        }
-        child.kill().unwrap();
-        child.wait().unwrap();
+        let args = ["--ignored", "--nocapture", "--exact", "store::segments::recovery::kill_nine_child"];
+        let mut command = tied_program(&std::env::current_exe().unwrap(), Path::new("."), &args);
+        let mut child = Process::start(command.env("SLUICE_TEST_KILL_DIR", &store));
+        let flushed = child.until("enough is flushed", |child| {
+            let sequence: u64 = child.printed().rsplit_once("flushed ")?.1.trim().parse().ok()?;
+            (sequence >= 3000 * (round + 1)).then_some(sequence)
+        });
+        child.kill();
         let mut reader = Reader::open_with(&store, ScanMode::Full).unwrap();
         assert!(!reader.is_live());
         let (found, damage) = read_all(&mut reader, Select::All);

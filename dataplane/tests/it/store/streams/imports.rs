@@ -133,20 +133,20 @@ fn a_killed_import_ends_with_its_repeat() {
     let day = |packets| (0..packets).map(|at| (at * 1000, frame(1, &mold::packet(1 + 30 * at as u64, 30, mold::body))));
     folder.capture("day", day(8000));
     folder.capture("b", day(1));
-    let mut command = Command::new(SLUICE);
-    command.args("feed arbitrate - b --protocol moldudp64 --out s".split(' ')).current_dir(folder.path(""));
-    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+    let mut command =
+        command_in(&folder.path(""), &Vec::from_iter("feed arbitrate - b --protocol moldudp64 --out s".split(' ')));
+    let mut child = Process::start(command.stdin(Stdio::piped()));
+    let mut input = child.input();
     let bytes = std::fs::read(folder.path("day")).unwrap();
-    child.stdin.as_mut().unwrap().write_all(&bytes[..bytes.len() * 3 / 4]).unwrap();
+    input.write_all(&bytes[..bytes.len() * 3 / 4]).unwrap();
     wait("a block", || Reader::open(&folder.path("s")).is_ok_and(|reader| reader.times().is_some()));
-    child.kill().unwrap();
-    child.wait().unwrap();
+    child.kill();
     assert_eq!(folder.output("store verify s").status.code(), Some(3));
     folder.capture("short", day(10));
     assert!(text(&folder.output("feed arbitrate short --out s").stderr).contains("came further"));
-    let mut child = command.spawn().unwrap();
-    child.stdin.take().unwrap().write_all(&std::fs::read(folder.path("short")).unwrap()).unwrap();
-    child.wait().unwrap();
+    let mut child = Process::start(&mut command);
+    child.input().write_all(&std::fs::read(folder.path("short")).unwrap()).unwrap();
+    child.wait();
     assert_eq!(folder.output("store verify s").status.code(), Some(3));
     // The repeat need not reach the records of another import.
     folder.store_frames("arbitrate", "moldudp64", messages(240_001..240_011));

@@ -1,7 +1,7 @@
 //! Very many short streams share few numbers. Each record keeps its own key.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use sluice::feed::arbiter::publish::{PublishedMessage, Publisher};
 use sluice::ring::feed::follow::FeedFollower;
@@ -14,7 +14,7 @@ use sluice::wire::feed_record::{FeedRecord, StampOrigin};
 use super::*;
 use crate::support::feed::session;
 use crate::support::ring::mirrors::Shm;
-use crate::support::wait::wait;
+use crate::support::wait::{Deadline, wait};
 
 /// More than a segment and a ring have room for.
 const STREAMS: u64 = 6_000;
@@ -65,7 +65,7 @@ fn a_recorder_of_a_played_store_gets_the_key_of_each_session() {
     folder.store_frames("arbitrate", "moldudp64", sessions(STREAMS));
     let mut player = folder.spawn(&format!("ring play s {} --flat-out", ring.display()));
     wait("a recording", || folder.output(&format!("ring record {} --out recorded", ring.display())).status.success());
-    player.wait().unwrap();
+    player.wait();
     has_sessions(&folder.path("recorded"), STREAMS);
 }
 
@@ -74,13 +74,14 @@ fn a_reader_with_a_cursor_does_not_repeat_the_ended_sessions_of_the_ring() {
     let (folder, ring) = (Folder::new(), Shm::new("store-cursor"));
     folder.store_frames("arbitrate", "moldudp64", sessions(200));
     let messages = |limit: &str| {
-        let (mut player, begun) = (folder.spawn(&format!("ring play s {} --flat-out", ring.display())), Instant::now());
+        let (mut player, deadline) =
+            (folder.spawn(&format!("ring play s {} --flat-out", ring.display())), Deadline::new());
         folder.wait_for_ring(&ring);
         let tail = format!("ring tail {} --store s --from oldest --cursor cursor --json{limit}", ring.display());
         let lines = rows(&text(&folder.output(&tail).stdout));
         // A quick reader can come and go between two checks of the player, which then still waits for one.
-        while player.try_wait().unwrap().is_none() {
-            assert!(begun.elapsed() < Duration::from_secs(120));
+        while player.ended().is_none() {
+            deadline.check("the player ends");
             folder.output(&format!("ring tail {} --idle 100ms", ring.display()));
         }
         lines.iter().filter(|row| row["kind"] == "message").count()

@@ -9,14 +9,14 @@ mod time;
 
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 
 use serde_json::Value;
 
-use crate::support::command::{SLUICE, json, sluice_in, sluice_line, text};
+use crate::support::command::{SLUICE, command_in, json, sluice_in, sluice_line, text};
 use crate::support::frames::Udp;
-use crate::support::mold;
 use crate::support::wait::wait;
+use crate::support::{Process, control, mold};
 
 const SECOND: i64 = 1_000_000_000;
 const START_NS: i64 = 1_767_600_000 * SECOND;
@@ -97,17 +97,16 @@ impl Folder {
         wait("the ring", || self.output(&format!("ring stat {}", ring.display())).status.success());
     }
 
-    fn spawn(&self, words: &str) -> Child {
-        let mut command = Command::new(SLUICE);
-        command.args(words.split(' ')).current_dir(self.0.path()).stdout(Stdio::null()).stderr(Stdio::null());
-        command.spawn().unwrap()
+    fn spawn(&self, words: &str) -> Process {
+        Process::start(&mut command_in(self.0.path(), &Vec::from_iter(words.split(' '))))
     }
 
-    /// Writes `run.toml`. `keys` are those of the store. On a busy host, sealing thousands of streams takes longer than the default `drain`.
+    /// Writes `run.toml`. `keys` are those of the store.
     fn configure(&self, protocol: &str, files: [&str; 2], keys: &str) {
         let cpu = sluice::sys::process::cpu::allowed()[0];
+        let control = control("listen = '127.0.0.1:0'");
         let mut config = format!(
-            "[control]\nlisten = \"127.0.0.1:0\"\ndrain = \"2m\"\n\
+            "{control}\
              [[core]]\nname = \"all\"\ncpu = {cpu}\n\
              [[store]]\nname = \"main\"\npath = \"s\"\ncore = \"all\"\n{keys}\n\
              [[feed]]\nname = \"day\"\nprotocol = \"{protocol}\"\ncore = \"all\"\nstore = \"main\"\n"

@@ -99,7 +99,7 @@ fn readers_of_ring_and_store_get_the_gap_of_a_restart() {
 
     folder.wait_for_ring(&ring);
     let lines = rows(&folder.printed(&format!("ring tail {path} --store s --from oldest --json")));
-    player.wait().unwrap();
+    player.wait();
     let sequences = lines.iter().filter(|row| row["kind"] == "message").map(|row| row["sequence"].as_u64().unwrap());
     assert_eq!(sequences.collect::<Vec<_>>(), (1..101).chain(301..401).collect::<Vec<_>>());
     let kinds: Vec<&str> = lines[100..105].iter().map(|row| row["kind"].as_str().unwrap()).collect();
@@ -108,7 +108,7 @@ fn readers_of_ring_and_store_get_the_gap_of_a_restart() {
 
     let mut player = folder.spawn(&format!("ring play s {path} --flat-out"));
     wait("a recording", || folder.output(&format!("ring record {path} --out recorded")).status.success());
-    player.wait().unwrap();
+    player.wait();
     let kinds = |store: &str| {
         let all = rows(&folder.printed(&format!("store query {store} --format jsonl")));
         all.iter().map(|row| [&row["stream"], &row["kind"], &row["sequence"]].map(Value::clone)).collect::<Vec<_>>()

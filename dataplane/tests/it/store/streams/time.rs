@@ -52,7 +52,8 @@ fn a_run_over_files_waits_for_a_slow_first_segment() {
     folder.capture("a.pcap", messages(1..101));
     folder.configure("moldudp64", ["a.pcap"; 2], "segment = \"16MiB\"");
     let slow = ["-e", "inject=fallocate:delay_enter=4s:when=1", SLUICE, "run", "run.toml"];
-    let output = Command::new("strace").args(strace).args(slow).current_dir(folder.0.path()).output().unwrap();
+    let output =
+        Process::run(Command::new("strace").args(strace).args(slow).current_dir(folder.0.path()).stdin(Stdio::null()));
     assert!(output.status.success(), "{}", text(&output.stderr));
     assert_eq!(folder.runs(), [(0, 100)]);
 }

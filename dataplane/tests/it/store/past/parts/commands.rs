@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use super::*;
 use crate::support::Process;
-use crate::support::ring::mirrors::until;
+use crate::support::wait::until;
 
 /// Exit code, JSON output and error output.
 fn report(words: &[&str]) -> (i32, Value, String) {
@@ -96,6 +96,6 @@ fn the_ring_commands_take_a_directory_or_name_its_files() {
     got.read(&mut reader, |got| got.all_at(50));
     assert_eq!(got.texts(), ["1..50"; 4], "rings of parts beside a store without parts");
     capture.stop();
-    assert_eq!(recorder.wait().code(), Some(0), "{}", recorder.log());
+    assert_eq!(recorder.wait().code(), Some(0));
     expect(&recorded, NO_RING, &["--from", "oldest"], 0, ["1..50"; 4]);
 }

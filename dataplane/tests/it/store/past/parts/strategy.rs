@@ -1,11 +1,10 @@
 //! What a strategy needs of a history reader: to know when it is live, and not to wait for the disk then.
 
-use std::time::Instant;
-
 use sluice::history::Position;
 use sluice::ring::StartAt;
 
 use super::*;
+use crate::support::wait::{Deadline, wait};
 
 /// The calls of the family `read` that this thread has made (proc_pid_io(5)). Sockets use others.
 fn file_calls() -> u64 {
@@ -26,9 +25,9 @@ fn a_live_reader_reads_no_file_and_its_cursor_keeps_up() {
         [1, 2].iter().all(|&part| parts[part]["arrival"].as_u64() > Some(40))
     };
 
-    let (mut got, begun) = (Got::default(), Instant::now());
+    let (mut got, deadline) = (Got::default(), Deadline::new());
     for sequence in (1..).take_while(|_| !has_moved()) {
-        assert!(begun.elapsed() < BOUND, "the cursor stays behind");
+        deadline.check("the cursor keeps up");
         capture = capture.send_all(sequence..=sequence).flush();
         std::thread::sleep(Duration::from_millis(20));
 
@@ -68,7 +67,9 @@ fn a_reader_can_decide_to_follow_after_a_restart() {
         capture.stop();
 
         let capture = Capture::start(&site, Some(&ring), cores);
-        while !matches!(reader.recv(Wait::default(), BOUND), Ok(Received::Replaced { followed: false, .. })) {}
+        wait("the ring is replaced", || {
+            matches!(reader.recv(Wait::default(), BOUND), Ok(Received::Replaced { followed: false, .. }))
+        });
         let _capture = capture.send_all(6..=9).flush();
         reader.follow();
         got.read(&mut reader, |got| got.all_at(9));
