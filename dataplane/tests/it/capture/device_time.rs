@@ -10,6 +10,7 @@ use sluice::wire::packet::LinkType;
 use sluice::wire::pcap::PcapWriter;
 
 use crate::support::command::sluice_in;
+use crate::support::control;
 use crate::support::frames::{Udp, tapped};
 
 const START_NS: i64 = 1_790_000_000_000_000_000;
@@ -152,7 +153,8 @@ fn a_run_over_files_stores_the_devices_time_and_marks_each_record() {
     text += "[[feed]]\nname = \"deep\"\nprotocol = \"iex-tp\"\ncore = \"c\"\nstore = \"main\"\n";
     text += "[[feed.side]]\nname = \"A\"\nsource = \"file\"\nfile = \"a.pcap\"\ncore = \"c\"\ntrailer = \"cpacket\"\n";
     text += &format!("[[store]]\nname = \"main\"\npath = \"store\"\ncore = \"{work}\"\n");
-    text += "segment = \"4MiB\"\nblock = \"128KiB\"\nblocks_in_flight = 8\n[control]\nlisten = \"127.0.0.1:0\"\n";
+    text += "segment = \"4MiB\"\nblock = \"128KiB\"\nblocks_in_flight = 8\n";
+    text += &control("listen = '127.0.0.1:0'");
     std::fs::write(folder.join("run.toml"), text).expect("writable");
     done(folder, &["run", "run.toml", "--report", "report.json"]);
     assert_eq!(stored(folder, "store"), expected());

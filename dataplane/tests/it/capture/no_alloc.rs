@@ -11,7 +11,6 @@ use sluice::feed::gap::{GapDetector, GapScanner, GapSettings};
 use sluice::feed::generate::{Product, Settings};
 use sluice::feed::session_runs::PacketRange;
 use sluice::feed::split::SideSplit;
-use sluice::sys::clock;
 use sluice::units::{CaptureClock, Side, StreamId};
 use sluice::wire::framing::iextp;
 use sluice::wire::framing::segment::{Segment, SessionKey};
@@ -20,7 +19,7 @@ use sluice::wire::packet::{self, LinkType};
 use crate::support::feed::{Packet, Publisher};
 use crate::support::memory_queue::{Facts, Faults, MemoryQueue, Pace, Scripted};
 use crate::support::pipeline::{ByHand, Lines, PATIENT, Sides, live_config, number, sides, with_layout};
-use crate::support::wait::BOUND;
+use crate::support::wait::Deadline;
 
 thread_local! {
     static ALLOCATIONS: Cell<u64> = const { Cell::new(0) };
@@ -266,10 +265,10 @@ fn a_ring_is_served_and_mirrored_without_allocation() {
         let mut wanted = sluice::config::Mirror::new("m", "", server.address().to_string(), copy.0.clone());
         (wanted.unicast, wanted.interface) = (way == Way::Unicast, std::net::Ipv4Addr::LOCALHOST);
         let mut mirror = Mirror::new(&wanted).expect("made");
-        let end = clock::monotonic_ns() + BOUND.as_nanos() as i64;
+        let deadline = Deadline::new();
         let mut allocated = 0;
         while mirror.status().next <= 20_000 {
-            assert!(clock::monotonic_ns() < end, "{way:?}: {:?}", mirror.status());
+            deadline.check(format_args!("{way:?}: {:?}", mirror.status()));
             let head = source.head();
             if mirror.status().live && mirror.status().next > head {
                 source.push([1, 7, 100, 1_000][head as usize % 4], 0);

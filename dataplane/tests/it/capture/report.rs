@@ -12,12 +12,11 @@ use sluice::feed::split::SideSplit;
 use sluice::wire::framing::iextp;
 use sluice::wire::packet::{self, LinkType};
 
-use crate::support::Process;
 use crate::support::command::sluice;
 use crate::support::memory_queue::Scripted;
 use crate::support::pipeline::{Sides, number, sides, write_pcap};
 use crate::support::ring::mirrors::tcp_address;
-use crate::support::wait::until;
+use crate::support::{Process, control};
 
 const MESSAGES: u64 = 20_000;
 
@@ -69,7 +68,7 @@ fn written(folder: &Path) -> (String, Value) {
 fn a_report_has_the_counters_of_the_run() {
     let folder = tempfile::tempdir().expect("a folder");
     let made = lossy();
-    let config = configuration(folder.path(), &made, "[control]\nlisten = \"127.0.0.1:0\"");
+    let config = configuration(folder.path(), &made, &control("listen = '127.0.0.1:0'"));
     let config = config.to_str().expect("ASCII");
     let status = json(&sluice(&["run", config, "--json"]));
     let stream = &status["capture"]["feeds"][0]["report"]["streams"][0];
@@ -130,18 +129,19 @@ fn a_report_has_the_counters_of_the_run() {
 #[ignore = "slow"]
 fn a_running_process_serves_its_report_and_a_killed_one_leaves_a_complete_file() {
     let folder = tempfile::tempdir().expect("a folder");
-    let control = tcp_address();
+    let listen = tcp_address();
     // A server of ledgers beside the files keeps the process alive after their end.
+    let control = control(&format!("listen = '{listen}'"));
     let more = format!(
-        "[control]\nlisten = \"{control}\"\n[ledger.serve]\ncore = \"all\"\nlisten = \"{}\"\ndata_dir = \"{}/ledgers\"\nsegment_bytes = \"16MiB\"\n",
+        "{control}[ledger.serve]\ncore = \"all\"\nlisten = \"{}\"\ndata_dir = \"{}/ledgers\"\nsegment_bytes = \"16MiB\"\n",
         tcp_address(),
         folder.path().display()
     );
     let config = configuration(folder.path(), &lossy(), &more);
     let config = config.to_str().expect("ASCII");
-    let running = Process::sluice(&["run", config]);
-    let address: SocketAddr = control.parse().expect("an address");
-    let told = until("all messages", || {
+    let mut running = Process::sluice(&["run", config]);
+    let address: SocketAddr = listen.parse().expect("an address");
+    let told = running.until("all messages", |_| {
         let told: Value = serde_json::from_str(&stat::get(address, "/report").ok()?).ok()?;
         let feed = &told["feeds"][0];
         // Its last packets are with the arbiter, but not yet on the disk.
@@ -152,7 +152,7 @@ fn a_running_process_serves_its_report_and_a_killed_one_leaves_a_complete_file()
     let by_command = json(&sluice(&["report", config, "--json"]));
     assert_eq!(by_command["feeds"][0]["messages"], told["feeds"][0]["messages"]);
     // Killed, it leaves what it had written: whole, and as much as a minute old.
-    let file = until("a file", || {
+    let file = running.until("a file", |_| {
         std::fs::read_dir(folder.path().join("reports"))
             .ok()?
             .flatten()
@@ -162,8 +162,8 @@ fn a_running_process_serves_its_report_and_a_killed_one_leaves_a_complete_file()
     assert!(file.path().exists());
     let (_, left) = written(folder.path());
     assert_eq!((&left["parts"][0]["end"], left["parts"].as_array().map(Vec::len)), (&"running".into(), Some(1)));
-    let after = Process::sluice(&["run", config]);
-    until("it is back", || stat::get(address, "/report").ok());
+    let mut after = Process::sluice(&["run", config]);
+    after.until("it is back", |_| stat::get(address, "/report").ok());
     assert_eq!(after.terminate(), Some(0));
     let (_, report) = written(folder.path());
     let ends: Vec<&Value> = report["parts"].as_array().expect("parts").iter().map(|part| &part["end"]).collect();
@@ -174,24 +174,25 @@ fn a_running_process_serves_its_report_and_a_killed_one_leaves_a_complete_file()
 #[test]
 fn a_report_without_feeds_names_that() {
     let folder = tempfile::tempdir().expect("a folder");
-    let control = tcp_address();
+    let listen = tcp_address();
+    let control = control(&format!("listen = '{listen}'"));
     let text = format!(
-        "[[core]]\nname = \"all\"\ncpu = 0\n[control]\nlisten = \"{control}\"\n[ledger.serve]\ncore = \"all\"\nlisten = \"{}\"\n\
+        "[[core]]\nname = \"all\"\ncpu = 0\n{control}[ledger.serve]\ncore = \"all\"\nlisten = \"{}\"\n\
          data_dir = \"{}/ledgers\"\nsegment_bytes = \"16MiB\"\n",
         tcp_address(),
         folder.path().display()
     );
     let config = folder.path().join("sluice.toml");
     std::fs::write(&config, text).expect("writes");
-    let running = Process::sluice(&["run", config.to_str().expect("ASCII")]);
-    let address: SocketAddr = control.parse().expect("an address");
-    until("it runs", || stat::get(address, "/readyz").ok());
-    let told = sluice(&["report", "--control", &control]);
+    let mut running = Process::sluice(&["run", config.to_str().expect("ASCII")]);
+    let address: SocketAddr = listen.parse().expect("an address");
+    running.until("it runs", |_| stat::get(address, "/readyz").ok());
+    let told = sluice(&["report", "--control", &listen]);
     let said = String::from_utf8_lossy(&told.stderr);
-    assert!(said.contains(&format!("the sluice process at {control} has no feed")), "{said}");
+    assert!(said.contains(&format!("the sluice process at {listen} has no feed")), "{said}");
     assert_eq!(told.status.code(), Some(2));
     assert_eq!(running.terminate(), Some(0));
-    let gone = sluice(&["report", "--control", &control]);
+    let gone = sluice(&["report", "--control", &listen]);
     assert!(String::from_utf8_lossy(&gone.stderr).contains("no answer from"), "{gone:?}");
     assert_eq!(gone.status.code(), Some(4));
 }

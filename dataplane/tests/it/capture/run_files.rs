@@ -12,9 +12,11 @@ use sluice::sys::process::cpu;
 use sluice::wire::packet::LinkType;
 use sluice::wire::pcap::PcapWriter;
 
+use crate::support::command::{SLUICE, command_in, sluice};
 use crate::support::frames::Udp;
 use crate::support::memory_queue::Scripted;
 use crate::support::pipeline::{reread, sides, write_pcap};
+use crate::support::{Process, control};
 
 const GROUP: Ipv4Addr = Ipv4Addr::new(239, 192, 0, 1);
 const PORT: u16 = 10_378;
@@ -40,7 +42,7 @@ impl Case {
         let file = file.display();
         text += &format!("[[feed.side]]\nname = \"A\"\nsource = \"file\"\nfile = \"{file}\"\ncore = \"c\"\n{side}\n");
         text += &format!("[[store]]\nname = \"main\"\npath = \"disk/store\"\ncore = \"{work}\"\n{STORE}");
-        text += "[control]\nlisten = \"127.0.0.1:0\"\n";
+        text += &control("listen = '127.0.0.1:0'");
         std::fs::write(folder.path().join("run.toml"), text).expect("writable");
         std::fs::create_dir(folder.path().join("disk")).expect("writable");
         Case { folder }
@@ -51,8 +53,7 @@ impl Case {
     }
 
     fn run(&self, more: &[&str]) -> Ended {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_sluice"));
-        command.args(["run", "run.toml"]).args(more);
+        let mut command = command_in(self.folder.path(), &[&["run", "run.toml"], more].concat());
         if !more.contains(&"--report") {
             command.args(["--report", "report.json"]);
         }
@@ -73,12 +74,12 @@ impl Case {
             (sleep 2; rm disk/filler) > /dev/null 2>&1 &
             exec \"$0\" run run.toml --report report.json";
         let [mib, filled] = [mib, filled].map(|mib| mib.to_string());
-        command.args(namespace).args(["sh", "-c", words, env!("CARGO_BIN_EXE_sluice"), &mib, &filled]);
+        command.args(namespace).args(["sh", "-c", words, SLUICE, &mib, &filled]);
         Some(self.ended(command))
     }
 
     fn ended(&self, mut command: Command) -> Ended {
-        let output = command.current_dir(self.folder.path()).stdin(Stdio::null()).output().expect("it starts");
+        let output = Process::run(command.current_dir(self.folder.path()).stdin(Stdio::null()));
         let report = std::fs::read_to_string(self.folder.path().join("report.json")).unwrap_or_default();
         Ended { output, report: serde_json::from_str(&report).unwrap_or_default() }
     }
@@ -122,7 +123,7 @@ fn stored_frames(case: &Case) -> Vec<(i64, Vec<u8>, u32)> {
     let store = case.store();
     let args =
         ["store", "export", store.to_str().expect("ASCII"), "--stream", "raw/deep/A", "--format", "pcapng", "--out"];
-    let done = Command::new(env!("CARGO_BIN_EXE_sluice")).args(args).arg(&out).output().expect("it starts");
+    let done = sluice(&[&args[..], &[out.to_str().expect("ASCII")]].concat());
     assert!(done.status.success(), "{done:?}");
     frames(&out)
 }

@@ -9,11 +9,11 @@ use serde_json::Value;
 use sluice::store::{FLAG_LATE_FILL, RecordKind, RecordMeta, SyncSettings, SyncStore};
 use sluice::units::{Side, StreamId};
 
-use crate::support::Process;
 use crate::support::command::{sluice, sluice_in, text};
 use crate::support::mold::{self, body, packet};
 use crate::support::ring::mirrors::Shm;
-use crate::support::wait::until;
+use crate::support::wait::{BOUND, until};
+use crate::support::{Process, control};
 
 /// `sluice feed answer`, and a client of it.
 struct Server {
@@ -24,15 +24,16 @@ struct Server {
 impl Server {
     fn start(store: &Path, more: &[&str]) -> Server {
         let args = ["feed", "answer", store.to_str().expect("text"), "--listen", "127.0.0.1:0"];
-        let process = Process::sluice(&[&args, more].concat());
-        let address = until("it listens", || Some(process.log().split_once(" at ")?.1.split_once('\n')?.0.to_owned()));
+        let mut process = Process::sluice(&[&args, more].concat());
+        let address = process
+            .until("it listens", |server| Some(server.printed().split_once(" at ")?.1.split_once('\n')?.0.to_owned()));
         let client = UdpSocket::bind("127.0.0.1:0").expect("the loopback");
         client.connect(address).expect("an address");
         Server { process, client }
     }
 
     fn ask(&self, sequence: u64, count: u16) -> Vec<u8> {
-        mold::ask(&self.client, sequence, count, Duration::from_secs(20)).expect("an answer")
+        mold::ask(&self.client, sequence, count, BOUND).expect("an answer")
     }
 
     /// Sends a request that must get no answer. The next answer would show one.
@@ -40,11 +41,11 @@ impl Server {
         self.client.send(&mold::header(mold::SESSION, sequence, count)).expect("sent");
     }
 
-    /// Its last line.
-    fn stop(mut self) -> String {
-        self.process.signal(nix::sys::signal::Signal::SIGTERM);
-        assert!(self.process.wait().success());
-        self.process.log().lines().last().expect("a line").to_owned()
+    /// The last line of its output.
+    fn stop(self) -> String {
+        let output = self.process.stop(nix::sys::signal::Signal::SIGTERM);
+        assert!(output.status.success());
+        text(&output.stdout).lines().last().expect("a line").to_owned()
     }
 }
 
@@ -134,10 +135,11 @@ fn late_records_of_a_capture_are_answered_and_played_in_their_place() {
         let file = data.join(format!("../cases/exchange-rules/inputs/mold-late-{name}.pcap"));
         format!("[[feed.side]]\nname = \"{name}\"\nsource = \"file\"\nfile = {file:?}\ncore = \"all\"\n")
     };
-    let config = "[[core]]\nname = \"all\"\ncpu = 0\n[control]\nlisten = \"127.0.0.1:0\"\n\
+    let config = "[[core]]\nname = \"all\"\ncpu = 0\n\
         [[store]]\nname = \"main\"\npath = \"store\"\ncore = \"all\"\nsegment = \"8MiB\"\ndirect = false\n\
         [[feed]]\nname = \"f\"\nprotocol = \"moldudp64\"\ncore = \"all\"\nstore = \"main\"\nhold = \"20ms\"\n";
-    std::fs::write(folder.path().join("late.toml"), format!("{config}{}{}", side("a"), side("b"))).expect("written");
+    let config = control("listen = '127.0.0.1:0'") + config + &side("a") + &side("b");
+    std::fs::write(folder.path().join("late.toml"), config).expect("written");
     let run = sluice_in(folder.path(), &["run", "late.toml", "--details"]);
     assert!(text(&run.stdout).contains("3 late fills"), "{run:?}");
     let store = folder.path().join("store");

@@ -2,29 +2,28 @@
 
 use std::io::Write;
 use std::path::Path;
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 
+use nix::sys::signal::Signal::{SIGINT, SIGTERM};
 use serde_json::{Value, json};
 use sluice::feed::gap::{GapScanner, GapSettings};
 use sluice::wire::framing::iextp;
 use sluice::wire::packet::LinkType;
 use sluice::wire::pcap::PcapWriter;
 
-use crate::support;
+use crate::support::command::command_in;
 use crate::support::feed::Publisher;
 use crate::support::frames::Udp;
-use crate::support::wait::takes_signals;
+use crate::support::{self, Process};
 
 const START_NS: i64 = 1_790_000_000_000_000_000;
 
 fn command(args: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_sluice"));
-    command.arg("feed").args(args);
-    command
+    command_in(Path::new("."), &[&["feed"], args].concat())
 }
 
 fn feed(args: &[&str]) -> Output {
-    command(args).output().expect("runs")
+    Process::run(&mut command(args))
 }
 
 fn code(output: &Output) -> i32 {
@@ -138,25 +137,17 @@ fn packets_without_a_feed_are_reported_by_count_and_kind() {
     assert!(told.contains("other.pcap: no feed in its 4 frames"), "{told}");
 }
 
-/// Waits until the process takes SIGINT itself, sends it one, and waits for its end.
-fn interrupt(child: Child, signal: &str) -> Output {
-    let pid = child.id().to_string();
-    takes_signals(child.id());
-    assert!(Command::new("kill").args([signal, &pid]).status().expect("runs").success());
-    child.wait_with_output().expect("ends")
-}
-
 #[test]
 fn a_signal_leaves_the_report_of_what_was_read() {
     let Some(file) = reported("day.pcap") else { return };
     let day = std::fs::read(&file).expect("readable");
-    for (signal, args) in [("-INT", &["gaps", "-"][..]), ("-TERM", &["gaps", "-"]), ("-INT", &["decode", "-"])] {
-        let mut child =
-            command(args).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("starts");
-        let mut stdin = child.stdin.take().expect("a pipe");
+    for (signal, args) in [(SIGINT, &["gaps", "-"][..]), (SIGTERM, &["gaps", "-"]), (SIGINT, &["decode", "-"])] {
+        let mut child = Process::start(command(args).stdin(Stdio::piped()));
+        let mut stdin = child.input();
         // All but the last bytes: the packet that the signal cuts is no damage of the file.
         stdin.write_all(&day[..day.len() - 5]).expect("written");
-        let output = interrupt(child, signal);
+        child.takes_signals();
+        let output = child.stop(signal);
         drop(stdin);
         let (table, told) = (String::from_utf8_lossy(&output.stdout).into_owned(), errors(&output));
         assert_eq!(code(&output), 3, "{told}");
@@ -317,7 +308,7 @@ fn ties_overlaps_and_empty_files() {
     // Standard input takes its place too.
     let first = std::fs::File::open(file("first", -9, &[1])).expect("a file");
     let later = file("later", 5, &[2]);
-    let output = command(&["gaps", "--json", &later, "-"]).stdin(first).output().expect("runs");
+    let output = Process::run(command(&["gaps", "--json", &later, "-"]).stdin(first));
     let report: Value = serde_json::from_slice(&output.stdout).expect("JSON");
     assert_eq!(report["read_order"], json!(["-", later]), "{report}");
     assert_eq!(report["streams"][0]["reordered"], 0);

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::fmt::Write as _;
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::Output;
 
 use flate2::read::GzDecoder;
 use sluice::capture::source::file::FileSource;
@@ -12,6 +12,8 @@ use sluice::feed::rows::{Decoder, RowFormat};
 use sluice::wire::framing::iextp::Header;
 use sluice::wire::framing::segment::Protocol;
 use sluice::wire::packet;
+
+use crate::support::command::sluice;
 
 /// (protocol, messages) of each fixture; the other settings are the same.
 const FIXTURES: [(&str, &str); 2] = [("deep", "4059"), ("tops", "3986")];
@@ -33,8 +35,7 @@ fn unpacked(path: &Path) -> Vec<u8> {
 }
 
 fn generate(args: &[&str]) -> Output {
-    let mut sluice = Command::new(env!("CARGO_BIN_EXE_sluice"));
-    sluice.args(["feed", "generate"]).args(args).output().unwrap()
+    sluice(&[&["feed", "generate"], args].concat())
 }
 
 #[test]
@@ -109,8 +110,7 @@ fn the_fixtures_headers_are_the_foreign_readers() {
 fn nothing_is_lost_in_the_fixtures() {
     for (protocol, messages) in FIXTURES {
         let fixture = fixture(protocol);
-        let mut sluice = Command::new(env!("CARGO_BIN_EXE_sluice"));
-        let done = sluice.args(["feed", "gaps", "--json"]).arg(fixture).output().unwrap();
+        let done = sluice(&["feed", "gaps", "--json", fixture.to_str().unwrap()]);
         assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
         let report: serde_json::Value = serde_json::from_slice(&done.stdout).unwrap();
         let streams = report["streams"].as_array().unwrap();

@@ -9,6 +9,7 @@ use sluice::wire::packet::{LinkType, UdpHeader, VLAN_NONE};
 use sluice::wire::pcap::PcapWriter;
 
 use crate::support::command::sluice_in;
+use crate::support::control;
 
 const START_NS: i64 = 1_790_000_000_000_000_000;
 /// Numbers that a side of a channel lacks: (side, channel, first, last).
@@ -97,8 +98,6 @@ path = "store"
 core = "b"
 segment = "16MiB"
 blocks_in_flight = 8
-[control]
-listen = "127.0.0.1:0"
 [process]
 lock_memory = false
 "#;
@@ -107,7 +106,7 @@ lock_memory = false
 fn run_takes_the_groups_of_one_capture_apart() {
     let folder = tempfile::tempdir().expect("room");
     capture(&folder.path().join("day.pcap"));
-    std::fs::write(folder.path().join("run.toml"), CONFIG).expect("room");
+    std::fs::write(folder.path().join("run.toml"), control("listen = '127.0.0.1:0'") + CONFIG).expect("room");
     let run = sluice_in(folder.path(), &["run", "run.toml"]);
     assert!(run.status.success(), "{run:?}");
     let info = report(folder.path(), &["store", "info", "store", "--json"]);
@@ -193,7 +192,7 @@ fn the_busiest_moments_of_each_side_are_found() {
     let text = String::from_utf8(sluice_in(folder.path(), &["feed", "gaps", "day.pcap"]).stdout).expect("text");
     assert!(text.contains("busiest 1 ms: 82 messages, 41 packets"), "{text}");
 
-    let config = CONFIG.replace("GLBX.MDP3", "moldudp64");
+    let config = control("listen = '127.0.0.1:0'") + &CONFIG.replace("GLBX.MDP3", "moldudp64");
     let config = config.lines().filter(|line| !line.starts_with("groups = ")).collect::<Vec<_>>().join("\n");
     std::fs::write(folder.path().join("run.toml"), config).expect("room");
     let run = sluice_in(folder.path(), &["run", "run.toml", "--report", "report.json"]);

@@ -1,13 +1,13 @@
 //! `feed arbitrate` and `feed gaps` on two healthy sides that split, time and repeat their packets differently.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::support;
+use crate::support::command::command_in;
 use crate::support::feed::{Packet, Publisher, Recorder};
+use crate::support::{self, Process};
 use sluice::feed::arbiter::{Arbiter, ArbiterSettings};
 use sluice::feed::gap::{GapScanner, GapSettings};
 use sluice::sys::clock::thread_cpu_ns;
@@ -20,11 +20,7 @@ fn pairs() -> Option<PathBuf> {
 
 fn report(pairs: &Path, command: &str, files: &[&str]) -> Value {
     let files = files.iter().map(|file| pairs.join(format!("{file}.pcap")));
-    let output = Command::new(env!("CARGO_BIN_EXE_sluice"))
-        .args(["feed", command, "--json"])
-        .args(files)
-        .output()
-        .expect("the binary runs");
+    let output = Process::run(command_in(Path::new("."), &["feed", command, "--json"]).args(files));
     let report: Value = serde_json::from_slice(&output.stdout).expect("JSON");
     let is_implausible = report["unplaced"]["implausible"].as_u64() > Some(0);
     assert_eq!(output.status.code(), Some(if is_implausible { 3 } else { 0 }), "{output:?}");

@@ -1,14 +1,14 @@
 //! `sluice feed replay`: passes continue each other, both sides agree, and wrong arguments are refused.
 
-use std::process::{Command, Output};
+use std::process::Output;
 
 use serde_json::Value;
 
 use crate::support;
+use crate::support::command::sluice;
 
 fn replay(file: &std::path::Path, args: &[&str]) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_sluice"));
-    command.args(["feed", "replay"]).arg(file).args(args).output().expect("it runs")
+    sluice(&[&["feed", "replay", file.to_str().expect("UTF-8")], args].concat())
 }
 
 fn fixture(name: &str) -> std::path::PathBuf {
@@ -30,11 +30,7 @@ fn joins(file: &std::path::Path, packets: u64, messages: u64) {
 #[test]
 fn passes_over_the_fixtures_join() {
     for name in ["deep-2000.pcapng.gz", "tops-2000.pcapng.gz"] {
-        let decoded = Command::new(env!("CARGO_BIN_EXE_sluice"))
-            .args(["feed", "decode"])
-            .arg(fixture(name))
-            .output()
-            .expect("it runs");
+        let decoded = sluice(&["feed", "decode", fixture(name).to_str().expect("UTF-8")]);
         let messages = decoded.stdout.iter().filter(|&&byte| byte == b'\n').count() as u64 - 1;
         joins(&fixture(name), 2_000, messages);
     }

@@ -8,7 +8,7 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::store::serve::Server;
-use crate::support;
+use crate::support::{self, Process};
 
 const ITCH: &str = "moldudp64/DAY/r0";
 /// Indexes of columns.
@@ -311,7 +311,7 @@ fn a_day_file_needs_no_temporary_store_and_gives_the_answer_of_one() {
             let words = format!("store query 2024-03-15.itch --table book {flags}");
             let stored = run(folder, exit, &format!("{words} --sequence 1.."));
             let mut command = support::command::command_in(folder, &Vec::from_iter(words.split(' ')));
-            let ended = command.env("TMPDIR", "absent").output().expect("sluice starts");
+            let ended = Process::run(command.env("TMPDIR", "absent"));
             assert_eq!((ended.status.code(), text(&ended.stderr)), (Some(exit), stored.1), "{flags}");
             assert!(text(&ended.stdout) == stored.0, "{flags}");
         }
@@ -321,7 +321,7 @@ fn a_day_file_needs_no_temporary_store_and_gives_the_answer_of_one() {
         let words = format!("store {words} 2024-03-15.itch --table book");
         let mut command = support::command::command_in(folder, &Vec::from_iter(words.split(' ')));
         let closed = std::io::pipe().expect("a pipe").1;
-        let ended = command.stdout(closed).output().expect("sluice starts");
+        let ended = Process::start_to(&mut command, closed).finish();
         assert_eq!(ended.status.code(), Some(3), "{ended:?}");
         assert!(text(&ended.stderr).contains("earlier messages can be wrong"), "{ended:?}");
     }

@@ -12,6 +12,7 @@ use sluice::store::{RecordKind, RecordMeta};
 
 use super::layouts::{message, schema};
 use super::*;
+use crate::support::control;
 
 /// The path and the bytes of each Parquet file below a folder.
 fn files(top: &Path) -> BTreeMap<String, Vec<u8>> {
@@ -302,8 +303,9 @@ fn one_key_converts_each_sealed_segment_also_of_an_own_protocol() {
     let trades = rows(folder, 0, "a.pcapng --table trade").len();
     let cpu = sluice::sys::process::cpu::allowed()[0];
     let configure = |protocol: &str, more: &str| {
+        let control = control("listen = '127.0.0.1:0'");
         let text = format!(
-            "[control]\nlisten = \"127.0.0.1:0\"\n[[core]]\nname = \"c\"\ncpu = {cpu}\n\
+            "{control}[[core]]\nname = \"c\"\ncpu = {cpu}\n\
              [[feed]]\nname = \"f\"\nprotocol = \"{protocol}\"\ncore = \"c\"\nstore = \"main\"\n\
              [[feed.side]]\nname = \"A\"\nsource = \"file\"\nfile = \"a.pcapng\"\ncore = \"c\"\n\
              [[store]]\nname = \"main\"\npath = \"{protocol}\"\ncore = \"c\"\nsegment = \"512KiB\"\nblock = \"128KiB\"\n\

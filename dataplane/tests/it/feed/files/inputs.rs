@@ -1,6 +1,7 @@
 //! Ordinary inputs: heartbeats before the open, folders, empty files, a wrong protocol, and two clocks.
 
 use super::*;
+use crate::support::Process;
 use crate::support::command::command_in;
 
 /// Cboe's "Sequenced Unit Header": length, count, unit, sequence. The message is a Delete Order.
@@ -49,7 +50,7 @@ fn a_wrong_protocol_finds_no_feed_and_names_the_right_one() {
             assert!(ran.err.contains(&format!("match {file}")), "{ran:?}");
         }
         let mut command = command_in(folder.0.path(), &["-", "--protocol", named]);
-        let piped = command.stdin(std::fs::File::open(folder.path(file)).unwrap()).output().unwrap();
+        let piped = Process::run(command.stdin(std::fs::File::open(folder.path(file)).unwrap()));
         assert_eq!(piped.status.code(), Some(6), "{piped:?}");
     }
 }

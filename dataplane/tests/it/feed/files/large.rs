@@ -7,7 +7,8 @@ use std::process::Command;
 use serde_json::json;
 
 use super::*;
-use crate::support::command::SLUICE;
+use crate::support::Process;
+use crate::support::command::{SLUICE, command_in};
 
 /// A pcap file with one message in each packet. Some packets are too large to be carried from one buffer to the next.
 fn pcap(folder: &Folder, numbers: std::ops::Range<u64>) -> Vec<u8> {
@@ -30,11 +31,9 @@ fn gzip(bytes: &[u8]) -> Vec<u8> {
 fn report(folder: &Folder, bytes: &[u8], code: i32) -> Value {
     fs::write(folder.path("f"), bytes).unwrap();
     let of_file = folder.ends(code, "feed gaps f --json");
-    let piped = Command::new(SLUICE)
-        .args(["feed", "gaps", "-", "--json"])
-        .stdin(File::open(folder.path("f")).unwrap())
-        .output();
-    assert_eq!(text(&piped.unwrap().stdout).replace("\"standard input\"", "\"f\""), of_file.out);
+    let mut command = command_in(folder.0.path(), &["feed", "gaps", "-", "--json"]);
+    let piped = Process::run(command.stdin(File::open(folder.path("f")).unwrap()));
+    assert_eq!(text(&piped.stdout).replace("\"standard input\"", "\"f\""), of_file.out);
     of_file.json()
 }
 

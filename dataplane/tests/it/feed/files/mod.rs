@@ -24,7 +24,7 @@ use sluice::wire::tri::RecordHeader;
 
 use crate::support::command::{sluice_line, text};
 use crate::support::frames::Udp;
-use crate::support::{data, mold};
+use crate::support::{control, data, mold};
 
 /// 2026-09-21T14:13:20Z.
 const START_NS: i64 = 1_790_000_000_000_000_000;
@@ -105,8 +105,9 @@ impl Folder {
 
     /// Writes `run.toml` with these sections of the sides.
     fn configure(&self, protocol: &str, sides: &str) {
+        let control = control("listen = '127.0.0.1:0'");
         let config = format!(
-            "[control]\nlisten = '127.0.0.1:0'\n[process]\nlock_memory = false\n[[core]]\nname = 'all'\ncpu = 0\n\
+            "{control}[process]\nlock_memory = false\n[[core]]\nname = 'all'\ncpu = 0\n\
              [[feed]]\nname = 'feed'\nprotocol = '{protocol}'\ncore = 'all'\nstore = 'main'\n{sides}\
              [[store]]\nname = 'main'\npath = 's'\ncore = 'all'\nsegment = '16MiB'\nblocks_in_flight = 8\n"
         );

@@ -7,6 +7,7 @@ use rand_pcg::Pcg64Mcg;
 use serde_json::json;
 
 use super::*;
+use crate::support::Process;
 use crate::support::command::command_in;
 
 const SECOND_US: i64 = 1_000_000;
@@ -42,7 +43,7 @@ fn lost(list: &Ran, side: &str) -> Vec<(u64, u64)> {
 #[track_caller]
 fn pipe_ends_with_3(folder: &Folder, file: &str, line: &str, why: &str) {
     let mut command = command_in(folder.0.path(), &line.split(' ').collect::<Vec<_>>());
-    let output = command.stdin(std::fs::File::open(folder.path(file)).unwrap()).output().unwrap();
+    let output = Process::run(command.stdin(std::fs::File::open(folder.path(file)).unwrap()));
     assert!(output.status.code() == Some(3) && text(&output.stderr).contains(why), "{}", text(&output.stderr));
 }
 

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::io::Read;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use sluice::capture::source::file::FileSource;
 use sluice::feed::messages::{Message, MessageError, Symbol};
@@ -14,8 +13,8 @@ use sluice::wire::framing::{iextp, moldudp64};
 use sluice::wire::packet::{UdpView, udp};
 
 use crate::capture::sources::read_all;
-use crate::support;
-use crate::support::command::{sluice, text};
+use crate::support::command::{command_in, sluice, text};
+use crate::support::{self, Process};
 
 fn open(path: &Path) -> FileSource {
     FileSource::open(path.to_str().expect("UTF-8")).unwrap_or_else(|error| panic!("{error}"))
@@ -512,11 +511,7 @@ fn feed_decode_gives_its_result_as_exit_code() {
 fn feed_decode_reads_standard_input() {
     let Some(data) = support::data() else { return };
     let file = std::fs::File::open(data.join("iex/example1.pcap")).expect("a capture");
-    let output = Command::new(env!("CARGO_BIN_EXE_sluice"))
-        .args(["feed", "decode", "-"])
-        .stdin(file)
-        .output()
-        .expect("the binary runs");
+    let output = Process::run(command_in(Path::new("."), &["feed", "decode", "-"]).stdin(file));
     assert_eq!(output.status.code(), Some(3));
     assert_eq!(text(&output.stdout), golden(&data.join("iex/example1.pcap"), "messages"));
     assert!(text(&output.stderr).contains("standard input: damage at offset 3480"), "{}", text(&output.stderr));

@@ -2,7 +2,6 @@
 //! of other exchanges stay undecoded.
 
 use std::path::Path;
-use std::process::Command;
 
 use proptest::prelude::*;
 use sluice::capture::source::file::FileSource;
@@ -14,6 +13,7 @@ use sluice::wire::packet::{LinkType, udp};
 use crate::capture::no_alloc::allocations;
 use crate::capture::sources::frame_of;
 use crate::support;
+use crate::support::command::sluice;
 
 /// 22 August 2023, 9:30 in New York.
 const CAPTURE_NS: i64 = 1_692_711_000_000_000_000;
@@ -220,7 +220,7 @@ fn odd_text_is_escaped_and_quoted() {
 fn real_packets_are_decoded() {
     let Some(data) = support::data() else { return };
     let file = data.join("feeds/Nasdaq.Nasdaq.Equities.TotalView.Itch.v5.0.Multiple.Packets.pcap");
-    let output = Command::new(env!("CARGO_BIN_EXE_sluice")).args(["feed", "decode"]).arg(file).output().expect("runs");
+    let output = sluice(&["feed", "decode", file.to_str().expect("UTF-8")]);
     let text = String::from_utf8(output.stdout).expect("ASCII");
     let rows: Vec<&str> = text.lines().skip(1).collect();
     assert_eq!((output.status.code(), rows.len()), (Some(0), 39));

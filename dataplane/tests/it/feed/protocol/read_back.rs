@@ -9,9 +9,9 @@ use sluice::capture::source::file::FileSource;
 use sluice::wire::packet;
 
 use super::framings::captures;
-use crate::support;
 use crate::support::command::{json, sluice, text};
 use crate::support::frames::Udp;
+use crate::support::{self, control};
 
 /// Capture time and UDP payload.
 type Packet = (i64, Vec<u8>);
@@ -79,8 +79,9 @@ impl Site {
     /// `sluice run` over files.
     fn run(&self, protocol: &str, sides: &[&str]) -> String {
         let store = self.path("run");
+        let control = control("listen = '127.0.0.1:0'");
         let mut config = format!(
-            "[control]\nlisten = '127.0.0.1:0'\n[[core]]\nname = 'c'\ncpu = 0\n{OWN}\
+            "{control}[[core]]\nname = 'c'\ncpu = 0\n{OWN}\
              [[store]]\nname = 's'\npath = '{store}'\ncore = 'c'\nsegment = '16MiB'\n\
              [[feed]]\nname = 'f'\nprotocol = '{protocol}'\ncore = 'c'\nstore = 's'\n"
         );

@@ -11,6 +11,7 @@ use std::process::Output;
 use sluice::store::{QueryResult, Reader, RecordKind, Select};
 
 use crate::support::command::{sluice_in, text};
+use crate::support::control;
 use crate::support::frames::Udp;
 
 const MILLISECOND: i64 = 1_000_000;
@@ -76,8 +77,9 @@ impl Desk {
     /// `sluice run` with a side for each file and its groups. `keys` are those of the feed.
     fn run(&self, protocol: &str, keys: &str, sides: &[(&Path, &[&str])]) -> Stored {
         let cpu = sluice::sys::process::cpu::allowed()[0];
+        let control = control("listen = '127.0.0.1:0'");
         let mut config = format!(
-            "[control]\nlisten = \"127.0.0.1:0\"\n[[core]]\nname = \"all\"\ncpu = {cpu}\n\
+            "{control}[[core]]\nname = \"all\"\ncpu = {cpu}\n\
              [[store]]\nname = \"main\"\npath = \"store\"\ncore = \"all\"\nsegment = \"16MiB\"\n\
              [[feed]]\nname = \"day\"\nprotocol = \"{protocol}\"\ncore = \"all\"\nstore = \"main\"\n{keys}\n"
         );

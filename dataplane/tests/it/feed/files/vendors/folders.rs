@@ -3,6 +3,7 @@
 use std::os::unix::fs::symlink;
 
 use super::*;
+use crate::support::Process;
 use crate::support::command::{SLUICE, text};
 
 #[test]
@@ -109,7 +110,7 @@ fn each_of_192_groups_has_its_own_rotated_files() {
     let limited = |line: &str| {
         let mut shell = std::process::Command::new("sh");
         shell.args(["-c", &format!("ulimit -Sn 128 && exec \"$0\" {line} --protocol cme-mdp3"), SLUICE]);
-        let output = shell.current_dir(folder.path(".")).output().expect("sh starts");
+        let output = Process::run(shell.current_dir(folder.path(".")).stdin(std::process::Stdio::null()));
         assert!(output.status.success(), "{output:?}");
         text(&output.stdout)
     };

@@ -7,8 +7,8 @@ use sluice::sys::process::cpu;
 use sluice::wire::framing::marks::{Marks, Point};
 
 use super::{Day, SECOND};
-use crate::support::command::tied_in;
-use crate::support::mold;
+use crate::support::command::sluice_line;
+use crate::support::{control, mold};
 
 const KEY: &str = "moldudp64/SESSION001/r0";
 
@@ -18,7 +18,7 @@ pub fn of(store: &Path) -> HashMap<String, Marks> {
 
 #[track_caller]
 fn done(folder: &Path, line: &str) {
-    let output = tied_in(folder, &line.split(' ').collect::<Vec<_>>()).output().expect("it starts");
+    let output = sluice_line(folder, line);
     assert!(output.status.success(), "{line}: {output:?}");
 }
 
@@ -54,8 +54,9 @@ fn mold_day() -> (Day, HashMap<String, Marks>) {
 #[ignore = "slow"]
 fn each_piece_of_a_day_adds_its_marks_to_the_stored_run() {
     let (day, marks) = mold_day();
+    let control = control("listen = '127.0.0.1:0'");
     let config = format!(
-        "[[core]]\nname = 'c'\ncpu = {}\n[control]\nlisten = '127.0.0.1:0'\n\
+        "[[core]]\nname = 'c'\ncpu = {}\n{control}\
          [[feed]]\nname = 'f'\nprotocol = 'moldudp64'\ncore = 'c'\nstore = 's'\n\
          [[feed.side]]\nname = 'A'\nsource = 'file'\nfile = 'a.pcap'\ncore = 'c'\n\
          [[store]]\nname = 's'\npath = 'store'\ncore = 'c'\nsegment = '4MiB'\nblock = '128KiB'\nblocks_in_flight = 8\n",
