@@ -8,8 +8,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::support::command::{SLUICE, json, sluice_line, text};
-use crate::support::skip;
-use crate::support::wait::until;
+use crate::support::{Process, control, skip};
 
 const NAMESPACES: [&str; 5] = ["--map-root-user", "--mount", "--uts", "--pid", "--kill-child"];
 
@@ -27,8 +26,9 @@ impl Container {
         assert!(
             sluice_line(folder.path(), "feed generate --protocol deep --messages 200 --out a.pcapng").status.success()
         );
+        let control = control("listen = '127.0.0.1:0'");
         let config = format!(
-            "[control]\nlisten = \"127.0.0.1:0\"\n[[core]]\nname = \"c\"\n{core}\n[[core]]\nname = \"d\"\n\
+            "{control}[[core]]\nname = \"c\"\n{core}\n[[core]]\nname = \"d\"\n\
              [[feed]]\nname = \"f\"\nprotocol = \"iex-tp\"\ncore = \"c\"\nstore = \"s\"\n{feed}\n\
              [[feed.side]]\nname = \"A\"\nsource = \"file\"\nfile = \"a.pcapng\"\ncore = \"c\"\n\
              [[store]]\nname = \"s\"\npath = \"s\"\ncore = \"d\"\nsegment = \"512KiB\"\nblock = \"128KiB\"\n\
@@ -41,12 +41,12 @@ impl Container {
     fn command(&self, setup: &str, line: &str) -> Command {
         let mut command = Command::new("unshare");
         command.args(NAMESPACES).args(["sh", "-ec", &format!("{setup}\nexec \"$0\" {line}"), SLUICE]);
-        command.current_dir(self.0.path()).env_remove("SLUICE_LOG");
+        command.current_dir(self.0.path()).env_remove("SLUICE_LOG").stdin(Stdio::null());
         command
     }
 
     fn run(&self, setup: &str, line: &str) -> Output {
-        self.command(setup, line).output().expect("unshare starts")
+        Process::run(&mut self.command(setup, line))
     }
 }
 
@@ -70,15 +70,15 @@ fn sigterm_ends_process_1() {
     let server = TcpListener::bind("127.0.0.1:0").expect("a port");
     server.set_nonblocking(true).expect("sets");
     let line = format!("ledger follow ws://{} --retry-for 0s", server.local_addr().expect("bound"));
-    let mut outer = container.command("", &line).stderr(Stdio::null()).spawn().expect("unshare starts");
-    let _connection = until("the client's connection", || server.accept().ok());
+    let mut outer = Process::start(&mut container.command("", &line));
+    let _connection = outer.until("the client's connection", |_| server.accept().ok());
     let parent = format!("\nPPid:\t{}\n", outer.id());
     let numbers = fs::read_dir("/proc").expect("a folder").flatten();
     let mut numbers = numbers.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
     let is_inner =
         |number: &i32| fs::read_to_string(format!("/proc/{number}/status")).is_ok_and(|all| all.contains(&parent));
     kill(Pid::from_raw(numbers.find(is_inner).expect("it runs")), Signal::SIGTERM).expect("sent");
-    assert_eq!(outer.wait().expect("ends").code(), Some(143));
+    assert_eq!(outer.wait().code(), Some(143));
 }
 
 #[test]

@@ -11,6 +11,9 @@ use sluice::doctor::findings::rules;
 use sluice::doctor::text::text;
 use sluice::doctor::{HostRequests, HostSnapshot, Level, SyscallData, judge, judge_of, read};
 
+use crate::support::Process;
+use crate::support::command::sluice;
+
 const HOSTS: [&str; 6] = ["ena", "i40e", "ice", "ixgbe", "mlx5", "virtio_net"];
 
 fn folder() -> PathBuf {
@@ -37,8 +40,7 @@ fn lay_out(files: &BTreeMap<String, String>) -> tempfile::TempDir {
 }
 
 fn doctor(args: &[&str]) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_sluice"));
-    command.arg("doctor").args(args).stdin(Stdio::null()).output().expect("runs")
+    sluice(&[&["doctor"], args].concat())
 }
 
 fn told(output: &Output) -> String {
@@ -476,7 +478,7 @@ fn an_unprivileged_user_gets_all_readable_findings() {
     } else {
         Command::new(env!("CARGO_BIN_EXE_sluice"))
     };
-    let output = command.args(["doctor", "--json"]).current_dir("/").stdin(Stdio::null()).output().expect("setpriv");
+    let output = Process::run(command.args(["doctor", "--json"]).current_dir("/").stdin(Stdio::null()));
     if matches!(output.status.code(), Some(126 | 127)) {
         return crate::support::skip("the binary lies where only root can run it", false);
     }

@@ -2,11 +2,12 @@
 
 use std::path::Path;
 
+use crate::support::Process;
 use crate::support::command::{command_in, sluice, text};
 
 fn help(words: &[&str], flag: &str) -> String {
     let mut command = command_in(Path::new("."), &[words, &[flag]].concat());
-    let output = command.env("COLUMNS", "80").output().expect("sluice starts");
+    let output = Process::run(command.env("COLUMNS", "80"));
     assert!(output.status.success(), "{words:?}: {output:?}");
     text(&output.stdout)
 }

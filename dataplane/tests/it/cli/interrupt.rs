@@ -1,13 +1,12 @@
 //! Ctrl-C ends a command that waits: for the writer of a pipe, for the reader of its output, or for its next packet.
 
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 
-use crate::support::command::{SLUICE, sluice_in};
-use crate::support::wait::until;
+use crate::support::Process;
+use crate::support::command::{command_in, sluice_in};
 
 #[test]
 fn a_waiting_command_ends_and_does_not_report_success() {
@@ -25,14 +24,12 @@ fn a_waiting_command_ends_and_does_not_report_success() {
         "feed replay day.pcapng --rate 0.1",
     ];
     let start = |line: &str| {
-        let mut command = Command::new(SLUICE);
-        command.args(line.split(' ')).current_dir(folder.path()).stdout(Stdio::piped()).stderr(Stdio::null());
-        command.spawn().expect("starts")
+        Process::start_to(&mut command_in(folder.path(), &Vec::from_iter(line.split(' '))), Stdio::piped())
     };
     let mut children = commands.map(start);
-    for (line, child) in commands.iter().zip(&children) {
+    for (line, child) in commands.iter().zip(&mut children) {
         // It has this thread as soon as it takes the signal itself.
-        until(line, || {
+        child.until(line, |child| {
             let mut threads = std::fs::read_dir(format!("/proc/{}/task", child.id())).ok()?.flatten();
             threads
                 .find(|thread| std::fs::read(thread.path().join("comm")).is_ok_and(|name| name == b"sluice-output\n"))
@@ -40,9 +37,9 @@ fn a_waiting_command_ends_and_does_not_report_success() {
     }
     // Not needed for the result: most runs then find each command in its wait.
     std::thread::sleep(Duration::from_millis(200));
-    children.iter().for_each(|child| kill(Pid::from_raw(child.id() as i32), Signal::SIGINT).expect("it runs"));
+    children.iter().for_each(|child| child.signal(Signal::SIGINT));
     for (line, child) in commands.iter().zip(&mut children) {
-        let status = until(line, || child.try_wait().expect("our own process"));
+        let status = child.wait();
         assert!(matches!(status.code(), Some(3 | 6)), "{line}: {status}");
     }
 }

@@ -3,21 +3,21 @@
 use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use nix::sys::signal::Signal;
 
-use crate::support::Process;
+use crate::support::command::command_in;
 use crate::support::ring::mirrors::tcp_address;
-use crate::support::wait::until;
+use crate::support::{Process, control};
 
 /// A configuration with these lines in `[control]`. Its store has no feed, which is no reason not to run.
 fn configuration(folder: &Path, lines: &str) -> PathBuf {
     let shown = folder.display();
+    let control = control(&format!("listen = '127.0.0.1:0'\n{lines}"));
     let text = format!(
         "[[core]]\nname = \"all\"\ncpu = 0\n[[store]]\nname = \"main\"\npath = \"{shown}/store\"\ncore = \"all\"\n\
          segment = \"16MiB\"\ndirect = false\n[ledger.serve]\ncore = \"all\"\nlisten = \"{}\"\ndata_dir = \"{shown}/ledgers\"\n\
-         segment_bytes = \"16MiB\"\n[control]\nlisten = \"127.0.0.1:0\"\n{lines}\n",
+         segment_bytes = \"16MiB\"\n{control}",
         tcp_address()
     );
     let path = folder.join("sluice.toml");
@@ -29,10 +29,8 @@ fn configuration(folder: &Path, lines: &str) -> PathBuf {
 fn log_of(lines: &str, variable: Option<&str>) -> Vec<String> {
     let folder = tempfile::tempdir().expect("a folder");
     let path = configuration(folder.path(), lines);
-    let mut command = Command::new(env!("CARGO_BIN_EXE_sluice"));
-    command.env_remove("SLUICE_LOG").envs(variable.map(|value| ("SLUICE_LOG", value)));
-    let output =
-        command.args(["run", path.to_str().expect("ASCII"), "--for", "200ms", "--json"]).output().expect("starts");
+    let mut command = command_in(folder.path(), &["run", path.to_str().expect("ASCII"), "--for", "200ms", "--json"]);
+    let output = Process::run(command.envs(variable.map(|value| ("SLUICE_LOG", value))));
     let log = String::from_utf8(output.stderr).expect("text");
     assert!(output.status.success(), "{log}");
     log.lines().map(String::from).collect()
@@ -75,9 +73,8 @@ fn log_with_stream(lines: &str, stream: impl Fn(&File) -> String) -> Vec<String>
     let folder = tempfile::tempdir().expect("a folder");
     let path = configuration(folder.path(), lines);
     let log = File::create(folder.path().join("log")).expect("a log");
-    let mut command = Command::new(env!("CARGO_BIN_EXE_sluice"));
-    command.env_remove("SLUICE_LOG").env("JOURNAL_STREAM", stream(&log)).stderr(log);
-    let output = command.args(["run", path.to_str().expect("ASCII"), "--for", "200ms"]).output().expect("starts");
+    let mut command = command_in(folder.path(), &["run", path.to_str().expect("ASCII"), "--for", "200ms"]);
+    let output = command.env("JOURNAL_STREAM", stream(&log)).stderr(log).output().expect("starts");
     let log = std::fs::read_to_string(folder.path().join("log")).expect("text");
     assert!(output.status.success(), "{log}");
     log.lines().map(String::from).collect()
@@ -108,13 +105,13 @@ fn a_reload_reports_keys_that_the_environment_overrides() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = configuration(folder.path(), "log = \"info\"");
     // It is started with SLUICE_LOG = debug.
-    let running = Process::sluice(&["run", path.to_str().expect("ASCII")]);
-    until("it runs", || running.log().contains("running; stop with").then_some(()));
+    let mut running = Process::sluice(&["run", path.to_str().expect("ASCII")]);
+    running.logs("running; stop with");
     let text = std::fs::read_to_string(&path).expect("reads").replace("log = \"info\"", "log = \"error\"");
     std::fs::write(&path, text).expect("writes");
     running.signal(Signal::SIGHUP);
-    until("the log line", || running.log().contains("no effect, because SLUICE_LOG is set").then_some(()));
-    assert!(!running.log().contains("now in use"), "{}", running.log());
+    running.logs("no effect, because SLUICE_LOG is set");
+    assert!(!running.log().contains("now in use"));
     assert_eq!(running.terminate(), Some(0));
 }
 
@@ -122,17 +119,17 @@ fn a_reload_reports_keys_that_the_environment_overrides() {
 fn a_reload_refuses_a_bound_that_the_disk_cannot_hold() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = configuration(folder.path(), "");
-    let running = Process::sluice(&["run", path.to_str().expect("ASCII")]);
-    until("it runs", || running.log().contains("running; stop with").then_some(()));
+    let mut running = Process::sluice(&["run", path.to_str().expect("ASCII")]);
+    running.logs("running; stop with");
     let text = std::fs::read_to_string(&path).expect("reads");
     let with = |bound: &str| text.replace("direct = false", &format!("direct = false\nfree_min = \"{bound}\""));
     std::fs::write(&path, with("1000TiB")).expect("writes");
     running.signal(Signal::SIGHUP);
     let refused = ": set a lower value; the old configuration stays in use";
-    until("it is refused", || running.log().contains(refused).then_some(()));
-    assert!(!running.log().contains("now in use"), "{}", running.log());
+    running.logs(refused);
+    assert!(!running.log().contains("now in use"));
     std::fs::write(&path, with("1MiB")).expect("writes");
     running.signal(Signal::SIGHUP);
-    until("another is taken", || running.log().contains("now in use").then_some(()));
+    running.logs("now in use");
     assert_eq!(running.terminate(), Some(0));
 }

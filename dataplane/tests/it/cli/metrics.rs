@@ -15,10 +15,10 @@ use sluice::feed::split::SideSplit;
 use sluice::metrics::counter::counters;
 use sluice::metrics::table::{Kind, Metric, Sources};
 
-use crate::support::Process;
 use crate::support::pipeline::{sides, write_pcap};
 use crate::support::ring::mirrors::{Shm, tcp_address, udp_port};
-use crate::support::wait::until;
+use crate::support::wait::until_ok;
+use crate::support::{self, Process};
 
 /// What a scrape shows: each metric's kind and the sets of labels of its samples.
 #[derive(Default)]
@@ -59,8 +59,9 @@ fn everything(folder: &Path, control: &str, ledgers: &str, rings: [&Shm; 2]) -> 
         SideSplit { loss: 0.05, delay_ns: 15_000, ..SideSplit::default() },
     ];
     let made = sides(&Settings { idle_every: 0, ..Settings::new(Product::Deep, 2_000, 7) }, 7, &split);
+    let control = support::control(&format!("listen = '{control}'"));
     let mut text = format!(
-        "[[core]]\nname = \"all\"\ncpu = 0\n[control]\nlisten = \"{control}\"\n[report]\ndir = \"{0}/reports\"\n\
+        "[[core]]\nname = \"all\"\ncpu = 0\n{control}[report]\ndir = \"{0}/reports\"\n\
          [[store]]\nname = \"main\"\npath = \"{0}/store\"\ncore = \"all\"\nsegment = \"1MiB\"\nblock = \"128KiB\"\ndirect = false\n\
          on_seal = [\"/bin/true\"]\n\
          [[feed]]\nname = \"deep\"\nprotocol = \"iex-tp\"\ncore = \"all\"\nstore = \"main\"\npublish = \"{1}\"\n",
@@ -88,8 +89,9 @@ fn everything(folder: &Path, control: &str, ledgers: &str, rings: [&Shm; 2]) -> 
 
 /// A relay of the server above.
 fn relay(folder: &Path, control: &str, ledgers: &str) -> String {
+    let control = support::control(&format!("listen = '{control}'"));
     format!(
-        "[[core]]\nname = \"all\"\ncpu = 0\n[control]\nlisten = \"{control}\"\n[ledger.serve]\ncore = \"all\"\n\
+        "[[core]]\nname = \"all\"\ncpu = 0\n{control}[ledger.serve]\ncore = \"all\"\n\
          listen = \"{}\"\nsource = \"follow\"\nupstream = \"ws://{ledgers}\"\ndata_dir = \"{}/relayed\"\nsegment_bytes = \"16MiB\"\n\
          [rpc]\nlisten = \"{}\"\n",
         tcp_address(),
@@ -132,7 +134,7 @@ fn the_metrics_endpoint_matches_the_table() {
     let mut scrape = Scrape::default();
     interface_samples(&mut scrape);
     // Some are there only after a while: a first datagram, a first chunk, a first stream.
-    until("every metric", || {
+    until_ok("every metric", || {
         for address in [&control, &other] {
             let address: SocketAddr = address.parse().expect("an address");
             scrape.take(&stat::get(address, "/metrics").unwrap_or_default());
@@ -150,11 +152,8 @@ fn the_metrics_endpoint_matches_the_table() {
         let expected = expected.filter(|metric| metric.name != "sluice_ledger_latest_close_time_seconds");
         // Only a server with TLS has a certificate. The tests of relays check it.
         let expected = expected.filter(|metric| metric.name != "sluice_ledger_certificate_expiry_seconds");
-        let missing = expected.filter(|metric| !scrape.0.contains_key(metric.name)).count();
-        (missing == 0).then_some(()).or_else(|| {
-            std::thread::sleep(std::time::Duration::from_millis(100));
-            None
-        })
+        let missing = Vec::from_iter(expected.map(|metric| metric.name).filter(|name| !scrape.0.contains_key(*name)));
+        if missing.is_empty() { Ok(()) } else { Err(format!("none of {missing:?}")) }
     });
     for (name, (kind, labels)) in &scrape.0 {
         let metric = table.iter().find(|metric| metric.name == name);

@@ -11,6 +11,7 @@ use sluice::units::{Side, StreamId};
 use sluice::wire::framing::segment::{Protocol, SessionId, SessionKey};
 
 use crate::support::command::sluice_to;
+use crate::support::control;
 use crate::support::pipeline::{sides, write_pcap};
 
 /// A pipe whose reader has ended.
@@ -41,8 +42,9 @@ fn things(folder: &Path) -> [String; 4] {
     written.close().expect("closed");
     let side = |delay_ns| SideSplit { delay_ns, ..SideSplit::default() };
     let made = sides(&Settings::new(Product::Deep, 2_000, 3), 3, &[side(0), side(15_000)]);
+    let control = control("listen = '127.0.0.1:0'");
     let mut text = format!(
-        "[[core]]\nname = \"all\"\ncpu = 0\n[control]\nlisten = \"127.0.0.1:0\"\n\
+        "[[core]]\nname = \"all\"\ncpu = 0\n{control}\
          [[store]]\nname = \"main\"\npath = \"{}\"\ncore = \"all\"\nsegment = \"16MiB\"\ndirect = false\n\
          [[feed]]\nname = \"deep\"\nprotocol = \"iex-tp\"\ncore = \"all\"\nstore = \"main\"\n",
         folder.join("run").display()

@@ -4,11 +4,13 @@ use std::fs;
 use std::io::Write;
 use std::os::unix::fs::symlink;
 use std::path::Path;
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 
-use crate::support::command::{SLUICE, sluice_in};
-use crate::support::data;
+use nix::sys::signal::Signal;
+
+use crate::support::command::{SLUICE, command_in, sluice_in};
 use crate::support::wait::wait;
+use crate::support::{Process, data};
 
 fn told(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
@@ -62,7 +64,7 @@ fn an_output_never_replaces_its_input_through_any_path() {
     fs::hard_link(at.join("d/a.pcap"), at.join("other-name.pcap")).expect("linked");
     refused(at, &with("other-name.pcap"), &["is the input"]);
     let stdin = fs::File::open(at.join("d/a.pcap")).expect("opens");
-    let output = Command::new(SLUICE).args(with("-")).current_dir(at).stdin(stdin).output().expect("runs");
+    let output = Process::run(command_in(at, &with("-")).stdin(stdin));
     assert!(told(&output).contains("is the input"), "{}", told(&output));
     // With --force it is read to its end first.
     done(at, &[&with("d/a.pcap")[..], &["--force"]].concat());
@@ -151,24 +153,14 @@ fn the_ending_of_a_name_is_what_the_file_is() {
     refused(at, &[&GENERATE[..], &["s2.pcap", "--sides", "2"]].concat(), &["name it .pcapng"]);
 }
 
-fn interrupt(child: Child) -> Output {
-    let kill = Command::new("kill").args(["-INT", &child.id().to_string()]).status().expect("runs");
-    assert!(kill.success());
-    child.wait_with_output().expect("ends")
-}
-
 #[test]
 fn an_interrupted_command_leaves_no_file_under_the_final_name() {
     let directory = tempfile::tempdir().expect("a directory");
     let at = directory.path();
-    let start = |args: &[&str]| {
-        let mut command = Command::new(SLUICE);
-        command.args(args).current_dir(at).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        command.spawn().expect("runs")
-    };
+    let start = |args: &[&str]| Process::start(command_in(at, args).stdin(Stdio::piped()));
     let generating = start(&["feed", "generate", "--protocol=deep", "--messages=2000m", "--out", "s.pcapng"]);
     wait("the first bytes", || fs::metadata(at.join("s.pcapng.partial")).is_ok_and(|file| file.len() > 0));
-    let output = interrupt(generating);
+    let output = generating.stop(Signal::SIGINT);
     assert_eq!(output.status.code(), Some(3), "{}", told(&output));
     assert!(told(&output).contains("interrupted: removed the incomplete s.pcapng.partial"), "{}", told(&output));
     assert_eq!(files(at), []);
@@ -176,10 +168,10 @@ fn an_interrupted_command_leaves_no_file_under_the_final_name() {
     // A command that waits for its input.
     done(at, &[&GENERATE[..], &["s.pcapng"]].concat());
     let mut splitting = start(&["feed", "split", "-", "--out-dir", "."]);
-    let mut stdin = splitting.stdin.take().expect("a pipe");
+    let mut stdin = splitting.input();
     stdin.write_all(&fs::read(at.join("s.pcapng")).expect("written")).expect("taken");
     wait("its output", || at.join("truth.json.partial").exists());
-    let output = interrupt(splitting);
+    let output = splitting.stop(Signal::SIGINT);
     drop(stdin);
     assert_eq!(output.status.code(), Some(3), "{}", told(&output));
     let left: Vec<_> = files(at).into_iter().map(|(path, _)| path).collect();
@@ -190,14 +182,12 @@ fn an_interrupted_command_leaves_no_file_under_the_final_name() {
 fn the_partial_file_of_a_killed_command_is_replaced_but_not_that_of_a_running_one() {
     let directory = tempfile::tempdir().expect("a directory");
     let at = directory.path();
-    let mut writing = Command::new(SLUICE);
-    writing.args(["feed", "generate", "--protocol=deep", "--messages=2000m", "--out", "s.pcapng"]).current_dir(at);
-    let mut writing = writing.stderr(Stdio::null()).spawn().expect("runs");
+    let writing =
+        Process::sluice_in(at, &["feed", "generate", "--protocol=deep", "--messages=2000m", "--out", "s.pcapng"]);
     wait("the first bytes", || fs::metadata(at.join("s.pcapng.partial")).is_ok_and(|file| file.len() > 0));
     let output = sluice_in(at, &[&GENERATE[..], &["s.pcapng"]].concat());
     assert!(told(&output).contains("another command is writing it"), "{}", told(&output));
-    writing.kill().expect("killed");
-    writing.wait().expect("ended");
+    writing.kill();
     assert!(at.join("s.pcapng.partial").exists());
     done(at, &[&GENERATE[..], &["s.pcapng"]].concat());
     assert_eq!(files(at).len(), 1);
@@ -216,7 +206,7 @@ fn a_failed_write_is_reported_and_leaves_no_file() {
     // A limit of 8 KiB for files, whose signal is ignored, is an error of each write beyond it.
     let limited =
         format!("trap '' XFSZ; ulimit -f 8; exec {SLUICE} feed generate --protocol deep --messages 20k --out s.pcapng");
-    let output = Command::new("sh").args(["-c", &limited]).current_dir(at).output().expect("runs");
+    let output = Process::run(Command::new("sh").args(["-c", &limited]).current_dir(at).stdin(Stdio::null()));
     assert_eq!(output.status.code(), Some(4), "{}", told(&output));
     assert!(told(&output).contains("s.pcapng: "), "{}", told(&output));
     assert_eq!(files(at), []);
@@ -235,9 +225,7 @@ fn streams_links_and_devices_are_written_as_they_are() {
         assert_eq!(output.stdout, wanted, "{out}");
         // Redirected into a file it stays that file.
         let into = fs::File::create(at.join("redirected")).expect("made");
-        let status =
-            Command::new(SLUICE).args(GENERATE).arg(out).current_dir(at).stdout(into).stderr(Stdio::null()).status();
-        assert!(status.expect("runs").success());
+        assert!(Process::start_to(command_in(at, &GENERATE).arg(out), into).wait().success());
         assert_eq!(fs::read(at.join("redirected")).expect("written"), wanted, "{out}");
         fs::remove_file(at.join("redirected")).expect("removed");
     }

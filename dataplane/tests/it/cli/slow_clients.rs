@@ -4,10 +4,9 @@ use nix::sys::signal::Signal;
 use serde_json::Value;
 use sluice::cli::stat::get;
 
-use crate::support::Process;
 use crate::support::ring::mirrors::{Checker, Shm, Source, mirror, tcp_address};
-use crate::support::status_keys;
-use crate::support::wait::{stopped, until};
+use crate::support::wait::until;
+use crate::support::{self, Process, status_keys};
 
 struct Server {
     control: String,
@@ -19,9 +18,8 @@ impl Server {
     fn start(job: &str) -> Server {
         let (folder, control) = (tempfile::tempdir().expect("a directory"), tcp_address());
         let cpu = sluice::sys::process::cpu::allowed()[0];
-        let text = format!(
-            "core = [{{ name = \"one\", cpu = {cpu} }}]\n[control]\nlisten = \"{control}\"\n{job}\ncore = \"one\"\n"
-        );
+        let section = support::control(&format!("listen = '{control}'"));
+        let text = format!("core = [{{ name = \"one\", cpu = {cpu} }}]\n{section}{job}\ncore = \"one\"\n");
         std::fs::write(folder.path().join("sluice.toml"), text).expect("writable");
         Server { control, _process: Process::sluice_in(folder.path(), &["run", "sluice.toml"]), _folder: folder }
     }
@@ -42,8 +40,7 @@ fn a_stopped_mirror_is_shown_until_it_is_back() {
     let server = Server::start(&format!("[[ring.serve]]\nname = \"out\"\nring = {:?}\nbind = \"{bind}\"", ring.text()));
     let client = mirror(&bind, copy.path(), "oldest", &[]);
     until("the mirror is served", || server.says("serves 1 mirror").filter(|_| copy.path().exists()));
-    client.signal(Signal::SIGSTOP);
-    stopped(client.id());
+    client.halt();
     // More than a new receive buffer takes, and much less than the ring.
     source.push(200_000, 0);
     let status = until("the mirror is disconnected", || {
@@ -65,8 +62,7 @@ fn a_stopped_subscriber_is_shown_until_it_reads_again() {
     let server = Server::start(&format!("[ledger.serve]\nlisten = \"{listen}\"\n{source}"));
     let client = Process::sluice(&["ledger", "follow", &format!("ws://{listen}"), "--flows", "2"]);
     until("the subscriber is served", || server.says("1 connected"));
-    client.signal(Signal::SIGSTOP);
-    stopped(client.id());
+    client.halt();
     let status = until("the subscriber is shown", || server.says("subscriber at 127.0.0.1:"));
     assert_ne!(status["overview"]["level"], "good");
     assert_eq!(status["ledger"]["slow_clients"].as_array().map(Vec::len), Some(1));
@@ -88,8 +84,8 @@ fn both_ends_report_the_gap_of_a_mirror_that_comes_back_too_late() {
     client.kill();
     until("the mirror has left", || server.says("serves 0 mirrors"));
     source.push(5_000, 0);
-    let client = mirror(&bind, copy.path(), "resume", &[]);
+    let mut client = mirror(&bind, copy.path(), "resume", &[]);
     let status = until("the server has seen the gap", || server.says("mirrors had"));
     assert_eq!(status["overview"]["verdict"], "Losing data: ring server out: 1 gap in its mirrors.");
-    until("the mirror has logged the gap", || client.log().contains("records are missing").then_some(()));
+    client.logs("records are missing");
 }

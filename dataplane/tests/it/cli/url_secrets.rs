@@ -5,21 +5,21 @@ use std::path::Path;
 
 use nix::sys::signal::Signal;
 
-use crate::support::Process;
-use crate::support::command::{command_in, text};
+use crate::support::command::{sluice_line, text};
 use crate::support::ring::mirrors::tcp_address;
-use crate::support::wait::until;
+use crate::support::{Process, control};
 
 const SECRET: &str = "sesame";
 
 fn write_config(folder: &Path, keys: &str) {
-    let head = "[[core]]\nname = \"c\"\n[control]\nlisten = \"127.0.0.1:0\"\n\
+    let control = control("listen = '127.0.0.1:0'");
+    let head = "[[core]]\nname = \"c\"\n\
                 [ledger.serve]\ncore = \"c\"\nlisten = \"127.0.0.1:0\"\ndata_dir = \"data\"";
-    fs::write(folder.join("c.toml"), format!("{head}\n{keys}\n")).expect("writable");
+    fs::write(folder.join("c.toml"), format!("{control}{head}\n{keys}\n")).expect("writable");
 }
 
 fn output(folder: &Path, line: &str) -> String {
-    let output = command_in(folder, &Vec::from_iter(line.split(' '))).output().expect("sluice starts");
+    let output = sluice_line(folder, line);
     text(&[output.stdout, output.stderr].concat())
 }
 
@@ -39,12 +39,12 @@ fn explain_capture_and_reload_hide_the_token_of_an_upstream() {
     assert_hidden(&fs::read_to_string(folder.join("saved/sluice.toml")).expect("a copy"));
     assert_eq!(output(folder, "run saved/sluice.toml --explain"), output(folder, "run c.toml --explain"));
 
-    let relay = Process::sluice_in(folder, &["run", "c.toml"]);
-    until("the start", || relay.log().contains("refused").then_some(()));
+    let mut relay = Process::sluice_in(folder, &["run", "c.toml"]);
+    relay.logs("refused");
     write_config(folder, &format!("source = 'follow'\nupstream = '{url}2, {url}3'"));
     relay.signal(Signal::SIGHUP);
-    until("the reload", || relay.log().contains("needs a restart").then_some(()));
-    assert_hidden(&relay.log());
+    relay.logs("needs a restart");
+    assert_hidden(&(relay.printed() + &relay.log()));
 }
 
 #[test]

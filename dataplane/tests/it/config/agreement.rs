@@ -5,13 +5,11 @@ use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
-use crate::support::Process;
 use crate::support::answers::Outcome::{Refused, Risky, Starts};
 use crate::support::answers::{Answers, Outcome};
 use crate::support::command::{sluice, sluice_in, text};
 use crate::support::ring::mirrors::tcp_address;
-use crate::support::skip;
-use crate::support::wait::until;
+use crate::support::{Process, control, skip};
 
 /// A feed from a file, in a store. Further keys are those of the store.
 const STORE: &str = "[[feed]]\nname = \"f\"\nprotocol = \"iex-tp\"\ncore = \"a\"\nstore = \"m\"\n\
@@ -28,7 +26,7 @@ fn folder_with(jobs: &str) -> (tempfile::TempDir, PathBuf) {
     let generate = ["feed", "generate", "--protocol", "deep", "--messages", "200", "--out", "feed.pcapng"];
     assert!(sluice_in(folder.path(), &generate).status.success());
     let path = folder.path().join("sluice.toml");
-    let config = format!("[control]\nlisten = \"127.0.0.1:0\"\n[[core]]\nname = \"a\"\ncpu = 0\n{jobs}");
+    let config = control("listen = '127.0.0.1:0'") + &format!("[[core]]\nname = \"a\"\ncpu = 0\n{jobs}");
     std::fs::write(&path, config).expect("writes");
     (folder, path)
 }
@@ -97,8 +95,8 @@ fn a_running_sluice_is_only_a_warning_of_the_doctor() {
     let jobs = format!("{LEDGERS}listen = \"{}\"\nsynthetic_size = \"64KiB\"\n", tcp_address());
     let (_other, path) = folder_with(&jobs.replace("disk", &folder.path().to_string_lossy()));
     let path = path.to_string_lossy();
-    let running = Process::sluice(&["run", &path]);
-    until("it runs", || running.log().contains("running; stop with").then_some(()));
+    let mut running = Process::sluice(&["run", &path]);
+    running.logs("running; stop with");
     let report = text(&sluice(&["doctor", &path]).stdout);
     assert!(report.starts_with("judged: a start by hand, as user "), "{report}");
     let holder = format!("process {} (sluice", running.id());

@@ -2,13 +2,11 @@
 //! running process needs no more memory and descriptors than `check` states. A failed source ends the process with exit code 4.
 
 use std::path::Path;
-use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::support::command::{SLUICE, sluice, text};
-use crate::support::wait::BOUND;
+use crate::support::command::{sluice, text};
+use crate::support::{Process, control};
 
 /// A capture that is right.
 const CAPTURE: &str = r#"
@@ -445,7 +443,7 @@ fn ledgers_of_another_source_are_found_before_the_start() {
     let folder = tempfile::tempdir().expect("a folder");
     let here = folder.path().display().to_string();
     let synthetic = LEDGERS.replace("data_dir", "listen = \"127.0.0.1:0\"\nsynthetic_size = \"64KiB\"\nsynthetic_interval = \"50ms\"\nemit_window = \"0s\"\ndata_dir")
-        + "[control]\nlisten = \"127.0.0.1:0\"\n";
+        + &control("listen = '127.0.0.1:0'");
     let path = folder.path().join("sluice.toml");
     std::fs::write(&path, synthetic.replace("DIR", &here)).expect("writes");
     let (checked, told, run, _) = both(&path);
@@ -515,25 +513,16 @@ fn secrets_that_are_open_and_certificates_at_their_end_are_warnings() {
     }
 }
 
-/// A process that is ended with the test, whatever becomes of it.
-struct Child(std::process::Child);
-
-impl Drop for Child {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 #[test]
 fn a_process_takes_no_more_than_was_summed() {
     let folder = tempfile::tempdir().expect("a folder");
     let ring = format!("/dev/shm/sluice-check-{}", std::process::id());
+    let control = control("listen = '127.0.0.1:0'");
     let config = format!(
         "[[core]]\nname = \"c\"\ncpu = 0\n[[ring.serve]]\nname = \"s\"\ncore = \"c\"\nring = \"{ring}\"\nbind = \"127.0.0.1:0\"\nconnections_max = 1\n\
          [[ring.mirror]]\nname = \"m\"\ncore = \"c\"\nsource = \"localhost:9\"\nring = \"{ring}-copy\"\n\
          [ledger.serve]\ncore = \"c\"\nlisten = \"127.0.0.1:0\"\nsubscribers_max = 1\ndata_dir = \"{0}\"\nsynthetic_interval = \"100ms\"\n\
-         [control]\nlisten = \"127.0.0.1:0\"\n",
+         {control}",
         folder.path().join("data").display()
     );
     let path = folder.path().join("sluice.toml");
@@ -541,14 +530,8 @@ fn a_process_takes_no_more_than_was_summed() {
     let output = sluice(&["check", &path.to_string_lossy(), "--json"]);
     let sums: Value = serde_json::from_slice(&output.stdout).expect("JSON");
     assert_eq!(output.status.code(), Some(0), "{sums}");
-    let running = Command::new(SLUICE)
-        .args(["run", &path.to_string_lossy(), "--for", "5min"])
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .spawn()
-        .expect("starts");
-    let mut running = Child(running);
-    let proc = Path::new("/proc").join(running.0.id().to_string());
+    let mut running = Process::sluice(&["run", &path.to_string_lossy()]);
+    let proc = Path::new("/proc").join(running.id().to_string());
     let summed = sums["threads"].as_array().expect("a list").len();
     let name = |task: std::fs::DirEntry| std::fs::read_to_string(task.path().join("comm")).unwrap_or_default();
     let threads = || -> Vec<String> {
@@ -556,11 +539,7 @@ fn a_process_takes_no_more_than_was_summed() {
         tasks.map(name).filter(|name| !name.is_empty() && !name.starts_with("iou-") && name != "sluice-io\n").collect()
     };
     // The control server's is the last that starts; then the source has begun as well.
-    let end = Instant::now() + BOUND;
-    while threads().len() < summed && Instant::now() < end {
-        assert!(running.0.try_wait().expect("a child of ours").is_none(), "it ended");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    running.until("all threads run", |_| (threads().len() >= summed).then_some(()));
     assert_eq!(threads().len(), summed, "{:?} {}", threads(), sums["threads"]);
     let descriptors = std::fs::read_dir(proc.join("fd")).expect("its descriptors").count() as u64;
     let most = sums["descriptors_max"].as_u64().expect("a number");
@@ -574,9 +553,9 @@ fn a_failed_source_ends_with_4_under_run_and_under_ledger_serve() {
     let path = folder.path().join("sluice.toml");
     let text = LEDGERS
         .replace("data_dir", "source = \"pipe\"\npipe_cmd = \"exit 3\"\nlisten = \"127.0.0.1:0\"\ndata_dir")
-        + "[control]\nlisten = \"127.0.0.1:0\"\n";
+        + &control("listen = '127.0.0.1:0'");
     std::fs::write(&path, text.replace("DIR", &folder.path().display().to_string())).expect("writes");
-    let run = sluice(&["run", &path.to_string_lossy(), "--for", "30s"]);
+    let run = sluice(&["run", &path.to_string_lossy()]);
     let data = folder.path().join("other").display().to_string();
     let serve = sluice(&[
         "ledger",

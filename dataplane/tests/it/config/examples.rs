@@ -2,7 +2,9 @@
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+
+use crate::support::Process;
+use crate::support::command::command_in;
 
 /// Every file of config/, in the order of their names.
 pub fn files() -> Vec<(PathBuf, String)> {
@@ -54,13 +56,10 @@ fn every_example_passes_check() {
         let name = path.file_name().expect("a name").to_string_lossy().into_owned();
         let config = folder.path().join(&name);
         std::fs::write(&config, moved(&text, folder.path())).expect("writes");
-        let output = Command::new(env!("CARGO_BIN_EXE_sluice"))
-            .args(["check", &config.to_string_lossy()])
-            .env("PATH", folder.path().join("bin"))
-            // A host without authorities of its own would refuse wss://.
-            .env("SSL_CERT_FILE", folder.path().join("etc/sluice/ledger.crt"))
-            .output()
-            .expect("runs");
+        let mut check = command_in(Path::new("."), &["check", &config.to_string_lossy()]);
+        check.env("PATH", folder.path().join("bin"));
+        // A host without authorities of its own would refuse wss://.
+        let output = Process::run(check.env("SSL_CERT_FILE", folder.path().join("etc/sluice/ledger.crt")));
         let (out, told) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
         assert_eq!(output.status.code(), Some(0), "{name}: {told}");
         let last = out.lines().last().unwrap_or_default();

@@ -9,11 +9,9 @@ use std::process::Command;
 use serde_json::Value;
 use sluice::ring::{RingProducer, RingSettings};
 
-use crate::support::Process;
 use crate::support::command::{SLUICE, sluice, text};
 use crate::support::ring::mirrors::{Shm, Source, Tick};
-use crate::support::skip;
-use crate::support::wait::until;
+use crate::support::{Process, control, skip};
 
 /// A folder that every user may enter, with a configuration of one feed from a file.
 struct Setup {
@@ -47,7 +45,7 @@ impl Setup {
 
     /// Writes the configuration; `feed` are further keys of its feed, `more` further sections.
     fn write(&self, feed: &str, more: &str) -> String {
-        let control = if more.contains("[control]") { "" } else { "[control]\nlisten = \"127.0.0.1:0\"\n" };
+        let control = if more.contains("[control]") { String::new() } else { control("listen = '127.0.0.1:0'") };
         let config = format!(
             "[[core]]\nname = \"a\"\ncpu = 0\n[[feed]]\nname = \"f\"\nprotocol = \"iex-tp\"\ncore = \"a\"\n{feed}\n\
              [[feed.side]]\nname = \"A\"\nsource = \"file\"\nfile = \"{}\"\ncore = \"a\"\n{more}\n{control}",
@@ -107,7 +105,7 @@ fn addresses_that_are_in_use_or_are_not_this_hosts_are_found() {
     let setup = Setup::new();
     let listener = TcpListener::bind("127.0.0.1:0").expect("the loopback");
     let address = listener.local_addr().expect("bound");
-    let path = setup.write("", &format!("[control]\nlisten = \"{address}\"\n"));
+    let path = setup.write("", &control(&format!("listen = '{address}'")));
     let told = here(&path);
     let own = format!("process {} (", std::process::id());
     assert!(told.len() == 1 && told[0].contains("control: listen: is") && told[0].contains(&own), "{told:?}");
@@ -140,14 +138,15 @@ fn addresses_that_are_in_use_or_are_not_this_hosts_are_found() {
 fn an_appliance_that_runs_with_the_same_file_is_one_line() {
     let setup = Setup::new();
     let port = crate::support::ring::mirrors::tcp_address();
+    let control = control(&format!("listen = '{port}'"));
     let ledger = format!(
-        "[ledger.serve]\ncore = \"a\"\nlisten = \"127.0.0.1:0\"\ndata_dir = \"{}\"\nsynthetic_size = \"64KiB\"\n[control]\nlisten = \"{port}\"\n",
+        "[ledger.serve]\ncore = \"a\"\nlisten = \"127.0.0.1:0\"\ndata_dir = \"{}\"\nsynthetic_size = \"64KiB\"\n{control}",
         setup.at("ledgers").display()
     );
     let feed = format!("publish = \"{}\"\npublish_arena = \"1MiB\"", setup.publish.text());
     let path = setup.write(&feed, &ledger);
-    let running = Process::sluice(&["run", &path]);
-    until("it runs", || running.log().contains("running; stop with").then_some(()));
+    let mut running = Process::sluice(&["run", &path]);
+    running.logs("running; stop with");
     let told = here(&path);
     let own = format!("process {} (sluice", running.id());
     assert!(told.len() == 1 && told[0].contains(&own), "{told:?}");
@@ -314,17 +313,17 @@ fn check_and_doctor_have_the_same_sums() {
 fn a_following_reader_waits_for_its_writer() {
     let ring = Shm::new("late");
     let mut tail = Process::sluice(&["ring", "tail", ring.text(), "--follow", "--count", "7"]);
-    until("it waits", || tail.log().contains("waiting for a writer to make the ring").then_some(()));
+    tail.logs("waiting for a writer to make the ring");
     let mut source = Source::create(&ring, 64, 1);
     source.push(4, 0);
     let records =
-        |tail: &Process| tail.log().lines().filter(|line| line.starts_with(|c: char| c.is_ascii_digit())).count();
-    until("the first writer's records", || (records(&tail) == 4).then_some(()));
+        |tail: &Process| tail.printed().lines().filter(|line| line.starts_with(|c: char| c.is_ascii_digit())).count();
+    tail.until("the first writer's records", |tail| (records(tail) == 4).then_some(()));
     drop(source);
     let mut source = Source::create(&ring, 64, 2);
     source.push(3, 0);
-    assert_eq!(tail.wait().code(), Some(0), "{}", tail.log());
-    assert_eq!(records(&tail), 7, "{}", tail.log());
+    assert_eq!(tail.wait().code(), Some(0));
+    assert_eq!(records(&tail), 7);
     drop(source);
     let absent = sluice(&["ring", "tail", ring.text()]);
     assert_eq!(absent.status.code(), Some(4), "without --follow nothing is waited for");

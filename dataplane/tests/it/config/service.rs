@@ -2,9 +2,10 @@
 //! their answers with a real systemd.
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::Output;
 
-use crate::support::command::{SLUICE, json, text};
+use crate::support::Process;
+use crate::support::command::{command_in, json, text};
 
 const UNIT: &str = include_str!("../../../../deploy/systemd/sluice.service");
 
@@ -39,7 +40,7 @@ impl Host {
 }
 
 fn ask(folder: &Path, words: &[&str]) -> Output {
-    Command::new(SLUICE).args(words).current_dir(folder).env("SYSTEMD_UNIT_PATH", folder).output().expect("starts")
+    Process::run(command_in(folder, words).env("SYSTEMD_UNIT_PATH", folder))
 }
 
 fn ledgers(data_dir: &str) -> String {

@@ -2,14 +2,13 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::{Command, Output, Stdio};
 
-use crate::support::data;
+use crate::support::command::{SLUICE, command_in};
+use crate::support::{Process, data};
 
 fn check(directory: &Path, file: &str) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_sluice"));
-    command.args(["check", file]).current_dir(directory).env("HOME", directory.join("home"));
-    command.output().expect("runs")
+    Process::run(command_in(directory, &["check", file]).env("HOME", directory.join("home")))
 }
 
 fn told(output: &Output) -> String {
@@ -47,9 +46,7 @@ fn a_tilde_is_the_home_directory() {
     let at = directory.path();
     for path in ["~/captures", "$HOME/captures", "${HOME}/captures"] {
         write(at, "c.toml", right(&format!("path = \"{path}\"")));
-        let mut command = Command::new(env!("CARGO_BIN_EXE_sluice"));
-        let output = command.args(["check", "--explain", "c.toml"]).current_dir(at).env("HOME", "/data/me").output();
-        let output = output.expect("runs");
+        let output = Process::run(command_in(at, &["check", "--explain", "c.toml"]).env("HOME", "/data/me"));
         assert!(told(&output).contains("/data/me/captures"), "{path}: {}", told(&output));
         assert!(!at.join("~").exists());
     }
@@ -126,7 +123,7 @@ fn too_long_and_special_files_are_refused_at_once() {
     assert!(made.success());
     refused(at, "pipe", &["is a pipe"]);
     write(at, "right.toml", right("path = \"st\""));
-    let piped = format!("cat right.toml | {} check -", env!("CARGO_BIN_EXE_sluice"));
-    let output = Command::new("sh").args(["-c", &piped]).current_dir(at).output().expect("runs");
+    let piped = format!("cat right.toml | {SLUICE} check -");
+    let output = Process::run(Command::new("sh").args(["-c", &piped]).current_dir(at).stdin(Stdio::null()));
     assert_eq!(output.status.code(), Some(0), "{}", told(&output));
 }
