@@ -1,9 +1,9 @@
 //! The simulated hosts of other tests: a switch forwards unicast and multicast, and nothing is left after a test.
 
 use std::net::{Ipv4Addr, UdpSocket};
-use std::time::Duration;
 
 use crate::support::hosts::{Host, switch};
+use crate::support::wait::BOUND;
 
 #[test]
 fn a_switch_carries_unicast_and_multicast_between_hosts() {
@@ -13,7 +13,7 @@ fn a_switch_carries_unicast_and_multicast_between_hosts() {
     let group = Ipv4Addr::new(239, 7, 0, 1);
     let receiver = second.run(|| {
         let socket = UdpSocket::bind("0.0.0.0:7401").expect("a port");
-        socket.set_read_timeout(Some(Duration::from_secs(10))).expect("a timeout");
+        socket.set_read_timeout(Some(BOUND)).expect("a timeout");
         socket.join_multicast_v4(&group, &Ipv4Addr::new(10, 7, 0, 2)).expect("joins");
         socket
     });

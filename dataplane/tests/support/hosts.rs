@@ -5,44 +5,43 @@
 
 use std::fs::File;
 use std::os::fd::AsFd;
-use std::process::{Child, Command};
+use std::process::{Command, Stdio};
 use std::sync::mpsc::{Sender, channel};
 use std::thread::JoinHandle;
 
 use nix::sched::{CloneFlags, setns, unshare};
 
 use super::netns::{can, ip};
-use crate::support::command::captured;
+use crate::support::Process;
 
 /// One host.
 pub struct Host {
-    /// Its name in messages.
-    pub name: String,
     namespace: File,
     thread: i32,
-    spawns: Option<Sender<(Command, Sender<std::io::Result<Child>>)>>,
+    spawns: Option<Sender<(Command, Sender<Process>)>>,
     holder: Option<JoinHandle<()>>,
 }
 
 impl Host {
-    /// A host with `lo` up; `None`, after a skip line, without the privilege.
+    /// A host with `lo` up; `None`, after a skip line, without the privilege. A failure in its thread shows `name`.
     pub fn new(name: &str) -> Option<Host> {
         if !can() {
             return None;
         }
-        let (spawns, asked) = channel::<(Command, Sender<std::io::Result<Child>>)>();
+        let (spawns, asked) = channel::<(Command, Sender<Process>)>();
         let (tell, told) = channel();
-        let holder = std::thread::spawn(move || {
+        let holder = std::thread::Builder::new().name(name.into()).spawn(move || {
             unshare(CloneFlags::CLONE_NEWNET).expect("a network namespace for this thread");
             ip("link set lo up");
             let namespace = File::open("/proc/thread-self/ns/net").expect("the namespace's file");
             tell.send((namespace, nix::unistd::gettid().as_raw())).expect("the maker waits");
             while let Ok((mut command, answer)) = asked.recv() {
-                let _ = answer.send(command.spawn());
+                let _ = answer.send(Process::start(&mut command));
             }
         });
+        let holder = holder.expect("a thread");
         let (namespace, thread) = told.recv().expect("a namespace");
-        Some(Host { name: name.into(), namespace, thread, spawns: Some(spawns), holder: Some(holder) })
+        Some(Host { namespace, thread, spawns: Some(spawns), holder: Some(holder) })
     }
 
     /// Runs `body` on a thread inside the host; a panic in it continues in the caller.
@@ -66,26 +65,18 @@ impl Host {
 
     /// Starts a process in the host, from the thread that holds the host: what dies with its parent (`setpriv
     /// --pdeathsig`) dies with that thread.
-    pub fn spawn(&self, mut command: Command) -> Child {
-        let words = format!("{command:?}");
-        command.stderr(captured());
-        let (answer, child) = channel();
+    pub fn spawn(&self, command: Command) -> Process {
+        let (answer, process) = channel();
         self.spawns.as_ref().expect("held").send((command, answer)).expect("the holder lives");
-        child.recv().expect("the holder answers").unwrap_or_else(|error| panic!("{words}: {error}"))
+        process.recv().expect("the holder has started it")
     }
 
     /// Loads nftables rules in the host.
     pub fn nft(&self, rules: &str) {
         use std::io::Write;
-        self.run(|| {
-            let mut nft = Command::new("nft")
-                .args(["-f", "-"])
-                .stdin(std::process::Stdio::piped())
-                .spawn()
-                .unwrap_or_else(|error| panic!("nft: {error}"));
-            nft.stdin.take().expect("a pipe").write_all(rules.as_bytes()).expect("nft reads its rules");
-            assert!(nft.wait().expect("nft ends").success(), "nft refuses {rules}");
-        });
+        let mut nft = self.run(|| Process::start(Command::new("nft").args(["-f", "-"]).stdin(Stdio::piped())));
+        nft.input().write_all(rules.as_bytes()).expect("nft reads its rules");
+        assert!(nft.wait().success(), "nft refuses {rules}");
     }
 }
 

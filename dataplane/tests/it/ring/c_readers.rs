@@ -2,12 +2,9 @@
 //! readers. Each program runs plain, under ThreadSanitizer and under AddressSanitizer.
 
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::{Command, Stdio};
 
-use nix::sys::signal::{Signal, kill};
-use nix::sys::wait::{Id, WaitPidFlag, waitid};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 use sluice::feed::arbiter::publish::{PublishedMessage, Publisher};
 use sluice::ring::feed::follow::FeedFollower;
 use sluice::ring::feed::publish::{FeedPublisher, PublishSettings};
@@ -18,10 +15,10 @@ use sluice::wire::feed_record::{FeedMeta, FeedRecord, StampOrigin};
 use sluice::wire::framing::segment::{Protocol, SessionId, SessionKey};
 use sluice::wire::ring::offset;
 
-use crate::support;
 use crate::support::ring::lines::{Line, line, small};
 use crate::support::ring::mirrors::Shm;
-use crate::support::wait::BOUND;
+use crate::support::wait::{BOUND, wait};
+use crate::support::{self, Process};
 
 pub const C: (&str, &[&str]) = ("cc", &["-std=c11"]);
 const CPP: (&str, &[&str]) = ("c++", &["-x", "c++", "-std=c++17"]);
@@ -35,40 +32,32 @@ fn root() -> PathBuf {
 
 /// Compiles a program three times: plain, and for each sanitizer. `None` without a compiler: the test counts as skipped.
 pub fn compile(folder: &Path, (compiler, language): (&str, &[&str]), source: &str) -> Option<Vec<PathBuf>> {
+    if let Err(error) = Command::new(compiler).arg("--version").output() {
+        support::skip(&format!("no {compiler} on this host: {error}"), true);
+        return None;
+    }
+
     let name = Path::new(source).file_stem().expect("a file").to_str().expect("ASCII");
-    let started: Result<Vec<(PathBuf, Child)>, _> = SANITIZERS
-        .iter()
-        .enumerate()
-        .map(|(index, sanitizer)| {
-            let program = folder.join(format!("{name}-{compiler}-{index}"));
-            let mut command = Command::new(compiler);
-            command.args(language).args(WARNINGS).args(sanitizer.split_whitespace());
-            command.arg("-I").arg(root().join("include")).arg(root().join(source)).arg("-o").arg(&program);
-            Ok((program, command.spawn()?))
-        })
-        .collect();
-    let started = match started {
-        Ok(started) => started,
-        Err(error) => {
-            let error: std::io::Error = error;
-            support::skip(&format!("no {compiler} on this host: {error}"), true);
-            return None;
-        }
-    };
-    let compiled = started.into_iter().map(|(program, mut compiler)| {
-        assert!(compiler.wait().expect("it ends").success(), "{source} does not compile: {}", program.display());
-        program
-    });
-    Some(compiled.collect())
+    let programs = Vec::from_iter((0..SANITIZERS.len()).map(|index| folder.join(format!("{name}-{compiler}-{index}"))));
+    let compilers = Vec::from_iter(programs.iter().zip(SANITIZERS).map(|(program, sanitizer)| {
+        let mut command = Command::new(compiler);
+        command.args(language).args(WARNINGS).args(sanitizer.split_whitespace());
+        command.arg("-I").arg(root().join("include")).arg(root().join(source)).arg("-o").arg(program);
+        Process::start(command.stdin(Stdio::null()))
+    }));
+    for mut compiler in compilers {
+        assert!(compiler.wait().success(), "{source} does not compile");
+    }
+    Some(programs)
 }
 
-pub fn start(program: &Path, words: &[&str]) -> Child {
-    Command::new(program).args(words).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it runs")
+pub fn start(program: &Path, words: &[&str]) -> Process {
+    Process::start(Command::new(program).args(words).stdin(Stdio::null()))
 }
 
 /// Standard output of a program that must end well. `None` where a sanitizer does not support the host's memory layout.
-pub fn finish(program: Child) -> Option<String> {
-    let output = program.wait_with_output().expect("it ends");
+pub fn finish(program: Process) -> Option<String> {
+    let output = program.finish();
     let errors = String::from_utf8_lossy(&output.stderr);
     if errors.contains("unexpected memory mapping") {
         support::skip("ThreadSanitizer needs vm.mmap_rnd_bits = 28 on this host", false);
@@ -80,17 +69,14 @@ pub fn finish(program: Child) -> Option<String> {
 }
 
 /// Waits until each of the programs has mapped the ring that is at the path now.
-pub fn wait_for_readers<'a>(ring: &Path, programs: impl IntoIterator<Item = &'a Child>) {
-    let (begun, ring) = (Instant::now(), ring.to_str().expect("ASCII"));
+pub fn wait_for_readers<'a>(ring: &Path, programs: impl IntoIterator<Item = &'a Process>) {
+    let ring = ring.to_str().expect("ASCII");
     for program in programs {
-        // A program that cannot run has no such file: its output has the reason.
-        while let Ok(maps) = std::fs::read_to_string(format!("/proc/{}/maps", program.id()))
-            && !maps.is_empty()
-            && !maps.lines().any(|line| line.ends_with(ring))
-        {
-            assert!(begun.elapsed() < BOUND, "a reader does not open the ring");
-            std::thread::sleep(Duration::from_millis(1));
-        }
+        wait("a reader opens the ring", || {
+            // A program that cannot run has no mappings: its output has the reason.
+            let maps = std::fs::read_to_string(format!("/proc/{}/maps", program.id())).unwrap_or_default();
+            maps.is_empty() || maps.lines().any(|line| line.ends_with(ring))
+        });
     }
 }
 
@@ -181,7 +167,7 @@ fn c_examples_print_what_the_rust_reader_reads() {
     let follower = FeedFollower::open(&ring, StartAt::Oldest, &ConsumerSettings::default()).expect("a feed");
     let programs = [&printers, &counters, &delays];
     let start = |programs: &Vec<PathBuf>| programs.iter().map(|program| start(program, &[path])).collect();
-    let running: Vec<Vec<Child>> = programs.map(start).into();
+    let running: Vec<Vec<Process>> = programs.map(start).into();
     wait_for_readers(&ring, running.iter().flatten());
     publish(&mut publisher, &keys, 1_000..3_000);
     publisher.stream_end(StreamId(0), 9);
@@ -230,18 +216,6 @@ fn counted(text: &str, event: &str) -> [u64; 3] {
     std::array::from_fn(|_| numbers.next().expect("three numbers"))
 }
 
-fn signal(program: &Child, signal: Signal) {
-    kill(Pid::from_raw(program.id() as i32), signal).expect("a child of ours");
-}
-
-/// Stops a program, and waits until it has stopped or ended. Its exit status stays for `finish`.
-fn halt(program: &Child) {
-    signal(program, Signal::SIGSTOP);
-    let flags = WaitPidFlag::WSTOPPED | WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT;
-    support::uninterrupted(|| Ok(waitid(Id::Pid(Pid::from_raw(program.id() as i32)), flags)?))
-        .expect("a child of ours");
-}
-
 /// Rings of 8 records are overwritten under the readers, at full speed, then replaced by a restarted producer. Every record is whole
 /// or counted.
 #[test]
@@ -253,16 +227,19 @@ fn c_readers_count_lost_records_and_follow_a_restarted_producer() {
     let Some(as_cpp) = compile(folder.path(), CPP, "dataplane/tests/c/check_ring.c") else { return };
     programs.extend(as_cpp);
     let (records, bodies) = (Shm::new("c-records"), Shm::new("c-bodies"));
-    let mut running = Vec::<(&str, Child)>::new();
+    let mut running = Vec::<(&str, Process)>::new();
     let (mut of_records, mut of_bodies) = (None::<RingProducer<Line>>, None::<BlobProducer<u64>>);
     for life in 0..2 {
         // A reader that finds no producer ends, so the readers do not run during the restart.
-        running.iter().for_each(|(_, program)| halt(program));
+        // One whose sanitizer does not support the host has ended already.
+        let alive =
+            Vec::from_iter(running.iter_mut().filter_map(|(_, program)| program.ended().is_none().then_some(program)));
+        alive.iter().for_each(|program| program.halt());
         drop(of_records.take());
         let fixed = of_records.insert(RingProducer::create(&records, &small(8)).expect("made"));
         drop(of_bodies.take());
         let blobs = of_bodies.insert(BlobProducer::create(&bodies, &small(8), 512).expect("made"));
-        running.iter().for_each(|(_, program)| signal(program, Signal::SIGCONT));
+        alive.iter().for_each(|program| program.signal(Signal::SIGCONT));
         if life == 0 {
             running = programs
                 .iter()

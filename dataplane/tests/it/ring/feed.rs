@@ -1,23 +1,23 @@
 //! The published feed: readers of the ring get the messages of the store, in the same order, also with a slow disk.
 
 use std::collections::BTreeMap;
-use std::process::Command;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
 
 use serde_json::Value;
 use sluice::feed::generate::{Product, Settings};
 use sluice::feed::split::SideSplit;
 use sluice::ring::feed::follow::FeedFollower;
-use sluice::ring::{ConsumerSettings, Received, StartAt, Wait};
+use sluice::ring::inspect::inspect;
+use sluice::ring::{ConsumerSettings, Producer, Received, StartAt, Wait};
 use sluice::wire::feed_record::{FeedMeta, FeedRecord, StampOrigin};
 
+use crate::support::command::{json, sluice};
 use crate::support::memory_queue::{Faults, MemoryQueue, Pace};
 use crate::support::pipeline::{
     HOLDING, Lines, PATIENT, Tampering, file_config, live_config, merged, number, reread, sides, start, write_pcap,
 };
 use crate::support::ring::mirrors::Shm;
-use crate::support::wait::BOUND;
+use crate::support::wait::{BOUND, until_ok, wait};
 
 /// The generator's group of side A; both interfaces carry it.
 const GROUP: &str = "239.192.0.1:10378";
@@ -78,14 +78,7 @@ fn read_to_the_end(mut follower: FeedFollower, stamp: StampOrigin) -> BTreeMap<S
 
 /// Opens the ring as soon as it is there.
 fn open(ring: &Shm) -> FeedFollower {
-    let settings = ConsumerSettings::default();
-    for _ in 0..60_000 {
-        if let Ok(follower) = FeedFollower::open(ring.path(), StartAt::Oldest, &settings) {
-            return follower;
-        }
-        std::thread::sleep(Duration::from_millis(1));
-    }
-    panic!("{} does not come", ring.text());
+    until_ok(ring.text(), || FeedFollower::open(ring.path(), StartAt::Oldest, &ConsumerSettings::default()))
 }
 
 #[test]
@@ -221,9 +214,7 @@ fn ring_feed_tail_decodes_a_published_feed() {
     let session = Settings { restarts: 0, idle_every: 0, ..Settings::new(Product::Deep, 500, 4) };
     publish(&mut publisher, &session);
     let tail = |arguments: &[&str]| {
-        let command =
-            Command::new(env!("CARGO_BIN_EXE_sluice")).args(["ring", "tail", ring.text()]).args(arguments).output();
-        let done = command.expect("runs");
+        let done = sluice(&[&["ring", "tail", ring.text()], arguments].concat());
         assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
         String::from_utf8(done.stdout).expect("text")
     };
@@ -239,19 +230,12 @@ fn ring_feed_tail_decodes_a_published_feed() {
     }
     assert_eq!(tail(&["--from", "oldest", "--count", "3"]).lines().count(), 3);
     assert!(tail(&["--from", "2", "--count", "1", "--hex"]).starts_with("2 "));
-    // Nobody turns the publisher here: its last beat is too old for a living one.
-    std::thread::sleep(Duration::from_millis(200));
-    let stat = Command::new(env!("CARGO_BIN_EXE_sluice"))
-        .args(["ring", "stat", ring.text(), "--json"])
-        .output()
-        .expect("runs");
-    let stat: Value = serde_json::from_slice(&stat.stdout).expect("JSON");
+    // Nobody turns the publisher here, so its last beat becomes too old for a living one.
+    wait("the stall", || inspect(&ring).expect("a ring").producer == Producer::Stalled);
+    let stat = json(&sluice(&["ring", "stat", ring.text(), "--json"]));
     assert_eq!((&stat["feed"], &stat["producer"], &stat["head"]), (&true.into(), &"stalled".into(), &501.into()));
     assert_eq!((&stat["element_size"], &stat["slots_straddle_lines"]), (&64.into(), &false.into()));
-    let missing = Command::new(env!("CARGO_BIN_EXE_sluice"))
-        .args(["ring", "stat", "/dev/shm/sluice-test-none"])
-        .output()
-        .expect("runs");
+    let missing = sluice(&["ring", "stat", "/dev/shm/sluice-test-none"]);
     assert_eq!(missing.status.code(), Some(4));
     assert!(String::from_utf8_lossy(&missing.stderr).contains("/dev/shm/sluice-test-none"));
     drop(directory);

@@ -9,6 +9,7 @@ use nix::unistd::{ForkResult, Pid};
 use sluice::ring::inspect::inspect;
 use sluice::ring::{ConsumerSettings, Producer, RingConsumer, RingProducer, RingSettings, StartAt};
 
+use crate::support::in_own_process;
 use crate::support::ring::lines::{Line, line, small};
 use crate::support::ring::mirrors::Shm;
 use crate::support::wait::until;
@@ -30,13 +31,10 @@ fn ends_well(child: Pid) {
 #[test]
 fn a_child_leaves_the_ring_and_the_reader_of_its_parent() {
     // In a process of its own, because a child would keep the descriptors of other tests open.
-    if std::env::var_os("SLUICE_FORKS").is_none() {
-        let mut alone = std::process::Command::new(std::env::current_exe().expect("a test binary"));
-        alone.args(["--exact", "ring::forks::a_child_leaves_the_ring_and_the_reader_of_its_parent"]);
-        let output = alone.env("SLUICE_FORKS", "1").output().expect("runs");
-        assert!(String::from_utf8_lossy(&output.stdout).contains("1 passed"), "{output:?}");
-        return;
-    }
+    in_own_process(fork_beside_a_ring);
+}
+
+fn fork_beside_a_ring() {
     let ring = Shm::new("forks");
     let open = || RingConsumer::<Line>::open(&ring, StartAt::Oldest, &ConsumerSettings::default()).expect("a ring");
     let mut producer = RingProducer::<Line>::create(&ring, &RingSettings { lossless: true, ..small(8) }).ok();

@@ -1,8 +1,7 @@
 //! Readers that join late know the stream of each message, in Rust and in C. `ring record` loses none silently.
 
-use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
@@ -20,9 +19,10 @@ use sluice::wire::feed_record::{FeedMeta, FeedRecord, StampOrigin};
 use sluice::wire::framing::segment::{Protocol, SessionId, SessionKey};
 use zerocopy::IntoBytes;
 
+use super::c_readers;
 use crate::support;
 use crate::support::Process;
-use crate::support::command::{captured, json, sluice, text};
+use crate::support::command::{json, sluice, text};
 use crate::support::ring::mirrors::{Shm, mirror, serve, tcp_address};
 use crate::support::wait::{BOUND, until};
 
@@ -115,10 +115,8 @@ fn c_reader(folder: &Path, name: &str) -> Option<PathBuf> {
     Some(program)
 }
 
-fn c_command(program: &Path, ring: &Shm, start: u64, count: u64) -> Command {
-    let mut command = Command::new(program);
-    command.args([ring.text(), &start.to_string(), &count.to_string()]).stderr(captured()).stdout(Stdio::piped());
-    command
+fn count_keys(program: &Path, ring: &Shm, start: u64, count: u64) -> Process {
+    c_readers::start(program, &[ring.text(), &start.to_string(), &count.to_string()])
 }
 
 #[test]
@@ -148,7 +146,7 @@ fn each_start_gives_each_key_also_in_small_rings_with_many_streams() {
                 named(&mut slow);
                 let middle = inspect(&ring).expect("a ring").head - capacity.min(arena_bytes / 64) / 2;
                 for (start, count) in [(0, held), (middle, named(&mut open(&ring, StartAt::Sequence(middle))))] {
-                    let counted = c_command(&program, &ring, start, count).output().expect("runs");
+                    let counted = count_keys(&program, &ring, start, count).finish();
                     assert_eq!(
                         text(&counted.stdout),
                         format!("right {count} nameless 0 wrong 0\n"),
@@ -179,15 +177,15 @@ fn a_mirror_that_joins_a_quiet_feed_gives_each_key() {
     assert_eq!((&status["held"], &status["head"]), (&0.into(), &36.into()), "{status}");
     assert!(text(&sluice(&["ring", "stat", copy.text()]).stdout).contains("(0 held)"));
     let mut follower = open(&copy, StartAt::Oldest);
-    let mut in_c = c_command(&program, &copy, 0, 6).spawn().expect("runs");
+    let mut in_c = count_keys(&program, &copy, 0, 6);
     (0..6).for_each(|step| feed.message(step % 3));
     let mut count = 0;
     until("six messages for both readers", || {
         feed.publisher.turn(monotonic_ns());
         count += named(&mut follower);
-        in_c.try_wait().expect("our own process").filter(|_| count == 6)
+        in_c.ended().filter(|_| count == 6)
     });
-    assert_eq!(text(&in_c.wait_with_output().expect("ended").stdout), "right 6 nameless 0 wrong 0\n");
+    assert_eq!(text(&in_c.finish().stdout), "right 6 nameless 0 wrong 0\n");
 }
 
 /// The copy of a ring of an earlier release, which has the key no more.
@@ -207,7 +205,7 @@ fn a_message_without_a_key_is_delivered_and_recorded() {
     }
     writer.publish();
     // The mirror runs, so both readers wait for the key first.
-    let in_c = c_command(&program, &copy, 0, 5).spawn().expect("runs");
+    let in_c = count_keys(&program, &copy, 0, 5);
     let mut follower = open(&copy, StartAt::Oldest);
     for sequence in 1..=5 {
         let Received::Record { record, .. } = follower.recv(Wait::default(), BOUND).expect("readable") else {
@@ -215,7 +213,7 @@ fn a_message_without_a_key_is_delivered_and_recorded() {
         };
         assert_eq!((record.meta.sequence, record.stream), (sequence, None));
     }
-    assert_eq!(text(&in_c.wait_with_output().expect("ended").stdout), "right 0 nameless 5 wrong 0\n");
+    assert_eq!(text(&in_c.finish().stdout), "right 0 nameless 5 wrong 0\n");
     drop(writer);
     let store = folder.path().join("store").display().to_string();
     let recorded = sluice(&["ring", "record", copy.text(), "--out", &store]);
@@ -238,9 +236,7 @@ fn a_recorder_that_was_lapped_ends_with_3() {
         until("the first message", || {
             inspect(&ring).ok()?.readers.iter().any(|reader| reader.cursor == 3).then_some(())
         });
-        recorder.signal(Signal::SIGSTOP);
-        let state = format!("/proc/{}/stat", recorder.id());
-        until("the stop", || std::fs::read_to_string(&state).ok()?.contains(") T ").then_some(()));
+        recorder.halt();
         feed.streams.push((0, 0));
         feed.publisher.stream_begin(StreamId(1), &session(1), 0, 1, 0);
         (0..200).for_each(|_| feed.message(missed_stream));
@@ -277,11 +273,10 @@ fn a_stream_that_jumps_between_two_rings_has_a_gap() {
         let mut feed = Some(publish(1));
         let settings = ConsumerSettings { follow: true, ..ConsumerSettings::default() };
         let mut follower = FeedFollower::open(path, StartAt::Oldest, &settings).expect("a feed");
-        let mut in_c = Command::new(&program).arg(path).arg("3").stdout(Stdio::piped()).spawn().expect("runs");
-        let mut lines = BufReader::new(in_c.stdout.take().expect("a pipe")).lines();
-        for (expected, next) in
-            [("1..1 flags 0", Some(2)), ("2..2 flags 0", Some(9)), ("3..8 flags 4", None), ("9..9 flags 0", None)]
-        {
+        let mut in_c = c_readers::start(&program, &[path.to_str().expect("text"), "3"]);
+        let steps =
+            [("1..1 flags 0", Some(2)), ("2..2 flags 0", Some(9)), ("3..8 flags 4", None), ("9..9 flags 0", None)];
+        for (index, (expected, next)) in steps.into_iter().enumerate() {
             let in_rust = until("a record", || match follower.recv(Wait::default(), BOUND).expect("readable") {
                 Received::Record { record, .. } if record.record != Some(FeedRecord::StreamBegin) => {
                     let FeedMeta { sequence, flags, .. } = record.meta;
@@ -289,12 +284,13 @@ fn a_stream_that_jumps_between_two_rings_has_a_gap() {
                 }
                 _ => None,
             });
-            assert_eq!([in_rust, lines.next().expect("a line").expect("text")], [expected; 2]);
+            let line = in_c.until("a line", |in_c| in_c.printed().lines().nth(index).map(String::from));
+            assert_eq!([in_rust, line], [expected; 2]);
             if let Some(next) = next {
                 drop(feed.take());
                 feed = Some(publish(next));
             }
         }
-        assert!(in_c.wait().expect("our own process").success());
+        assert!(in_c.wait().success());
     }
 }

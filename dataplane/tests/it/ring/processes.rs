@@ -3,7 +3,7 @@
 //! The other process is this test binary again, told by an environment variable to play a part.
 
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use rand::{RngExt, SeedableRng};
@@ -15,56 +15,36 @@ use sluice::ring::{
 use sluice::sync::wakeup::Barrier;
 use sluice::sys::futex;
 
-use crate::support::command::captured;
+use crate::support::Process;
 use crate::support::ring::lines::{Line, line, sleeper, small, woken};
 use crate::support::ring::mirrors::Shm;
-use crate::support::wait::{BOUND, wait};
+use crate::support::wait::{BOUND, Deadline, until_ok, wait};
 
 /// The part that a process plays, and its paths and numbers.
 const PART: &str = "SLUICE_RING_PART";
-/// Far beyond what any step takes.
-const LONG: Duration = Duration::from_secs(30);
 
-/// A process that is killed at the end, however the test ends.
-struct Part(Child);
-
-impl Part {
-    fn start(part: &str, words: &[&str]) -> Part {
-        let mut command = Command::new(std::env::current_exe().expect("a test binary"));
-        command.args(["--exact", "ring::processes::plays_its_part", "--nocapture"]);
-        command.env(PART, [&[part], words].concat().join(" "));
-        command.stdout(Stdio::null()).stdin(Stdio::null());
-        Part(command.stderr(captured()).spawn().expect("the test binary runs"))
-    }
-
-    /// The same in a PID namespace of its own, where it is process 1; `None` where the host forbids it.
-    fn start_in_namespace(part: &str, words: &[&str]) -> Option<Part> {
-        let unshare = ["--user", "--map-root-user", "--pid", "--fork", "--kill-child"];
-        let allowed = Command::new("unshare").args(unshare).arg("true").stderr(Stdio::null()).status();
-        if !allowed.is_ok_and(|status| status.success()) {
-            crate::support::skip("no PID namespace for this user (unshare --user --pid)", false);
-            return None;
-        }
-        let mut command = Command::new("unshare");
-        command.args(unshare).arg(std::env::current_exe().expect("a test binary"));
-        command.args(["--exact", "ring::processes::plays_its_part", "--nocapture"]);
-        command.env(PART, [&[part], words].concat().join(" "));
-        command.stdout(Stdio::null()).stdin(Stdio::null());
-        Some(Part(command.stderr(captured()).spawn().expect("unshare runs")))
-    }
-
-    /// kill -9.
-    fn kill(&mut self) {
-        self.0.kill().expect("ours");
-        self.0.wait().expect("ours");
-    }
+/// Tells the test binary that `command` runs to play a part.
+fn with_part<'a>(command: &'a mut Command, part: &str, words: &[&str]) -> &'a mut Command {
+    command.args(["--exact", "ring::processes::plays_its_part", "--nocapture"]);
+    command.env(PART, [&[part], words].concat().join(" ")).stdin(Stdio::null())
 }
 
-impl Drop for Part {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+fn start(part: &str, words: &[&str]) -> Process {
+    Process::start(with_part(&mut Command::new(std::env::current_exe().expect("a test binary")), part, words))
+}
+
+/// The same in a PID namespace of its own, where it is process 1; `None` where the host forbids it.
+fn start_in_namespace(part: &str, words: &[&str]) -> Option<Process> {
+    let unshare = ["--user", "--map-root-user", "--pid", "--fork", "--kill-child"];
+    let allowed = Command::new("unshare").args(unshare).arg("true").stderr(Stdio::null()).status();
+    if !allowed.is_ok_and(|status| status.success()) {
+        crate::support::skip("no PID namespace for this user (unshare --user --pid)", false);
+        return None;
     }
+
+    let mut command = Command::new("unshare");
+    command.args(unshare).arg(std::env::current_exe().expect("a test binary"));
+    Some(Process::start(with_part(&mut command, part, words)))
 }
 
 /// Not a test by itself: the other process of the tests below.
@@ -90,14 +70,7 @@ fn orphaned(parent: u64) -> bool {
 }
 
 fn open(path: &Path, start: StartAt) -> RingConsumer<Line> {
-    let begun = Instant::now();
-    loop {
-        match RingConsumer::open(path, start, &ConsumerSettings::default()) {
-            Ok(reader) => return reader,
-            Err(error) => assert!(begun.elapsed() < LONG, "{error}"),
-        }
-        std::thread::sleep(Duration::from_millis(1));
-    }
+    until_ok("a ring", || RingConsumer::open(path, start, &ConsumerSettings::default()))
 }
 
 /// Pushes one record for each that comes, after a moment of random length: it meets the sleeper at every step of its sleep.
@@ -129,7 +102,7 @@ fn no_wake_is_lost_between_processes() {
         return;
     }
     let parent = std::process::id().to_string();
-    let _answering = Part::start("answer", &[asks.to_str().expect("text"), answers.to_str().expect("text"), &parent]);
+    let _answering = start("answer", &[asks.to_str().expect("text"), answers.to_str().expect("text"), &parent]);
     open(&answers, StartAt::Oldest);
     let reader = RawReader::open(&answers, true).expect("a ring");
     let word = reader.futex().expect("opened to sleep");
@@ -177,25 +150,20 @@ fn producers_are_killed_at_any_moment() {
     let (records, blobs) = (Shm::new("kill-records"), Shm::new("kill-blobs"));
     let parent = std::process::id().to_string();
     let words = [records.to_str().expect("text"), blobs.to_str().expect("text"), parent.as_str()];
-    let mut part = Part::start("produce", &words);
+    let mut part = Some(start("produce", &words));
     open(&records, StartAt::Oldest);
     let follow = ConsumerSettings { follow: true, ..ConsumerSettings::default() };
     let mut reader = RingConsumer::<Line>::open(&records, StartAt::Oldest, &follow).expect("a ring");
-    let mut blob_reader = loop {
-        match BlobConsumer::<u64>::open(&blobs, StartAt::Oldest, &follow) {
-            Ok(reader) => break reader,
-            Err(_) => std::thread::sleep(Duration::from_millis(1)),
-        }
-    };
+    let mut blob_reader = until_ok("the blobs' ring", || BlobConsumer::<u64>::open(&blobs, StartAt::Oldest, &follow));
     let mut incarnations = vec![reader.incarnation()];
     for life in 0..LIVES {
         let kill_at = Instant::now() + Duration::from_millis(random.random_range(1..60));
-        let mut killed: Option<Instant> = None;
+        let (deadline, mut killed) = (Deadline::new(), false);
         let (mut last, mut died) = (0, false);
         loop {
-            if killed.is_none() && Instant::now() >= kill_at {
-                part.kill();
-                killed = Some(Instant::now());
+            if !killed && Instant::now() >= kill_at {
+                part.take().expect("it runs").kill();
+                killed = true;
             }
             match reader.recv(Wait::Futex { spins: 16 }, Duration::from_millis(5)).expect("readable") {
                 Received::Record { sequence, record } => {
@@ -204,9 +172,9 @@ fn producers_are_killed_at_any_moment() {
                     last = sequence;
                 }
                 Received::Died => {
-                    assert!(killed.is_some(), "it dies only when killed");
+                    assert!(killed, "it dies only when killed");
                     assert!(!std::mem::replace(&mut died, true), "said once");
-                    part = Part::start("produce", &words);
+                    part = Some(start("produce", &words));
                 }
                 Received::Replaced { followed, incarnation } => {
                     assert!(followed && died && !incarnations.contains(&incarnation));
@@ -223,18 +191,17 @@ fn producers_are_killed_at_any_moment() {
                     assert!(words.iter().all(|word| *word == Some(record.meta)), "blob {} is torn", record.sequence);
                     assert_eq!(record.meta, record.sequence);
                 }
-                if killed.is_none() {
+                if !killed {
                     break;
                 }
             }
-            assert!(killed.is_none_or(|killed| killed.elapsed() < BOUND), "no successor in life {life}");
+            deadline.check(format_args!("a successor in life {life}"));
         }
         let mut out = Vec::new();
-        let replaced = (0..10_000).any(|_| {
-            let received = blob_reader.recv(Wait::Backoff, Duration::from_millis(5), &mut out).expect("readable");
-            matches!(received, Received::Replaced { followed: true, .. })
-        });
-        assert!(replaced, "the blobs' reader follows in life {life}");
+        let mut next = || blob_reader.recv(Wait::Backoff, Duration::from_millis(5), &mut out).expect("readable");
+        while !matches!(next(), Received::Replaced { followed: true, .. }) {
+            deadline.check(format_args!("the blobs' reader follows in life {life}"));
+        }
     }
 }
 
@@ -256,10 +223,10 @@ fn readers_are_killed_at_any_moment() {
     let settings = RingSettings { lossless: true, readers_max: Some(4), ..small(64) };
     let mut producer = RingProducer::<Line>::create(&path, &settings).expect("made");
     let mut reader = open(&path, StartAt::Oldest);
-    let (mut part, mut kills) = (Part::start("read", &[path.to_str().expect("text")]), 0);
+    let (mut part, mut kills) = (start("read", &[path.to_str().expect("text")]), 0);
     let mut kill_at = Instant::now() + Duration::from_millis(100);
     let mut sequence = 0;
-    let begun = Instant::now();
+    let deadline = Deadline::new();
     while kills < 6 {
         for _ in 0..32 {
             sequence = producer.push(&line(sequence + 1));
@@ -270,10 +237,10 @@ fn readers_are_killed_at_any_moment() {
         if Instant::now() >= kill_at {
             part.kill();
             kills += 1;
-            part = Part::start("read", &[path.to_str().expect("text")]);
+            part = start("read", &[path.to_str().expect("text")]);
             kill_at = Instant::now() + Duration::from_millis(random.random_range(20..120));
         }
-        assert!(begun.elapsed() < LONG, "the producer is held up by the dead after {kills} kills");
+        deadline.check(format_args!("the producer is held up by the dead after {kills} kills"));
     }
     assert_eq!((reader.lapped(), reader.cursor()), (0, sequence + 1));
 }
@@ -284,7 +251,7 @@ fn a_ring_that_does_not_wait_frees_dead_readers() {
     let path = Shm::new("prune-lossy");
     let settings = RingSettings { readers_max: Some(3), ..small(64) };
     let mut producer = RingProducer::<Line>::create(&path, &settings).expect("made");
-    let mut part = Part::start("read", &[path.to_str().expect("text")]);
+    let part = start("read", &[path.to_str().expect("text")]);
     let readers = || sluice::ring::inspect::inspect(&path).expect("a ring").readers.len();
     wait("the reader comes", || readers() > 0);
     let reader = open(&path, StartAt::Oldest);
@@ -302,7 +269,7 @@ fn a_reader_s_death_in_another_pid_namespace_is_seen() {
     let settings = RingSettings { lossless: true, readers_max: Some(2), ..small(64) };
     let mut producer = RingProducer::<Line>::create(&path, &settings).expect("made");
     let registered = || std::fs::read(&*path).expect("there")[128] != 0;
-    let Some(mut part) = Part::start_in_namespace("read", &[path.to_str().expect("text")]) else { return };
+    let Some(part) = start_in_namespace("read", &[path.to_str().expect("text")]) else { return };
     wait("the reader comes", registered);
     for sequence in 1..=10_000 {
         producer.push(&line(sequence));
@@ -321,29 +288,24 @@ fn a_producer_s_death_in_another_pid_namespace_is_seen() {
     let (records, blobs) = (Shm::new("namespace-records"), Shm::new("namespace-blobs"));
     // Process 1 of a namespace has no parent in it: number 0.
     let words = [records.to_str().expect("text"), blobs.to_str().expect("text"), "0"];
-    let Some(mut part) = Part::start_in_namespace("produce", &words) else { return };
+    let Some(part) = start_in_namespace("produce", &words) else { return };
     let mut reader = open(&records, StartAt::Oldest);
     for _ in 0..1_000 {
         let received = reader.recv(Wait::Futex { spins: 16 }, Duration::from_secs(1)).expect("readable");
         assert_ne!(received, Received::Died);
     }
     part.kill();
-    let killed = Instant::now();
+    let deadline = Deadline::new();
     while reader.recv(Wait::Futex { spins: 16 }, Duration::from_millis(5)).expect("readable") != Received::Died {
-        assert!(killed.elapsed() < BOUND, "its death was not noticed");
+        deadline.check("its death is noticed");
     }
 }
 
 /// Sleeps on the ring for ever.
 fn sleep_for_ever(path: &Path) {
-    let reader = loop {
-        match RawReader::open(path, true) {
-            Ok(reader) => break reader,
-            Err(_) => std::thread::sleep(Duration::from_millis(1)),
-        }
-    };
+    let reader = until_ok("a ring", || RawReader::open(path, true));
     while let Some(value) = reader.announce(u64::MAX - 2) {
-        futex::wait(reader.futex().expect("opened to sleep"), value, LONG);
+        futex::wait(reader.futex().expect("opened to sleep"), value, BOUND);
         // Killed here at the latest: a wake for nothing.
         reader.withdraw();
     }
@@ -355,14 +317,14 @@ fn a_sleeper_killed_in_its_sleep_is_forgotten() {
     let path = Shm::new("kill-sleeper");
     let mut producer = RingProducer::<Line>::create(&path, &small(8)).expect("made");
     let waiting = || std::fs::read(&*path).expect("there")[56];
-    let mut part = Part::start("sleep", &[path.to_str().expect("text")]);
+    let part = start("sleep", &[path.to_str().expect("text")]);
     wait("it sleeps", || waiting() > 0);
     part.kill();
     assert_eq!(waiting(), 1);
-    let killed = Instant::now();
+    let (deadline, killed) = (Deadline::new(), Instant::now());
     while waiting() > 0 {
         producer.push(&line(producer.sequence() + 1));
-        assert!(killed.elapsed() < LONG, "it is woken for ever");
+        deadline.check("it is forgotten");
         std::thread::sleep(Duration::from_micros(100));
     }
     assert!(killed.elapsed() >= Duration::from_millis(900), "not at once: it might live");
@@ -379,31 +341,30 @@ fn a_killed_sleeper_is_forgotten_and_a_running_one_is_woken() {
     let path = Shm::new("kill-beside");
     let mut producer = RingProducer::<Line>::create(&path, &small(1 << 16)).expect("made");
     let waiting = || std::fs::read(&*path).expect("there")[56];
-    let mut part = Part::start("sleep", &[path.to_str().expect("text")]);
+    let part = start("sleep", &[path.to_str().expect("text")]);
     wait("it sleeps", || waiting() > 0);
     part.kill();
     let mut reader = open(&path, StartAt::Head);
     let living = std::thread::spawn(move || {
-        while let Ok(Received::Record { record, .. }) = reader.recv(Wait::Futex { spins: 0 }, LONG) {
+        while let Ok(Received::Record { record, .. }) = reader.recv(Wait::Futex { spins: 0 }, BOUND) {
             if record == [0; 7] {
                 return true;
             }
         }
         false
     });
-    let killed = Instant::now();
+    let deadline = Deadline::new();
     // The dead one keeps the count above 0 for as long as it is in it.
-    let forgotten = loop {
+    loop {
         producer.push(&line(producer.sequence() + 1));
-        match waiting() {
-            0 => break true,
-            _ if killed.elapsed() > LONG / 2 => break false,
-            _ => std::thread::sleep(Duration::from_micros(200)),
+        if waiting() == 0 {
+            break;
         }
-    };
+        deadline.check("the dead one is forgotten");
+        std::thread::sleep(Duration::from_micros(200));
+    }
     producer.push(&[0; 7]);
     assert!(living.join().expect("no panic"), "the living are woken");
-    assert!(forgotten, "it is woken for ever");
 }
 
 /// Reads with the default settings, which would enter the registry and sleep, what it may not write.
@@ -441,12 +402,13 @@ fn a_reader_without_write_access_can_read() {
         return read_without_leave(&records, &waiting);
     }
     // By this path, the other user need not enter the target folder. That of CI is in root's cache.
-    let mut command = Command::new("/proc/self/exe");
-    command.args(["--exact", "ring::processes::plays_its_part", "--nocapture"]);
-    command.env(PART, [&["read-only"], &words[..]].concat().join(" "));
-    command.stdout(Stdio::null()).stdin(Stdio::null()).current_dir("/").uid(OTHER).gid(OTHER);
-    match command.stderr(captured()).status() {
-        Ok(status) => assert!(status.success(), "{status}"),
+    match with_part(&mut Command::new("/proc/self/exe"), "read-only", &words)
+        .current_dir("/")
+        .uid(OTHER)
+        .gid(OTHER)
+        .output()
+    {
+        Ok(output) => assert!(output.status.success(), "{output:?}"),
         Err(error) => crate::support::skip(&format!("user {OTHER} cannot run this test: {error}"), false),
     }
 }

@@ -2,7 +2,6 @@
 
 use std::os::unix::fs::PermissionsExt;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use sluice::cli::stat;
 use sluice::ring::inspect::inspect;
@@ -11,11 +10,10 @@ use sluice::ring::{
     StartAt, Wait,
 };
 
-use crate::support::Process;
-use crate::support::in_own_process;
 use crate::support::ring::lines::{Line, line, small};
 use crate::support::ring::mirrors::{Checker, Shm, Source, tcp_address};
 use crate::support::wait::{BOUND, until};
+use crate::support::{self, Process, in_own_process};
 
 fn remove(ring: &Shm) {
     std::fs::remove_file(ring.path()).expect("there");
@@ -30,8 +28,8 @@ fn an_idle_writer_makes_its_file_again() {
         source.push(10, 0);
         // It only polls, and never checks the producer.
         let mut polling = Checker::attach(&ring, 1);
-        let tail = Process::sluice(&["ring", "tail", ring.text(), "--from", "oldest"]);
-        until("the first records", || (tail.log().lines().count() == 10).then_some(()));
+        let mut tail = Process::sluice(&["ring", "tail", ring.text(), "--from", "oldest"]);
+        tail.until("the first records", |tail| (tail.printed().lines().count() == 10).then_some(()));
         let inline = source.ring.reader();
         remove(&ring);
         until("a new file", || (source.ring.restored_files() == 1).then_some(()));
@@ -47,8 +45,9 @@ fn an_idle_writer_makes_its_file_again() {
         [polling.take(), late.take()].into_iter().zip([30, 20]).for_each(|(got, all)| assert_eq!(got, all));
         assert_eq!((polling.lapped(), late.lapped(), inline.head()), (0, 0, 30));
         assert_eq!(std::fs::metadata(ring.path()).expect("there").permissions().mode() & 0o777, 0o604);
-        until("all records", || (tail.log().lines().count() >= 30).then_some(()));
-        assert!(tail.log().lines().zip(1..).all(|(line, at)| line.starts_with(&format!("{at} "))), "{}", tail.log());
+        tail.until("all records", |tail| (tail.printed().lines().count() >= 30).then_some(()));
+        assert!(tail.printed().lines().zip(1..).all(|(line, at)| line.starts_with(&format!("{at} "))));
+        assert_eq!(tail.log(), "");
         drop(source);
         assert!(!ring.exists());
     });
@@ -123,16 +122,16 @@ fn a_served_ring_and_its_mirror_are_made_again_and_reported() {
         let mut source = Source::create(&ring, 4_096, 1);
         source.push(100, 0);
         let config = format!(
-            "[[core]]\nname = \"all\"\ncpu = 0\n[control]\nlisten = \"{control}\"\n\
+            "[[core]]\nname = \"all\"\ncpu = 0\n{}\
          [[ring.serve]]\nname = \"out\"\ncore = \"all\"\nring = \"{}\"\nbind = \"{address}\"\n\
          [[ring.mirror]]\nname = \"in\"\ncore = \"all\"\nsource = \"{address}\"\nring = \"{}\"\nfrom = \"oldest\"\n",
+            support::control(&format!("listen = \"{control}\"")),
             ring.text(),
             copy.text()
         );
         std::fs::write(folder.path().join("sluice.toml"), config).expect("room");
-        let running = Process::sluice_in(folder.path(), &["run", "sluice.toml"]);
+        let mut running = Process::sluice_in(folder.path(), &["run", "sluice.toml"]);
         let page = |path: &str, text: &str| {
-            std::thread::sleep(Duration::from_millis(20));
             stat::get(control.parse().expect("an address"), path).ok().filter(|page| page.contains(text))
         };
         let mut attached = Checker::attach(&copy, 1);
@@ -154,6 +153,6 @@ fn a_served_ring_and_its_mirror_are_made_again_and_reported() {
         late.whole_until(300);
         attached.whole_until(300);
         assert_eq!((late.first, source.ring.restored_files()), (Some(1), 1));
-        until("the log line", || running.log().contains("made it again").then_some(()));
+        running.logs("made it again");
     });
 }

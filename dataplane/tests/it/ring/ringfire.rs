@@ -14,6 +14,7 @@ use sluice::wire::ring::Header;
 
 use crate::support::ring::lines::{Line, line, sleeper, small, woken};
 use crate::support::ring::mirrors::Shm;
+use crate::support::wait::{BOUND, wait};
 
 /// A meta of a size that is no whole number of words.
 type Meta = [u8; 12];
@@ -234,21 +235,16 @@ fn either_producer_wakes_either_sleeper() {
     let mut mine = RingProducer::<Line>::create(&mine_path, &small(8)).expect("made");
     let mut their = ringfire::RingProducer::<Line>::create(&*their_path, 8).expect("made");
     let mut their_reader = theirs(&mine_path, ConsumerStartMode::Head);
-    // Theirs looks again after this long by itself.
-    let long = Duration::from_secs(20);
-    let begun = Instant::now();
-    let their_side = std::thread::spawn(move || their_reader.recv_blocking(&mut FutexWait::new(0, Some(long))));
-    while std::fs::read(&*mine_path).expect("there")[56] == 0 {
-        assert!(begun.elapsed() < long, "it never slept");
-        std::thread::yield_now();
-    }
+    // Theirs looks again by itself when its time is over.
+    let their_side = std::thread::spawn(move || their_reader.recv_blocking(&mut FutexWait::new(0, Some(BOUND))));
+    wait("it sleeps", || std::fs::read(&*mine_path).expect("there")[56] != 0);
     std::thread::sleep(Duration::from_millis(20));
     let asleep = sleeper(&their_path, 1);
     let begun = Instant::now();
     mine.push(&line(1));
     their.push(&line(1));
     assert_eq!(their_side.join().expect("woken"), line(1));
-    assert!(begun.elapsed() < long / 2, "our producer did not wake it");
+    assert!(begun.elapsed() < BOUND / 2, "our producer did not wake it");
     woken(asleep);
 }
 
@@ -306,10 +302,10 @@ fn a_mirror_s_sparse_ring_is_read_by_us() {
     assert_eq!(header.geometry, producer.geometry().mirrored());
     drop(mirror);
     // The server ends when it next writes to the mirror that is gone.
-    while !serving.is_finished() {
+    wait("the server ends", || {
         producer.push(&line(producer.sequence() + 1));
-        std::thread::sleep(Duration::from_millis(1));
-    }
+        serving.is_finished()
+    });
 }
 
 #[test]
@@ -348,12 +344,11 @@ fn their_producer_s_death_and_successor_are_seen() {
     let follow = ConsumerSettings { follow: true, ..settings() };
     let mut reader = RingConsumer::<Line>::open(&path, StartAt::Oldest, &follow).expect("a ring");
     assert_eq!(reader.incarnation(), 0);
-    let wait = Duration::from_secs(20);
     drop(producer);
-    assert_eq!(reader.recv(Wait::Backoff, wait).expect("readable"), Received::Died);
+    assert_eq!(reader.recv(Wait::Backoff, BOUND).expect("readable"), Received::Died);
     let mut producer = ringfire::RingProducer::<Line>::create(&*path, 16).expect("made again");
     producer.push(&line(1));
     let replaced = Received::Replaced { followed: true, incarnation: 0 };
-    assert_eq!(reader.recv(Wait::Backoff, wait).expect("readable"), replaced);
+    assert_eq!(reader.recv(Wait::Backoff, BOUND).expect("readable"), replaced);
     assert_eq!(reader.try_recv(), Some(line(1)));
 }

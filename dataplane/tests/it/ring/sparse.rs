@@ -8,6 +8,7 @@ use sluice::wire::ring::Geometry;
 
 use crate::support::ring::lines::{Line, line, sleeper, small, woken};
 use crate::support::ring::mirrors::Shm;
+use crate::support::wait::BOUND;
 
 /// A copy of a ring of 16 lines that begins at `first`.
 fn copy(path: &Shm, first: u64) -> (RawWriter, Geometry) {
@@ -103,7 +104,7 @@ fn a_sleeping_reader_continues_after_a_hole() {
     writer.skip_to(9);
     writer.publish();
     woken(asleep);
-    let reading = std::thread::spawn(move || reader.recv(Wait::Futex { spins: 0 }, Duration::from_secs(20)));
+    let reading = std::thread::spawn(move || reader.recv(Wait::Futex { spins: 0 }, BOUND));
     std::thread::sleep(Duration::from_millis(20));
     write(&mut writer, 1);
     let received = reading.join().expect("no panic").expect("no follower");

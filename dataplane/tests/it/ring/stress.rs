@@ -2,41 +2,37 @@
 
 use std::io::Write;
 use std::net::TcpStream;
-use std::process::{Child, Command, Output, Stdio};
+use std::path::Path;
+use std::process::Output;
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 use serde_json::Value;
 
+use crate::support::Process;
+use crate::support::command::command_in;
 use crate::support::ring::mirrors::{Shm, tcp_address};
-use crate::support::wait::until;
+use crate::support::wait::{BOUND, until};
 
 /// Records of a short run fit into the ring: none can be overwritten, however slow the machine is.
 const SHORT: &str = "--rate 5000 --seconds 0.2 --json";
 
-fn start(words: &str) -> Child {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_sluice"));
-    command.args(["ring", "stress"]).args(words.split_whitespace()).env("SLUICE_LOG", "warn");
-    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("starts")
+fn start(words: &str) -> Process {
+    let mut command = command_in(Path::new("."), &["ring", "stress"]);
+    Process::start(command.args(words.split_whitespace()).env("SLUICE_LOG", "warn"))
 }
 
-/// Waits for its end, with a limit. No process is left after a failed test.
+/// Waits for its end, and asserts that it has left no ring.
 #[track_caller]
-fn ended(mut child: Child, words: &str) -> Output {
-    let pid = child.id();
-    let status = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-        until(&format!("the end of {words}"), || child.try_wait().expect("our own process"))
-    }));
-    if status.is_err() {
-        let _ = child.kill();
-    }
-    assert_eq!(leftovers(pid), Vec::<String>::new(), "{words}");
-    child.wait_with_output().expect("ended")
+fn ended(process: Process) -> Output {
+    let pid = process.id();
+    let output = process.finish();
+    assert_eq!(leftovers(pid), Vec::<String>::new());
+    output
 }
 
 #[track_caller]
 fn run(words: &str) -> Output {
-    ended(start(words), words)
+    ended(start(words))
 }
 
 fn leftovers(pid: u32) -> Vec<String> {
@@ -198,12 +194,10 @@ fn the_exit_code_separates_an_unreported_loss_from_a_gap() {
 #[test]
 fn a_run_that_is_stopped_leaves_nothing() {
     // However long it is until the next record.
-    let words = "--seconds 3000 --rate 1 --mirror udp";
-    let child = start(words);
-    let pid = child.id();
-    until("the rings", || (leftovers(pid).len() == 2).then_some(()));
-    kill(Pid::from_raw(pid as i32), Signal::SIGTERM).expect("our own process");
-    let output = ended(child, words);
+    let mut process = start("--seconds 3000 --rate 1 --mirror udp");
+    process.until("the rings", |process| (leftovers(process.id()).len() == 2).then_some(()));
+    process.signal(Signal::SIGTERM);
+    let output = ended(process);
     assert_eq!(output.status.code(), Some(4));
     assert!(String::from_utf8_lossy(&output.stderr).contains("stopped before its end"));
 }
@@ -214,20 +208,17 @@ fn a_run_that_is_stopped_leaves_nothing() {
 fn readers_elsewhere_send_their_stamps_back() {
     let (ring, listen) = (Shm::new("stress"), tcp_address());
     let load = "--rate 5000 --seconds 0.4 --readers 2 --json";
-    let source = start(&format!("source {} --listen {listen} {load}", ring.text()));
+    let source = start(&format!("source {} --listen {listen} --wait {BOUND:?} {load}", ring.text()));
     let mut unknown: Vec<TcpStream> =
         (0..3).map(|_| until("the source listens", || TcpStream::connect(&listen).ok())).collect();
     unknown[0].write_all(b"GET / HTTP/1.1\r\n\r\n").expect("writes");
     unknown[1].write_all(&[1, 0, 0, 0, 255, 255, 255, 127]).expect("writes");
     let aheads = [3_600_000_000_000_i64, -86_400_000_000_000];
-    let readers = aheads.map(|ahead| {
-        let words = format!("reader {} --source {listen} --clock-ahead-ns {ahead} --json", ring.text());
-        (start(&words), words)
-    });
-    for (child, words) in readers {
-        assert_whole(&report(&ended(child, &words), 0), &words);
+    let words = format!("reader {} --source {listen} --wait {BOUND:?} --json", ring.text());
+    for reader in aheads.map(|ahead| start(&format!("{words} --clock-ahead-ns {ahead}"))) {
+        assert_whole(&report(&ended(reader), 0), "a reader's own report");
     }
-    let report = report(&ended(source, "source"), 0);
+    let report = report(&ended(source), 0);
     assert_eq!(report["producer"]["pushed"], 2_000, "{report}");
     let found = report["readers"].as_array().expect("readers");
     assert_eq!(found.len(), 2, "{report}");
@@ -251,11 +242,11 @@ fn readers_elsewhere_send_their_stamps_back() {
 #[test]
 fn both_processes_report_a_reader_that_loses_a_record() {
     let (ring, listen) = (Shm::new("stress"), tcp_address());
-    let source = start(&format!("source {} --listen {listen} --rate 5000 --seconds 0.1 --json", ring.text()));
-    let words = format!("reader {} --source {listen} --planted-loss 77 --json", ring.text());
-    let reader = start(&words);
-    for (child, words) in [(reader, words.as_str()), (source, "source")] {
-        let report = report(&ended(child, words), 1);
+    let both = format!("{} --wait {BOUND:?} --json", ring.text());
+    let source = start(&format!("source {both} --listen {listen} --rate 5000 --seconds 0.1"));
+    let reader = start(&format!("reader {both} --source {listen} --planted-loss 77"));
+    for process in [reader, source] {
+        let report = report(&ended(process), 1);
         assert_eq!(report["verdict"], "broken", "{report}");
     }
 }
@@ -267,7 +258,7 @@ fn readers_that_do_not_come_are_not_waited_for_for_ever() {
     let words = format!("source {} --listen {listen} --wait 200ms", ring.text());
     let source = start(&words);
     let _silent = until("the source listens", || TcpStream::connect(&listen).ok());
-    let output = ended(source, &words);
+    let output = ended(source);
     let told = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.code() == Some(4) && told.contains("0 of 1 readers"), "{told}");
     assert!(!ring.exists(), "the ring goes with its producer");

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::path::Path;
-use std::process::Stdio;
 
 use nix::sys::signal::Signal;
 use serde_json::Value;
@@ -17,6 +16,7 @@ use crate::support::command::tied_in;
 use crate::support::frames::Udp;
 use crate::support::netns::{self, Raw, Veth};
 use crate::support::wait::{BOUND, until};
+use crate::support::{Process, control};
 
 const BODY_BYTES: usize = 10;
 
@@ -71,7 +71,8 @@ impl Site {
             cpus[0], cpus[1]
         );
         let (folder, rings) = (self.folder.path(), self.memory.path().to_string_lossy());
-        std::fs::write(folder.join("config.toml"), text.replace("RINGS", &rings)).expect("writable");
+        std::fs::write(folder.join("config.toml"), text.replace("RINGS", &rings) + "\n" + &control(""))
+            .expect("writable");
         Run::spawn(folder, tied_in(folder, &["run", "config.toml", "--report", "report.json"]))
     }
 
@@ -194,7 +195,7 @@ fn the_ring_of_a_part_is_served_by_the_same_process() {
         );
         let (folder, copy) = (site.folder.path().to_owned(), site.memory.path().join("copy"));
         let mirror = ["ring", "mirror", "127.0.0.1:7400", &copy.to_string_lossy(), "--from", "oldest", "--once"];
-        let mut mirror = tied_in(&folder, &mirror).stderr(Stdio::null()).spawn().expect("starts");
+        let mut mirror = Process::start(&mut tied_in(&folder, &mirror));
         let reader = site.reader("copy");
         site.send(0, 5, 3);
         site.send(1, 5, 4);
@@ -204,7 +205,8 @@ fn the_ring_of_a_part_is_served_by_the_same_process() {
         assert!(steer.status.code() == Some(3) && said.contains("the driver has no steering rules"), "{said}");
         run.stop();
         assert!(messages(read(reader, 1)) == stored(&folder, "store/part-1"));
-        until("the mirror ends with its source", || mirror.try_wait().expect("a child of ours"));
+        // The mirror ends with its source.
+        mirror.wait();
     });
 }
 

@@ -1,19 +1,18 @@
 //! Many mirrors in one multicast group, behind a link that cannot carry a copy for each. Rates and `hold_back` are 1/50 of a site's.
 
-use std::path::Path;
 use std::time::Duration;
 
 use sluice::ring::consumer::StartAt;
 use sluice::ring::inspect::inspect;
 use sluice::sys::clock;
 
-use super::hosts::{By, Running, lan, mirror};
+use super::hosts::{By, end, lan, mirror, start};
 use super::links::{Service, narrow, number, shell};
-use crate::support::command::{SLUICE, tied_program};
+use crate::support::Process;
 use crate::support::hosts::{Host, cable};
-use crate::support::ring::mirrors::Shm;
+use crate::support::ring::mirrors::{Shm, terminate_json};
 use crate::support::ring::rings::{Reader, Writer};
-use crate::support::wait::{BOUND, until};
+use crate::support::wait::until;
 
 const LINK: &str = "20mbit";
 /// Records of 56 bytes in a second: a fifth of the link, with the headers.
@@ -41,7 +40,7 @@ struct Mirror<'a> {
 
 struct Site<'a> {
     mirrors: Vec<Mirror<'a>>,
-    server: Option<Running>,
+    server: Option<Process>,
     writer: Writer,
     ring: Shm,
     source: &'a Host,
@@ -63,7 +62,7 @@ impl<'a> Site<'a> {
         for host in &hosts[1..] {
             let copy = Shm::new("group-m");
             let service = Service::start(host, "mirror", &copy, &keys);
-            site.mirrors.push(Mirror { service, reader: Reader::open(copy.path(), StartAt::Oldest, BOUND), copy });
+            site.mirrors.push(Mirror { service, reader: Reader::open(copy.path(), StartAt::Oldest), copy });
         }
 
         site.writer.write_to(u64::MAX - 1);
@@ -74,7 +73,7 @@ impl<'a> Site<'a> {
     /// The linger gives full datagrams, as the real rate does.
     fn serve(&mut self) {
         let words = format!("ring serve {} {GROUP} --interface eth0 --linger-us 5000", self.ring.text());
-        self.server = Some(Running::start(self.source, &words));
+        self.server = Some(start(self.source, &words));
     }
 
     fn interrupt(&mut self, outage: Outage, time: Duration) {
@@ -83,7 +82,7 @@ impl<'a> Site<'a> {
             Outage::Multicast => "ip protocol udp",
             Outage::MostDatagrams => "ip protocol udp ip id & 3 != 0",
             Outage::Restart => {
-                self.server.take().expect("it runs").end();
+                end(self.server.take().expect("it runs"));
                 clock::sleep(time);
                 return self.serve();
             }
@@ -113,7 +112,7 @@ impl<'a> Site<'a> {
     fn read_on(&mut self) {
         let last = self.writer.written() + RATE / 2;
         for Mirror { reader, .. } in &mut self.mirrors {
-            reader.read_until("each record", BOUND, |run| run.last >= last);
+            reader.read_until("each record", |run| run.last >= last);
             assert_eq!((reader.runs.len(), reader.runs[0].first, reader.losses()), (1, 1, (0, 0)));
         }
     }
@@ -178,18 +177,14 @@ fn a_second_network_is_a_warning_and_a_mirror_needs_no_route() {
     cable((&hosts[0], "other", "10.8.0.1/24"), (&switch, "other", ""));
     hosts[0].ip("route change 224.0.0.0/4 dev other");
     hosts[1].ip("route delete 224.0.0.0/4");
-    let (ring, copy, log) = (Shm::new("networks"), Shm::new("networks-m"), Shm::new("networks.log"));
+    let (ring, copy) = (Shm::new("networks"), Shm::new("networks-m"));
     let _writer = Writer::start(ring.path(), 1 << 10, 1, 100, RATE);
 
     let words = format!("ring serve {} {GROUP}", ring.text());
-    let line = format!("exec \"$0\" {words} 2>{}", log.text());
-    let command = tied_program(Path::new("sh"), Path::new("/"), &["-c", &line, SLUICE]);
-    let server = Running { child: hosts[0].spawn(command), words: words.clone() };
-    until("the warning", || std::fs::read_to_string(log.path()).ok()?.contains("10.8.0.1").then_some(()));
-    drop(server);
+    start(&hosts[0], &words).logs("10.8.0.1");
 
-    let _server = Running::start(&hosts[0], &format!("{words} --interface eth0"));
+    let _server = start(&hosts[0], &format!("{words} --interface eth0"));
     let mirroring = mirror(&hosts[1], "10.7.0.1", &copy, "0.0.0.0", By::Multicast, "oldest");
-    Reader::open(copy.path(), StartAt::Oldest, BOUND).read_until("each record", BOUND, |run| run.count == 100);
-    assert!(number(&mirroring.told(), "datagrams") > 0);
+    Reader::open(copy.path(), StartAt::Oldest).read_until("each record", |run| run.count == 100);
+    assert!(number(&terminate_json(mirroring), "datagrams") > 0);
 }

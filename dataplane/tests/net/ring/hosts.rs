@@ -1,15 +1,14 @@
 //! Rings across hosts: the commands `ring serve` and `ring mirror` in namespaces joined by a switch or a router.
 
 use std::path::Path;
-use std::process::Child;
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 use sluice::ring::consumer::StartAt;
 
-use crate::support::command::{SLUICE, captured, tied_in, tied_program};
+use crate::support::Process;
+use crate::support::command::{SLUICE, json, tied_program};
 use crate::support::hosts::{Host, cable, switch};
-use crate::support::ring::mirrors::{Checker, Shm, Source, Tick};
+use crate::support::ring::mirrors::{Checker, Shm, Source, Tick, terminate_json};
 use crate::support::ring::rings::{Reader, Writer};
 use crate::support::wait::{BOUND, together, until};
 
@@ -18,66 +17,17 @@ const CAPACITY: u64 = 1 << 16;
 /// Where sources listen.
 const PORT: u16 = 7400;
 
-/// A command of ours in a host; ended with the test.
-pub(super) struct Running {
-    pub(super) child: Child,
-    pub(super) words: String,
+/// Starts `sluice` in a host. `SLUICE_PROGRAM` can name another build.
+pub(super) fn start(host: &Host, words: &str) -> Process {
+    let program = std::env::var_os("SLUICE_PROGRAM").unwrap_or_else(|| SLUICE.into());
+    host.spawn(tied_program(program.as_ref(), Path::new("/"), &Vec::from_iter(words.split_whitespace())))
 }
 
-impl Running {
-    /// `SLUICE_PROGRAM` can name another build.
-    pub(super) fn start(host: &Host, words: &str) -> Running {
-        let program = std::env::var_os("SLUICE_PROGRAM").unwrap_or_else(|| SLUICE.into());
-        let arguments: Vec<&str> = words.split_whitespace().collect();
-        let mut command = tied_program(program.as_ref(), Path::new("/"), &arguments);
-        command.stdout(if arguments.contains(&"--json") { std::process::Stdio::piped() } else { captured() });
-        let child = host.spawn(command);
-        Running { child, words: format!("{}: sluice {words}", host.name) }
-    }
-
-    pub(super) fn signal(&self, signal: Signal) {
-        kill(Pid::from_raw(self.child.id() as i32), signal).expect("the command runs");
-    }
-
-    /// SIGTERM: it ends well.
-    #[track_caller]
-    pub(super) fn end(mut self) {
-        assert!(self.child.try_wait().expect("a child").is_none(), "{} has ended by itself", self.words);
-        self.signal(Signal::SIGTERM);
-        let status = until("the command ends", || self.child.try_wait().expect("a child"));
-        assert!(status.success(), "{}: {status}", self.words);
-    }
-
-    /// SIGTERM; the JSON that it printed at its end.
-    #[track_caller]
-    pub(super) fn told(self) -> serde_json::Value {
-        self.signal(Signal::SIGTERM);
-        self.report()
-    }
-
-    /// Waits for its own end, which must be a good one; the JSON that it printed.
-    #[track_caller]
-    fn report(mut self) -> serde_json::Value {
-        let status = until("the command ends", || self.child.try_wait().expect("a child"));
-        let mut text = String::new();
-        let mut out = self.child.stdout.take().expect("a pipe");
-        std::io::Read::read_to_string(&mut out, &mut text).expect("text");
-        assert!(status.success(), "{}: {status}: {text}", self.words);
-        serde_json::from_str(&text).unwrap_or_else(|error| panic!("{}: {error}: {text}", self.words))
-    }
-
-    /// kill -9.
-    fn kill(mut self) {
-        self.signal(Signal::SIGKILL);
-        self.child.wait().expect("a child");
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
+/// Asserts that a command still runs, and that it ends well on SIGTERM.
+#[track_caller]
+pub(super) fn end(mut process: Process) {
+    assert_eq!(process.ended(), None, "it has ended by itself");
+    assert_eq!(process.terminate(), Some(0));
 }
 
 /// Hosts `10.7.0.1`, `10.7.0.2`, … on one switch.
@@ -117,21 +67,18 @@ impl By {
     }
 }
 
-pub(super) fn serve(host: &Host, ring: &Shm, address: &str, by: By) -> Running {
-    Running::start(host, &format!("ring serve {} --bind {address}:{PORT} {}", ring.text(), by.serve(address)))
+pub(super) fn serve(host: &Host, ring: &Shm, address: &str, by: By) -> Process {
+    start(host, &format!("ring serve {} --bind {address}:{PORT} {}", ring.text(), by.serve(address)))
 }
 
-pub(super) fn mirror(host: &Host, source: &str, ring: &Shm, address: &str, by: By, from: &str) -> Running {
+pub(super) fn mirror(host: &Host, source: &str, ring: &Shm, address: &str, by: By, from: &str) -> Process {
     let flags = by.mirror(address);
-    Running::start(
-        host,
-        &format!("ring mirror {source}:{PORT} {} --from {from} --reconnect-ms 100 --json {flags}", ring.text()),
-    )
+    start(host, &format!("ring mirror {source}:{PORT} {} --from {from} --reconnect-ms 100 --json {flags}", ring.text()))
 }
 
 /// Starts the stream when the mirror has its first record. A late mirror would get everything by TCP.
 fn stream_live(writer: &Writer, reader: &mut Reader, last: u64) {
-    reader.read_until("the first record", BOUND, |seen| seen.last == 1);
+    reader.read_until("the first record", |seen| seen.last == 1);
     writer.write_to(last);
 }
 
@@ -163,7 +110,8 @@ fn ring_a_paused_mirror_keeps_the_datagrams_of_a_busy_feed() {
     until("the mirror reads datagrams", || (network_count(&hosts[1], "snmp", "Udp: ", 1) > 0).then_some(()));
 
     // A backlog leaves in full datagrams, as a busy feed does.
-    [&mirroring, &serving].iter().for_each(|paused| paused.signal(Signal::SIGSTOP));
+    mirroring.halt();
+    serving.halt();
     producer.push(RECORDS, 0);
     serving.signal(Signal::SIGCONT);
     let bytes = RECORDS * size_of::<Tick>() as u64;
@@ -182,17 +130,17 @@ fn ring_transports_deliver_every_record_in_order() {
         let writer = Writer::start(source.path(), CAPACITY, 1, 1, 20_000);
         let serving = serve(&hosts[0], &source, "10.7.0.1", by);
         let mirroring = mirror(&hosts[1], "10.7.0.1", &copy, "10.7.0.2", by, "oldest");
-        let mut reader = Reader::open(copy.path(), StartAt::Oldest, BOUND);
+        let mut reader = Reader::open(copy.path(), StartAt::Oldest);
         stream_live(&writer, &mut reader, 20_000);
-        reader.read_until(&format!("every record by {by:?}"), BOUND, |seen| seen.last == 20_000);
+        reader.read_until(&format!("every record by {by:?}"), |seen| seen.last == 20_000);
         reader.assert_dense();
         assert_eq!((reader.runs.len(), reader.runs[0].first), (1, 1), "{by:?}");
-        let told = mirroring.told();
+        let told = terminate_json(mirroring);
         match by {
             By::Tcp => assert_eq!(told["datagrams"], 0, "{told}"),
             By::Unicast | By::Multicast => assert_by_datagrams(&told),
         }
-        serving.end();
+        end(serving);
         writer.end();
     });
 }
@@ -207,30 +155,29 @@ fn ring_16_mirrors_cost_the_source_no_more_datagrams_than_one() {
         // The ring is there and silent while the mirrors join: what counts is the stream.
         let writer = Writer::start(source.path(), CAPACITY, 1, 1, 1);
         let serving = serve(&hosts[0], &source, "10.7.0.1", By::Multicast);
-        let mirroring: Vec<Running> = (0..mirrors)
+        let mirroring: Vec<Process> = (0..mirrors)
             .map(|index| {
                 let address = format!("10.7.0.{}", index + 2);
                 mirror(&hosts[index + 1], "10.7.0.1", &copies[index], &address, By::Multicast, "latest")
             })
             .collect();
-        let mut readers: Vec<Reader> =
-            copies.iter().map(|copy| Reader::open(copy.path(), StartAt::Oldest, BOUND)).collect();
+        let mut readers: Vec<Reader> = copies.iter().map(|copy| Reader::open(copy.path(), StartAt::Oldest)).collect();
         writer.end();
         // A new life of the producer, followed by every mirror; then the stream, counted at the source's port.
         let writer = Writer::start(source.path(), CAPACITY, 2, u64::MAX, 1_000);
         for reader in &mut readers {
-            reader.read_until("the first record", BOUND, |seen| seen.life == 2 && seen.count >= 1);
+            reader.read_until("the first record", |seen| seen.life == 2 && seen.count >= 1);
         }
         let (packets, records) = (multicast_sent(&hosts[0]), writer.written());
         let last = records + 1_000;
         until("the records are written", || (writer.written() >= last).then_some(()));
         sent.push((multicast_sent(&hosts[0]) - packets) as f64 / (writer.written() - records) as f64);
         for reader in &mut readers {
-            reader.read_until("every record", BOUND, |seen| seen.last >= last);
+            reader.read_until("every record", |seen| seen.last >= last);
             reader.assert_dense();
         }
-        mirroring.into_iter().for_each(Running::end);
-        serving.end();
+        mirroring.into_iter().for_each(end);
+        end(serving);
         writer.end();
     }
     // Heartbeats of idle milliseconds are in both; sixteen times as many would be 16.
@@ -272,18 +219,16 @@ fn ring_nat_is_opened_from_inside_and_the_stream_comes_through() {
     );
     let (source, copy) = (Shm::new("nat"), Shm::new("nat-m"));
     let writer = Writer::start(source.path(), CAPACITY, 1, 1, 10_000);
-    let serving = Running::start(
-        &source_host,
-        &format!("ring serve {} --bind 198.51.100.1:{PORT} --udp 7403 --dup 2", source.text()),
-    );
+    let serving =
+        start(&source_host, &format!("ring serve {} --bind 198.51.100.1:{PORT} --udp 7403 --dup 2", source.text()));
     let mirroring = mirror(&inside, "198.51.100.1", &copy, "", By::Unicast, "oldest");
-    let mut reader = Reader::open(copy.path(), StartAt::Oldest, BOUND);
+    let mut reader = Reader::open(copy.path(), StartAt::Oldest);
     stream_live(&writer, &mut reader, 20_000);
-    reader.read_until("every record through the router", BOUND, |seen| seen.last == 20_000);
+    reader.read_until("every record through the router", |seen| seen.last == 20_000);
     reader.assert_dense();
     // There is no other way than through the router: UDP came back along the way that PUNCH made.
-    assert_by_datagrams(&mirroring.told());
-    serving.end();
+    assert_by_datagrams(&terminate_json(mirroring));
+    end(serving);
     writer.end();
 }
 
@@ -306,15 +251,15 @@ fn ring_loss_is_repaired_from_the_source_ring() {
         let writer = Writer::start(source.path(), CAPACITY, 1, 1, 15_000);
         let serving = serve(&hosts[0], &source, "10.7.0.1", by);
         let mirroring = mirror(&hosts[1], "10.7.0.1", &copy, "10.7.0.2", by, "oldest");
-        let mut reader = Reader::open(copy.path(), StartAt::Oldest, BOUND);
+        let mut reader = Reader::open(copy.path(), StartAt::Oldest);
         stream_live(&writer, &mut reader, 30_000);
-        reader.read_until(&format!("every record by {by:?}"), BOUND, |seen| seen.last == 30_000);
+        reader.read_until(&format!("every record by {by:?}"), |seen| seen.last == 30_000);
         reader.assert_dense();
         assert_eq!(reader.losses(), (0, 0), "{by:?}");
-        let told = mirroring.told();
+        let told = terminate_json(mirroring);
         assert_by_datagrams(&told);
         assert!(told["naks"].as_u64() > Some(0) && told["repaired_records"].as_u64() > Some(0), "{by:?}: {told}");
-        serving.end();
+        end(serving);
         writer.end();
     });
 }
@@ -325,8 +270,7 @@ fn ring_hub_serves_a_site_with_the_sources_numbers() {
     let (source, hub) = (Shm::new("hub-source"), Shm::new("hub"));
     let leaves = [Shm::new("hub-leaf-0"), Shm::new("hub-leaf-1")];
     let writer = Writer::start(source.path(), CAPACITY, 1, 10_000, 10_000);
-    let serving =
-        Running::start(&hosts[0], &format!("ring serve {} --bind 10.7.0.1:{PORT} --udp 7403 --dup 2", source.text()));
+    let serving = start(&hosts[0], &format!("ring serve {} --bind 10.7.0.1:{PORT} --udp 7403 --dup 2", source.text()));
     let hub_mirror = mirror(&hosts[1], "10.7.0.1", &hub, "", By::Unicast, "oldest");
     until("the hub's ring", || hub.path().exists().then_some(()));
     let hub_serve = serve(&hosts[1], &hub, "10.7.0.2", By::Multicast);
@@ -337,14 +281,14 @@ fn ring_hub_serves_a_site_with_the_sources_numbers() {
     until("the late leaf's ring", || leaves[1].exists().then_some(()));
     writer.write_to(20_000);
     for leaf in &leaves {
-        let mut reader = Reader::open(leaf.path(), StartAt::Oldest, BOUND);
-        reader.read_until("every record at the leaf", BOUND, |seen| seen.last == 20_000);
+        let mut reader = Reader::open(leaf.path(), StartAt::Oldest);
+        reader.read_until("every record at the leaf", |seen| seen.last == 20_000);
         reader.assert_dense();
     }
-    mirrors.into_iter().for_each(Running::end);
-    hub_serve.end();
-    hub_mirror.end();
-    serving.end();
+    mirrors.into_iter().for_each(end);
+    end(hub_serve);
+    end(hub_mirror);
+    end(serving);
     writer.end();
 }
 
@@ -372,35 +316,35 @@ fn restarted(hosts: &[Host], by: By, who: Restarted) {
     let mut writer = Writer::start(source.path(), CAPACITY, 1, u64::MAX / 2_000_000, 2_000);
     let mut serving = serve(&hosts[0], &source, "10.7.0.1", by);
     let mut mirroring = mirror(&hosts[1], "10.7.0.1", &copy, "10.7.0.2", by, "oldest");
-    let mut reader = Reader::open(copy.path(), StartAt::Oldest, BOUND);
-    reader.read_until(&format!("records before: {what}"), BOUND, |seen| seen.count > 500);
+    let mut reader = Reader::open(copy.path(), StartAt::Oldest);
+    reader.read_until(&format!("records before: {what}"), |seen| seen.count > 500);
     let before = *reader.runs.last().expect("a run");
     match who {
         Restarted::Producer => {
             drop(writer);
             writer = Writer::start(source.path(), CAPACITY, 2, u64::MAX / 2_000_000, 2_000);
-            reader.read_until(&format!("the new life: {what}"), BOUND, |seen| seen.life == 2 && seen.count > 500);
+            reader.read_until(&format!("the new life: {what}"), |seen| seen.life == 2 && seen.count > 500);
             assert!(reader.runs.len() > 1, "the new life comes after a marker: {:?}", reader.runs);
         }
         Restarted::Serve => {
             serving.kill();
             serving = serve(&hosts[0], &source, "10.7.0.1", by);
             let beyond = writer.written() + 1_000;
-            reader.read_until(&format!("records after: {what}"), BOUND, |seen| seen.last > beyond);
+            reader.read_until(&format!("records after: {what}"), |seen| seen.last > beyond);
             assert_eq!(reader.runs.len(), 1, "the same history continues: {:?}", reader.runs);
         }
         Restarted::Mirror => {
             mirroring.kill();
             mirroring = mirror(&hosts[1], "10.7.0.1", &copy, "10.7.0.2", by, "resume");
             let beyond = writer.written() + 1_000;
-            reader.read_until(&format!("records after: {what}"), BOUND, |seen| seen.last > beyond);
+            reader.read_until(&format!("records after: {what}"), |seen| seen.last > beyond);
             assert_eq!(reader.runs.len(), 1, "the same ring continues: {:?}", reader.runs);
         }
     }
     reader.assert_dense();
     assert!(reader.runs.last().expect("a run").last > before.last || who == Restarted::Producer);
-    mirroring.end();
-    serving.end();
+    end(mirroring);
+    end(serving);
     drop(writer);
 }
 
@@ -410,22 +354,21 @@ fn ring_clock_offset_is_found_within_its_bound() {
     together([(By::Multicast, 7_777_777_777_i64), (By::Tcp, -86_400_000_000_123)], |(by, ahead)| {
         let Some((hosts, _switch)) = lan(2) else { return };
         let (source, copy) = (Shm::new(&format!("clock-{by:?}")), Shm::new(&format!("clock-{by:?}-m")));
-        let start = |host: &Host, words: String| {
-            let arguments: Vec<&str> = words.split_whitespace().collect();
-            let mut command = tied_in(Path::new("/"), &arguments);
-            command.stdout(std::process::Stdio::piped());
-            Running { child: host.spawn(command), words: format!("{}: sluice {words}", host.name) }
-        };
         let load = "--rate 5000 --seconds 0.6 --json";
-        let words = format!("ring stress source {} --listen 10.7.0.1:7500 {load}", source.text());
-        let producing = start(&hosts[0], words);
+        let words = format!("ring stress source {} --listen 10.7.0.1:7500 --wait {BOUND:?} {load}", source.text());
+        let producing = start(&hosts[0], &words);
         let serving = serve(&hosts[0], &source, "10.7.0.1", by);
         let mirroring = mirror(&hosts[1], "10.7.0.1", &copy, "10.7.0.2", by, "oldest");
-        let words =
-            format!("ring stress reader {} --source 10.7.0.1:7500 --clock-ahead-ns {ahead} --json", copy.text());
-        let reading = start(&hosts[1], words);
-        let read = reading.report();
-        let told = producing.report();
+        let words = format!(
+            "ring stress reader {} --source 10.7.0.1:7500 --wait {BOUND:?} --clock-ahead-ns {ahead} --json",
+            copy.text()
+        );
+        let reading = start(&hosts[1], &words);
+        let [read, told] = [reading, producing].map(|process| {
+            let output = process.finish();
+            assert!(output.status.success(), "{output:?}");
+            json(&output)
+        });
         assert_eq!((&read["verdict"], &read["delivery"]["received"]), (&"whole".into(), &3_000.into()), "{read}");
         let reader = &told["readers"][0];
         assert_eq!(reader["delivery"], read["delivery"], "{told}");
@@ -440,7 +383,7 @@ fn ring_clock_offset_is_found_within_its_bound() {
         let (median, bound) = (median.as_i64().expect("ns"), bound.as_i64().expect("ns"));
         assert!(median > -bound && median < BOUND.as_nanos() as i64, "{told}");
         assert_eq!(reader["one_way_ns"]["count"], 3_000, "{told}");
-        mirroring.end();
-        serving.end();
+        end(mirroring);
+        end(serving);
     });
 }

@@ -1,19 +1,20 @@
 //! Mirrors on bad links, and sources with the addresses that sites have. The simulator has the long paths.
 
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use serde_json::Value;
 use sluice::ring::consumer::StartAt;
 
 use crate::appliance::CONTROL;
-use crate::ring::hosts::{By, Running, lan, mirror, serve};
+use crate::ring::hosts::{By, end, lan, mirror, serve, start};
 use crate::run::health::ask;
 use crate::support::command::{SLUICE, tied_program};
 use crate::support::hosts::{Host, cable};
-use crate::support::ring::mirrors::Shm;
+use crate::support::ring::mirrors::{Shm, terminate_json};
 use crate::support::ring::rings::{Reader, Writer};
 use crate::support::wait::{BOUND, together, until};
+use crate::support::{Process, control};
 
 const CAPACITY: u64 = 1 << 16;
 const ENDLESS: u64 = 1 << 40;
@@ -33,7 +34,7 @@ pub(super) fn narrow(host: &Host, device: &str, rate: &str, queue: &str) {
 /// `sluice run` with one job, so that it has a health.
 pub(super) struct Service<'a> {
     host: &'a Host,
-    _running: Running,
+    _process: Process,
     _file: Shm,
 }
 
@@ -42,10 +43,10 @@ impl Service<'_> {
         let file = Shm::new("links.toml");
         let core = "[[core]]\nname = \"c\"\nidle = \"park\"";
         let job = format!("[[ring.{section}]]\nname = \"t\"\ncore = \"c\"\nring = \"{}\"\n{keys}", ring.text());
-        std::fs::write(file.path(), format!("{core}\n{job}\n")).expect("writes");
-        let running = Running::start(host, &format!("run {}", file.text()));
-        until("the service listens", || host.run(|| std::net::TcpStream::connect(CONTROL).ok()));
-        Service { host, _running: running, _file: file }
+        std::fs::write(file.path(), format!("{core}\n{job}\n{}", control(""))).expect("writes");
+        let mut process = start(host, &format!("run {}", file.text()));
+        process.until("the service listens", |_| host.run(|| std::net::TcpStream::connect(CONTROL).ok()));
+        Service { host, _process: process, _file: file }
     }
 
     pub(super) fn serve<'a>(host: &'a Host, ring: &Shm, keys: &str) -> Service<'a> {
@@ -148,7 +149,7 @@ fn tcp_replaces_datagrams_for_a_while(keys: &str, dropped: &str) -> Option<()> {
     // A datagram then has about 20 records.
     let _serving = Service::serve(&hosts[0], &source, &format!("{keys}\nlinger = \"10ms\""));
     let mirroring = Service::mirror(&hosts[1], &copy, "10.7.0.1");
-    let mut reader = Reader::open(copy.path(), StartAt::Oldest, BOUND);
+    let mut reader = Reader::open(copy.path(), StartAt::Oldest);
     writer.write_to(ENDLESS);
     let seen = mirroring.until("TCP", |mirror| mirror["transport"] == "tcp" && mirror["fallback"] == true);
     let streamed = |mirror: &Value| number(mirror, "records") - number(mirror, "repaired_records");
@@ -156,7 +157,7 @@ fn tcp_replaces_datagrams_for_a_while(keys: &str, dropped: &str) -> Option<()> {
     hosts[1].nft("delete table ip hole\n");
     let seen = mirroring.until("datagrams", |mirror| mirror["fallback"] == false && mirror["transport"] != "tcp");
     let seen = mirroring.until("records in them", |mirror| streamed(mirror) > streamed(&seen) + 500);
-    reader.read_until("every record", BOUND, |run| run.last >= number(&seen, "records"));
+    reader.read_until("every record", |run| run.last >= number(&seen, "records"));
     assert_eq!((reader.losses(), number(&seen, "connections"), number(&seen, "forged")), ((0, 0), 1, 0), "{seen}");
     Some(())
 }
@@ -171,11 +172,11 @@ fn a_restart_loses_no_record() -> Option<()> {
         mirroring.until("the answer that there is no ring", |mirror| number(mirror, "frames") > 0);
         narrow(&hosts[0], "eth0", "4mbit", "latency 50ms");
         let writer = Writer::start(source.path(), CAPACITY, 1, 15_000, 1_000_000);
-        let mut reader = Reader::open(copy.path(), StartAt::Oldest, BOUND);
+        let mut reader = Reader::open(copy.path(), StartAt::Oldest);
         until("all are written", || (writer.written() == 15_000).then_some(()));
         writer.end();
         let _writer = Writer::start(source.path(), CAPACITY, 2, 100, 1_000_000);
-        reader.read_until("the new ring", BOUND, |run| run.life == 2 && run.last == 100);
+        reader.read_until("the new ring", |run| run.life == 2 && run.last == 100);
         let runs: Vec<_> = reader.runs.iter().map(|run| (run.first, run.count)).collect();
         assert_eq!((runs, reader.losses()), (vec![(1, 15_000), (1, 100)], (0, 0)), "{by:?}");
     }
@@ -189,28 +190,28 @@ fn stops_lose_no_record_without_a_count() -> Option<()> {
     let writer = Writer::start(source.path(), CAPACITY, 1, 100, 1_000_000);
     let serving = serve(&hosts[0], &source, "10.7.0.1", By::Tcp);
     let mirroring = mirror(&hosts[1], "10.7.0.1", &copy, "", By::Tcp, "oldest");
-    let mut reader = Reader::open(copy.path(), StartAt::Oldest, BOUND);
-    reader.read_until("the first records", BOUND, |run| run.last == 100);
-    mirroring.end();
+    let mut reader = Reader::open(copy.path(), StartAt::Oldest);
+    reader.read_until("the first records", |run| run.last == 100);
+    end(mirroring);
     writer.write_to(130);
     until("all are written", || (writer.written() == 130).then_some(()));
     writer.end();
     let writer = Writer::start(source.path(), CAPACITY, 2, 10, 1_000_000);
-    let maps = format!("/proc/{}/maps", serving.child.id());
+    let maps = format!("/proc/{}/maps", serving.id());
     until("the new ring", || {
         std::fs::read_to_string(&maps).ok()?.lines().any(|line| line.ends_with(source.text())).then_some(())
     });
     let mirroring = mirror(&hosts[1], "10.7.0.1", &copy, "", By::Tcp, "latest");
-    reader.read_until("the new ring", BOUND, |run| run.life == 2 && run.last == 10);
+    reader.read_until("the new ring", |run| run.life == 2 && run.last == 10);
     // A first burst makes the socket's buffer grow.
     writer.write_to(40_000);
-    reader.read_until("a burst", BOUND, |run| run.last == 40_000);
+    reader.read_until("a burst", |run| run.last == 40_000);
     narrow(&hosts[0], "eth0", "1mbit", "limit 30000");
     writer.write_to(44_000);
     until("all are written", || (writer.written() == 44_000).then_some(()));
-    serving.end();
-    reader.read_until("the rest", BOUND, |run| run.last == 44_000);
-    let seen = mirroring.told();
+    end(serving);
+    reader.read_until("the rest", |run| run.last == 44_000);
+    let seen = terminate_json(mirroring);
     assert_eq!((number(&seen, "records"), number(&seen, "gap_records")), (44_000, 30), "{seen}");
     Some(())
 }
@@ -226,7 +227,7 @@ fn a_slow_mirror_does_not_hold_up_another() -> Option<()> {
     let slow = mirror(&far, "10.8.0.1", &copies[1], "", By::Unicast, "latest");
     serving.until("both addresses", |serve| (0..2).all(|at| serve["sessions"][at]["datagrams_to"].is_string()));
     // It cannot ask for TCP any more. Its datagrams stay in the queue, and so fill their socket's buffer.
-    slow.signal(nix::sys::signal::Signal::SIGSTOP);
+    slow.halt();
     narrow(&hosts[0], "far", "8kbit", "limit 100000000");
     writer.write_to(ENDLESS);
     serving.until("a full socket", |serve| number(serve, "datagrams_failed") > 0);
@@ -250,12 +251,10 @@ fn datagrams_come_from_the_second_address_of_a_name() -> Option<()> {
         names.text(),
         copy.text()
     );
-    let mut command = tied_program(Path::new("unshare"), Path::new("/"), &["-m", "sh", "-c", &line]);
-    command.stdout(Stdio::piped());
-    let mirroring = Running { child: hosts[1].spawn(command), words: line };
-    Reader::open(copy.path(), StartAt::Oldest, BOUND).read_until("records", BOUND, |run| run.count > 3_000);
+    let mirroring = hosts[1].spawn(tied_program(Path::new("unshare"), Path::new("/"), &["-m", "sh", "-c", &line]));
+    Reader::open(copy.path(), StartAt::Oldest).read_until("records", |run| run.count > 3_000);
     // The resolver's thread must not take this signal.
-    let seen = mirroring.told();
+    let seen = terminate_json(mirroring);
     assert!(
         number(&seen, "datagrams") > 100 && 2 * number(&seen, "repaired_records") < number(&seen, "records"),
         "{seen}"
@@ -290,20 +289,19 @@ fn ring_restart_finds_the_room_of_the_old_ring() {
     let folder = tempfile::tempdir().expect("a folder");
     let script = format!(
         r#"mount -t tmpfs -o size=6m none . && cd "$PWD"
-        produce() {{ exec {SLUICE} ring stress source r --capacity 65536 --listen 127.0.0.1:$1 --wait 100s; }}
-        holds() {{ for try in $(seq 3000); do grep -q "$PWD/r$" /proc/$1/maps && return; sleep 0.02; done; false; }}
+        tied() {{ exec setpriv --pdeathsig KILL -- {SLUICE} "$@"; }}
+        produce() {{ tied ring stress source r --capacity 65536 --listen 127.0.0.1:$1 --wait {BOUND:?}; }}
+        holds() {{ until grep -q "$PWD/r$" /proc/$1/maps; do sleep 0.02; done; }}
         produce 7500 & first=$!
-        {SLUICE} ring serve r --bind 127.0.0.1:7400 & server=$!
-        trap 'kill -9 $first $server $second $reader 2>&- || true' EXIT
+        tied ring serve r --bind 127.0.0.1:7400 & server=$!
         holds $server; kill -9 $first; wait $first || true
         produce 7501 & second=$!
         holds $second; holds $server
-        {SLUICE} ring tail r --follow --hex & reader=$!
+        tied ring tail r --follow --hex & reader=$!
         holds $reader; kill -9 $second; wait $second || true
         (produce 7502) 2>&1 | grep "still hold the ring before it: $reader (sluice)"
         "#
     );
-    let mut command = tied_program(Path::new("unshare"), folder.path(), &["-m", "sh", "-ec", &script]);
-    let output = host.run(|| command.output().expect("a shell"));
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let mut shell = host.spawn(tied_program(Path::new("unshare"), folder.path(), &["-m", "sh", "-ec", &script]));
+    assert!(shell.wait().success());
 }

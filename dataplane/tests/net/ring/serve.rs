@@ -1,15 +1,16 @@
 //! Serving does not change the source: it maps the ring read-only, and each of sixteen streams is its own.
 
 use std::path::Path;
+use std::process::{Command, Stdio};
 
 use sluice::ring::consumer::StartAt;
 
-use crate::ring::hosts::{By, Running, lan, mirror, serve};
+use crate::ring::hosts::{By, end, lan, mirror, serve, start};
 use crate::support::command::SLUICE;
 use crate::support::hosts::Host;
 use crate::support::ring::mirrors::Shm;
 use crate::support::ring::rings::{Reader, Writer};
-use crate::support::wait::{BOUND, until};
+use crate::support::wait::until;
 
 /// The permissions under which a process maps a file, with the bytes mapped: `("r--s", 4096)`.
 fn mappings(process: u32, file: &Path) -> Vec<(String, u64)> {
@@ -31,18 +32,18 @@ fn served(name: &str, flags: &str, judge: impl Fn(&[(String, u64)])) -> Option<(
     let host = Host::new("host")?;
     let (source, copy) = (Shm::new(name), Shm::new(&format!("{name}-m")));
     let writer = Writer::start(source.path(), 1 << 12, 1, 2_000, 2_000);
-    let serving = Running::start(&host, &format!("ring serve {} --bind 127.0.0.1:7400 {flags}", source.text()));
+    let serving = start(&host, &format!("ring serve {} --bind 127.0.0.1:7400 {flags}", source.text()));
     let mirroring = mirror(&host, "127.0.0.1", &copy, "", By::Tcp, "oldest");
-    let mut reader = Reader::open(copy.path(), StartAt::Oldest, BOUND);
-    reader.read_until("records", BOUND, |seen| seen.last == 2_000);
+    let mut reader = Reader::open(copy.path(), StartAt::Oldest);
+    reader.read_until("records", |seen| seen.last == 2_000);
     // `setpriv` has become the command by then: it maps the ring.
     let found = until("the serve's mappings", || {
-        let found = mappings(serving.child.id(), source.path());
+        let found = mappings(serving.id(), source.path());
         (!found.is_empty()).then_some(found)
     });
     judge(&found);
-    mirroring.end();
-    serving.end();
+    end(mirroring);
+    end(serving);
     writer.end();
     Some(())
 }
@@ -69,18 +70,17 @@ fn ring_serve_readonly() {
     std::fs::set_permissions(source.path(), std::os::unix::fs::PermissionsExt::from_mode(0o444)).expect("its owner");
     let words = format!("ring serve {} --bind 127.0.0.1:7400", source.text());
     let arguments: Vec<&str> = words.split_whitespace().collect();
-    let mut command = std::process::Command::new("setpriv");
+    let mut command = Command::new("setpriv");
     command.args(["--pdeathsig", "KILL", "--reuid", "65534", "--clear-groups", "--bounding-set", "-all", "--"]);
-    command.arg(SLUICE).args(&arguments);
-    let mut serving = host.spawn(command);
+    command.arg(SLUICE).args(&arguments).stdin(Stdio::null());
+    let serving = host.spawn(command);
     let mirroring = mirror(&host, "127.0.0.1", &copy, "", By::Tcp, "oldest");
-    let mut reader = Reader::open(copy.path(), StartAt::Oldest, BOUND);
-    reader.read_until("records of a ring that serve may only read", BOUND, |seen| seen.last == 1_000);
+    let mut reader = Reader::open(copy.path(), StartAt::Oldest);
+    reader.read_until("records of a ring that serve may only read", |seen| seen.last == 1_000);
     let found = mappings(serving.id(), source.path());
     assert!(!found.is_empty() && found.iter().all(|(mode, _)| mode == "r--s"), "{found:?}");
-    mirroring.end();
-    serving.kill().expect("runs");
-    serving.wait().expect("ends");
+    end(mirroring);
+    serving.kill();
     writer.end();
 }
 
@@ -94,16 +94,16 @@ fn ring_16_mirrors_by_tcp_are_all_complete() {
     let writer = Writer::start(source.path(), 1 << 13, 1, 1, 4_000);
     let serving = serve(&hosts[0], &source, "10.7.0.1", By::Tcp);
     let start = |(index, copy): (usize, &Shm)| mirror(&hosts[index + 1], "10.7.0.1", copy, "", By::Tcp, "oldest");
-    let mirroring: Vec<Running> = copies.iter().enumerate().map(start).collect();
+    let mirroring: Vec<_> = copies.iter().enumerate().map(start).collect();
     until("each mirror has a ring", || copies.iter().all(|copy| copy.exists()).then_some(()));
     writer.write_to(RECORDS);
     for copy in &copies {
-        let mut reader = Reader::open(copy.path(), StartAt::Oldest, BOUND);
-        reader.read_until("every record", BOUND, |seen| seen.last == RECORDS);
+        let mut reader = Reader::open(copy.path(), StartAt::Oldest);
+        reader.read_until("every record", |seen| seen.last == RECORDS);
         reader.assert_dense();
         assert_eq!(reader.runs[0].first, 1);
     }
-    mirroring.into_iter().for_each(Running::end);
-    serving.end();
+    mirroring.into_iter().for_each(end);
+    end(serving);
     writer.end();
 }

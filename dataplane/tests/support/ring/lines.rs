@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 use sluice::ring::RingSettings;
 use sluice::ring::raw::RawReader;
 
+use crate::support::wait::{BOUND, wait};
+
 /// A record that fills a cache line with its sequence word.
 pub type Line = [u64; 7];
 
@@ -21,12 +23,6 @@ pub fn line(sequence: u64) -> Line {
     std::array::from_fn(|index| sequence.wrapping_mul(index as u64 + 1))
 }
 
-/// A time that a loaded machine keeps as well: each expected delay is below 250 ms.
-pub const LONG: Duration = Duration::from_secs(20);
-
-/// The longest sleep of [`sleeper`] if no record wakes it.
-const SLEEP: Duration = Duration::from_secs(30);
-
 /// A thread that sleeps on the ring's futex until `sequence` is published. Our readers look again after 50 ms in any case:
 /// this one does not, so without a wake [`woken`] fails. It sleeps, or is about to, when this returns.
 pub fn sleeper(path: &Path, sequence: u64) -> std::thread::JoinHandle<Duration> {
@@ -36,17 +32,13 @@ pub fn sleeper(path: &Path, sequence: u64) -> std::thread::JoinHandle<Duration> 
         let begun = Instant::now();
         while reader.head() < sequence {
             if let Some(value) = reader.announce(sequence) {
-                sluice::sys::futex::wait(reader.futex().expect("opened to sleep"), value, SLEEP);
+                sluice::sys::futex::wait(reader.futex().expect("opened to sleep"), value, BOUND);
                 reader.withdraw();
             }
         }
         begun.elapsed()
     });
-    let begun = Instant::now();
-    while announced() == before {
-        assert!(begun.elapsed() < LONG, "it never slept");
-        std::thread::yield_now();
-    }
+    wait("it sleeps", || announced() != before);
     std::thread::sleep(Duration::from_millis(20));
     sleeper
 }
@@ -54,5 +46,5 @@ pub fn sleeper(path: &Path, sequence: u64) -> std::thread::JoinHandle<Duration> 
 /// The sleeper was woken: it did not sleep until its time was over.
 pub fn woken(sleeper: std::thread::JoinHandle<Duration>) {
     let slept = sleeper.join().expect("no panic");
-    assert!(slept < SLEEP / 2, "no record woke it: it slept for {slept:?}");
+    assert!(slept < BOUND / 2, "no record woke it: it slept for {slept:?}");
 }

@@ -1,5 +1,5 @@
-//! Rings and their mirrors on one host: files that clean up after themselves, producers
-//! whose records tell their own sequence, and readers that check them.
+//! Rings and their mirrors on one host: files that clean up after themselves, producers whose records tell their own sequence, and
+//! readers that check them.
 
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{self as unix, UnixDatagram};
@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use sluice::ring::{ConsumerSettings, RingConsumer, RingProducer, RingSettings, StartAt};
 
-use crate::support::Process;
 #[allow(unused_imports)]
 pub use crate::support::wait::{BOUND, until};
+use crate::support::{Process, wait};
 
 /// A record of 56 bytes: its slot is one cache line.
 pub type Tick = [u64; 7];
@@ -103,6 +103,7 @@ pub fn group() -> String {
 }
 
 /// Ends a command that was started with `--json`, and returns its last status.
+#[track_caller]
 pub fn terminate_json(process: Process) -> serde_json::Value {
     let output = process.stop(nix::sys::signal::Signal::SIGTERM);
     assert_eq!(output.status.code(), Some(0));
@@ -165,13 +166,13 @@ impl Checker {
     /// Attaches as soon as there is a ring with a record, at its oldest.
     pub fn attach(path: &Path, history: u64) -> Checker {
         let open = || RingConsumer::open(path, StartAt::Oldest, &ConsumerSettings::default()).ok();
-        let ring = until(&format!("a ring at {}", path.display()), open);
+        let ring = wait::until(&format!("a ring at {}", path.display()), open);
         Checker { ring, history, first: None, last: 0, holes: Vec::new(), before: 0 }
     }
 
     /// As [`Checker::attach`], as soon as the ring's oldest record is of that history.
     pub fn attach_new(path: &Path, history: u64) -> Checker {
-        until("a ring of the new history", || {
+        wait::until("a ring of the new history", || {
             let mut ring = RingConsumer::<Tick>::open(path, StartAt::Oldest, &ConsumerSettings::default()).ok()?;
             (ring.try_recv()?[1] == history).then_some(())
         });
@@ -205,7 +206,7 @@ impl Checker {
     /// Reads until record `last`.
     pub fn until(&mut self, last: u64) {
         let what = format!("record {last}");
-        until(&what, || {
+        wait::until(&what, || {
             self.take();
             (self.last >= last).then_some(())
         });

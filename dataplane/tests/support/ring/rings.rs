@@ -12,6 +12,7 @@ use sluice::ring::wait::Wait;
 use sluice::sys::clock;
 
 use crate::support::ring::mirrors::{Tick, tick};
+use crate::support::wait::{Deadline, until_ok};
 
 /// A producer of known records on a thread of its own, at a steady rate, until the test ends it or it has written all.
 pub struct Writer {
@@ -100,26 +101,20 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// Opens the ring as soon as it is there, within `patience`.
+    /// Opens the ring as soon as it is there.
     #[track_caller]
-    pub fn open(path: &Path, start: StartAt, patience: Duration) -> Reader {
+    pub fn open(path: &Path, start: StartAt) -> Reader {
         let settings = ConsumerSettings { follow: true, ..ConsumerSettings::default() };
-        let end = clock::monotonic_ns() + patience.as_nanos() as i64;
-        loop {
-            match RingConsumer::open(path, start, &settings) {
-                Ok(consumer) => return Reader { consumer, runs: vec![Seen::default()] },
-                Err(error) => assert!(clock::monotonic_ns() < end, "{}: {error}", path.display()),
-            }
-            clock::sleep(Duration::from_millis(5));
-        }
+        let consumer = until_ok(&path.to_string_lossy(), || RingConsumer::open(path, start, &settings));
+        Reader { consumer, runs: vec![Seen::default()] }
     }
 
-    /// Reads until `enough` is true; panics after `patience`.
+    /// Reads until `enough` is true.
     #[track_caller]
-    pub fn read_until(&mut self, what: &str, patience: Duration, mut enough: impl FnMut(&Seen) -> bool) {
-        let end = clock::monotonic_ns() + patience.as_nanos() as i64;
+    pub fn read_until(&mut self, what: &str, mut enough: impl FnMut(&Seen) -> bool) {
+        let deadline = Deadline::new();
         while !enough(self.runs.last().expect("one at least")) {
-            assert!(clock::monotonic_ns() < end, "not within {patience:?}: {what}; seen {:?}", self.runs);
+            deadline.check(format_args!("{what}; seen {:?}", self.runs));
             match self.consumer.recv(Wait::Backoff, Duration::from_millis(20)).expect("a readable ring") {
                 Received::Record { sequence, record } => self.take(sequence, record),
                 Received::Replaced { .. } => self.runs.push(Seen::default()),

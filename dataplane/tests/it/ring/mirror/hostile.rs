@@ -8,9 +8,11 @@ use std::time::Duration;
 use sluice::ring::raw::RawWriter;
 use sluice::sys::clock::monotonic_ns;
 
-use crate::support::Process;
-use crate::support::ring::mirrors::{Checker, Shm, Source, Way, group, mirror, serve, tcp_address, udp_port};
-use crate::support::wait::until;
+use crate::support::ring::mirrors::{
+    Checker, Shm, Source, Way, group, mirror, serve, tcp_address, terminate_json, udp_port,
+};
+use crate::support::wait::{BOUND, until};
+use crate::support::{Process, control, uninterrupted};
 
 const HELLO: u8 = 1;
 const GEOMETRY: u8 = 2;
@@ -41,10 +43,9 @@ fn hello(wanted: u64, flags: u8) -> Vec<u8> {
 fn appliance(ring: &Shm, bind: &str, more: &str) -> (Process, Shm) {
     let config = Shm::new("config");
     let text = format!(
-        "[[core]]\nname = \"r\"\ncpu = 0\n[[ring.serve]]\nname = \"s\"\ncore = \"r\"\nring = \"{}\"\nbind = \"{bind}\"\n{more}\n\
-         [control]\nlisten = \"{}\"\n",
+        "[[core]]\nname = \"r\"\ncpu = 0\n[[ring.serve]]\nname = \"s\"\ncore = \"r\"\nring = \"{}\"\nbind = \"{bind}\"\n{more}\n{}",
         ring.text(),
-        tcp_address()
+        control(&format!("listen = \"{}\"", tcp_address()))
     );
     std::fs::write(&*config, text).expect("writes");
     (Process::sluice(&["run", config.text()]), config)
@@ -65,8 +66,8 @@ fn four_hundred_silent_sockets_use_no_thread_and_are_closed() {
     let ring = Shm::new("source");
     let mut source = Source::create(&ring, 1_024, 31);
     let bind = tcp_address();
-    let (served, _config) = appliance(&ring, &bind, "hello_timeout = \"500ms\"\nconnections_per_address_max = 300");
-    until("it runs", || served.log().contains("running; stop with").then_some(()));
+    let (mut served, _config) = appliance(&ring, &bind, "hello_timeout = \"500ms\"\nconnections_per_address_max = 300");
+    served.logs("running; stop with");
     let before = threads(served.id());
     let mut silent: Vec<TcpStream> = (0..400).map(|_| TcpStream::connect(&bind).expect("connects")).collect();
     // A mirror that comes afterwards is served all the same, as soon as there is room.
@@ -77,8 +78,8 @@ fn four_hundred_silent_sockets_use_no_thread_and_are_closed() {
     // Without io_uring, one thread waits for the ring's writer.
     assert!(threads(served.id()) <= before + 1, "no thread for a connection");
     for socket in &mut silent {
-        socket.set_read_timeout(Some(Duration::from_secs(20))).expect("sets");
-        let end = socket.read(&mut [0; 16]);
+        socket.set_read_timeout(Some(BOUND)).expect("sets");
+        let end = uninterrupted(|| socket.read(&mut [0; 16]));
         assert!(matches!(end, Ok(0)) || end.is_err_and(|e| e.kind() == std::io::ErrorKind::ConnectionReset));
     }
 }
@@ -124,7 +125,7 @@ fn a_flood_of_naks_is_answered_within_its_rate() {
     socket.set_read_timeout(Some(Duration::from_millis(50))).expect("sets");
     let (begin, mut taken, mut bytes) = (monotonic_ns(), 0, vec![0; 1 << 20]);
     while monotonic_ns() - begin < 2_000_000_000 {
-        match crate::support::uninterrupted(|| socket.read(&mut bytes)) {
+        match uninterrupted(|| socket.read(&mut bytes)) {
             Ok(0) => break,
             Ok(count) => taken += count,
             Err(_) => {}
@@ -150,7 +151,7 @@ fn forged_data_from_elsewhere_is_not_written() {
     let (bind, group) = (tcp_address(), group());
     let more = ["--multicast".into(), group.clone(), "--iface".into(), "127.0.0.1".into()];
     let _served = serve(&ring, &bind, &more);
-    let mut mirrored =
+    let mirrored =
         Process::sluice(&["ring", "mirror", &bind, copy.text(), "--from", "oldest", "--iface", "127.0.0.1", "--json"]);
     source.push(4, 1);
     let mut reader = Checker::attach(&copy, 35);
@@ -164,12 +165,11 @@ fn forged_data_from_elsewhere_is_not_written() {
     }
     source.push(100, 4);
     reader.whole_until(104);
-    mirrored.signal(nix::sys::signal::Signal::SIGTERM);
-    assert_eq!(mirrored.wait().code(), Some(0));
-    let log = mirrored.log();
-    let foreign = log.split("\"foreign\":").nth(1).and_then(|rest| rest.split([',', '}']).next());
-    let foreign: u64 = foreign.and_then(|count| count.parse().ok()).expect("a count");
-    assert!(foreign > 0, "the datagrams of the unknown client came and were counted: {log}");
+    let status = terminate_json(mirrored);
+    assert!(
+        status["foreign"].as_u64() > Some(0),
+        "the datagrams of the unknown client came and were counted: {status}"
+    );
 }
 
 /// A source that says what none may say: the mirror closes, writes nothing, and touches no memory for it.
@@ -204,7 +204,7 @@ fn a_hostile_source_is_given_up() {
         // It comes again and again, and is closed from its side each time.
         for _ in 0..3 {
             let (mut socket, _) = listener.accept().expect("accepts");
-            socket.set_read_timeout(Some(Duration::from_secs(20))).expect("sets");
+            socket.set_read_timeout(Some(BOUND)).expect("sets");
             let _ = socket.write_all(&bytes);
             let mut rest = Vec::new();
             let end = socket.read_to_end(&mut rest);
@@ -238,14 +238,14 @@ fn a_key_admits_only_clients_that_have_it() {
         let leak = |text: &str| -> &'static str { Box::leak(text.to_string().into_boxed_str()) };
         for more in [way.mirror().to_vec(), with(leak(other.text()))] {
             let copy = Shm::new("copy");
-            let mirrored = mirror(&bind, &copy, "oldest", &more);
-            until("the log line", || mirrored.log().contains("connection ended").then_some(()));
+            let mut mirrored = mirror(&bind, &copy, "oldest", &more);
+            mirrored.logs("connection ended");
             assert!(!copy.exists(), "{way:?}: {}", mirrored.log());
         }
         // The peer's own HELLO: refused, not served and not left hanging.
         let mut peer = connect(&bind);
         peer.write_all(&hello(OLDEST, 1)).expect("writes");
-        peer.set_read_timeout(Some(Duration::from_secs(20))).expect("sets");
+        peer.set_read_timeout(Some(BOUND)).expect("sets");
         let mut answer = Vec::new();
         let _ = peer.read_to_end(&mut answer);
         assert!(answer.len() < 64 + 100 * 56, "{way:?}: {} bytes", answer.len());
@@ -259,8 +259,8 @@ fn a_key_admits_only_clients_that_have_it() {
         // A mirror that demands the key takes nothing from a source without it.
         let (open, copy) = (tcp_address(), Shm::new("copy"));
         let _open = serve(&ring, &open, &way.serve());
-        let demands = mirror(&open, &copy, "oldest", &with(leak(good.text())));
-        until("the log line", || demands.log().contains("connection ended").then_some(()));
+        let mut demands = mirror(&open, &copy, "oldest", &with(leak(good.text())));
+        demands.logs("connection ended");
         assert!(!copy.exists(), "{way:?}: {}", demands.log());
     }
 }

@@ -96,14 +96,14 @@ fn a_new_history_of_the_same_source_is_followed_after_a_restart() {
     let mut source = Source::create(&ring, 1_024, 6);
     source.push(100, 0);
     let bind = tcp_address();
-    let served = serve(&ring, &bind, &[]);
+    let mut served = serve(&ring, &bind, &[]);
     let mirrored = mirror(&bind, &copy, "oldest", &[]);
     copied(&copy, 100);
     mirrored.terminate();
     drop(source);
     let mut source = Source::create(&ring, 1_024, 7);
     source.push(5, 0);
-    until("the new ring is served", || (served.log().matches("\"serving\"").count() == 2).then_some(()));
+    served.until("the new ring is served", |served| (served.log().matches("\"serving\"").count() == 2).then_some(()));
     let again = mirror_by_default(&bind, &copy, &["--from", "resume"]);
     Checker::attach_new(&copy, 7).whole_until(5);
     assert!(again.log().contains("the source began a new history"), "{}", again.log());

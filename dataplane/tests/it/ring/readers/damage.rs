@@ -39,7 +39,7 @@ fn a_damaged_slot_does_not_hold_a_reader_up() {
         });
         let _ = send.send((sequences.collect::<Vec<_>>(), reader.lapped()));
     });
-    let (read, lapped) = receive.recv_timeout(LONG).expect("a reader that is held up");
+    let (read, lapped) = receive.recv_timeout(BOUND).expect("a reader that is held up");
     assert_eq!((read, lapped), (vec![2, 4, 5], 1));
 }
 

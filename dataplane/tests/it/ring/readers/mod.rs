@@ -18,8 +18,9 @@ use sluice::ring::{
 };
 use sluice::wire::ring::Stride;
 
-use crate::support::ring::lines::{LONG, Line, line, small};
+use crate::support::ring::lines::{Line, line, small};
 use crate::support::ring::mirrors::Shm;
+use crate::support::wait::BOUND;
 
 fn settings() -> ConsumerSettings {
     ConsumerSettings::default()

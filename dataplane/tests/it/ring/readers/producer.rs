@@ -4,7 +4,7 @@ use sluice::wire::ring::{Geometry, RingLayoutRequest};
 
 use super::*;
 use crate::support::ring::lines::{sleeper, woken};
-use crate::support::wait::{BOUND, wait};
+use crate::support::wait::{Deadline, wait};
 
 #[test]
 fn sleepers_wake() {
@@ -17,7 +17,7 @@ fn sleepers_wake() {
         let received = reader.recv(wait, Duration::from_millis(20)).expect("no follower");
         assert_eq!(received, Received::TimedOut);
         assert!(begun.elapsed() >= Duration::from_millis(20));
-        let sleeper = std::thread::spawn(move || reader.recv(wait, LONG));
+        let sleeper = std::thread::spawn(move || reader.recv(wait, BOUND));
         std::thread::sleep(Duration::from_millis(20));
         producer.push(&line(sequence));
         let received = sleeper.join().expect("no panic").expect("no follower");
@@ -95,20 +95,20 @@ fn a_follower_waits_for_a_ring_that_is_being_made() {
     let follow = ConsumerSettings { follow: true, ..settings() };
     let mut follower = RingConsumer::<Line>::open(&path, StartAt::Oldest, &follow).expect("a ring");
     let mut wait = |until: &dyn Fn(&Received<Line>) -> bool, timeout: Duration| {
-        let begun = Instant::now();
+        let (deadline, begun) = (Deadline::new(), Instant::now());
         loop {
             let received = follower.recv(Wait::Backoff, Duration::from_millis(10)).expect("it still waits");
             if until(&received) {
                 return received;
             }
-            assert!(begun.elapsed() < LONG, "never came");
+            deadline.check("the awaited event");
             if begun.elapsed() > timeout {
                 return received;
             }
         }
     };
     drop(producer);
-    wait(&|received| *received == Received::Died, LONG);
+    wait(&|received| *received == Received::Died, BOUND);
     for bytes in [0, 4096] {
         std::fs::write(&*path, vec![0; bytes]).expect("room");
         // Long enough for it to have seen the path, and then the file is gone while it still thinks that it is there.
@@ -118,7 +118,7 @@ fn a_follower_waits_for_a_ring_that_is_being_made() {
     }
     let producer = RingProducer::<Line>::create(&path, &small(8)).expect("made");
     let incarnation = producer.incarnation();
-    let received = wait(&|received| *received != Received::TimedOut, LONG);
+    let received = wait(&|received| *received != Received::TimedOut, BOUND);
     assert_eq!(received, Received::Replaced { followed: true, incarnation });
 }
 
@@ -141,7 +141,7 @@ fn a_follower_with_another_record_type_gets_an_error() {
     let mut follower = RingConsumer::<Line>::open(&path, StartAt::Oldest, &follow).expect("a ring");
     drop(producer);
     let _other = RingProducer::<[u64; 2]>::create(&path, &small(8)).expect("made");
-    let error = follower.recv(Wait::Backoff, LONG).expect_err("other records");
+    let error = follower.recv(Wait::Backoff, BOUND).expect_err("other records");
     assert!(matches!(error, RingError::Element { .. }), "{error}");
 }
 
@@ -256,12 +256,10 @@ fn a_writer_that_only_beats_is_back() {
     let mut reader = RawReader::open(&path, false).expect("a ring");
     for _ in 0..3 {
         for dead in [false, true] {
-            let begun = Instant::now();
-            while (reader.producer(sluice::sys::clock::monotonic_ns()) == Producer::Died) != dead {
-                assert!(begun.elapsed() < LONG, "dead {dead} was never found");
+            wait(&format!("the reader finds dead = {dead}"), || {
                 writer.iter().for_each(RawWriter::beat);
-                std::thread::sleep(Duration::from_millis(5));
-            }
+                (reader.producer(sluice::sys::clock::monotonic_ns()) == Producer::Died) == dead
+            });
             writer = match writer.take() {
                 None => RawWriter::adopt(&path, &geometry, &settings).expect("free"),
                 Some(alive) => {

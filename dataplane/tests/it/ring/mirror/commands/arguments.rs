@@ -18,9 +18,10 @@ fn a_serve_maps_the_ring_read_only() {
     assert_eq!(writable, 4_096, "one page, to sleep");
     let config = Shm::new("config");
     let text = format!(
-        "[[core]]\nname=\"r\"\ncpu=0\n[[ring.serve]]\nname=\"s\"\ncore=\"r\"\nring=\"{}\"\nbind=\"{}\"\nfutex=false\n[control]\nlisten=\"127.0.0.1:0\"\n",
+        "[[core]]\nname=\"r\"\ncpu=0\n[[ring.serve]]\nname=\"s\"\ncore=\"r\"\nring=\"{}\"\nbind=\"{}\"\nfutex=false\n{}",
         ring.text(),
-        tcp_address()
+        tcp_address(),
+        support::control("listen = \"127.0.0.1:0\"")
     );
     std::fs::write(&*config, text).expect("writes");
     let appliance = Process::sluice(&["run", config.text()]);
@@ -82,7 +83,7 @@ fn once_is_one_mirror_and_one_connection() {
     // One that only knocks is none.
     let mut served = Process::sluice(&["ring", "serve", ring.text(), "--bind", &bind, "--once"]);
     drop(until("it listens", || std::net::TcpStream::connect(&bind).ok()));
-    std::thread::sleep(Duration::from_millis(50));
+    served.logs("\"gone\"");
     let copy = Shm::new("copy");
     let mirrored = mirror(&bind, &copy, "oldest", &[]);
     Checker::attach(&copy, 12).whole_until(100);
@@ -96,7 +97,7 @@ fn once_is_one_mirror_and_one_connection() {
     Checker::attach(&copy, 12).whole_until(100);
     assert_eq!(again.terminate(), Some(0));
     assert_eq!(mirrored.wait().code(), Some(0), "{}", mirrored.log());
-    assert!(mirrored.log().contains("\"records\":100"), "{}", mirrored.log());
+    assert!(mirrored.printed().contains("\"records\":100"));
     // One that is asked to end has not failed.
     let (_again, copy) = (serve(&ring, &bind, &[]), Shm::new("copy"));
     until("it listens", || std::net::TcpStream::connect(&bind).ok());
@@ -169,11 +170,11 @@ fn an_appliance_of_rings_shows_its_counters() {
         "[[core]]\nname = \"r\"\ncpu = 0\n\
          [[ring.serve]]\nname = \"source\"\ncore = \"r\"\nring = \"{}\"\nbind = \"{bind}\"\nudp = {udp}\n\
          [[ring.mirror]]\nname = \"hub\"\ncore = \"r\"\nsource = \"{bind}\"\nring = \"{}\"\nfrom = \"oldest\"\nreconnect = \"10ms\"\n\
-         [[ring.serve]]\nname = \"site\"\ncore = \"r\"\nring = \"{}\"\nbind = \"{site}\"\n\
-         [control]\nlisten = \"{control}\"\n",
+         [[ring.serve]]\nname = \"site\"\ncore = \"r\"\nring = \"{}\"\nbind = \"{site}\"\n{}",
         ring.text(),
         hub.text(),
-        hub.text()
+        hub.text(),
+        support::control(&format!("listen = \"{control}\""))
     );
     std::fs::write(&*config, text).expect("writes");
     let appliance = Process::sluice(&["run", config.text()]);
@@ -203,6 +204,6 @@ fn an_appliance_of_rings_shows_its_counters() {
     assert_eq!(status["ring"]["serve"][0]["sessions"][0]["delivery"], "udp", "{status}");
     let mut stat = Process::sluice(&["stat", "--control", &control]);
     assert_eq!(stat.wait().code(), Some(0));
-    assert!(stat.log().contains("mirror hub: ") && stat.log().contains("serve site: "), "{}", stat.log());
+    assert!(stat.printed().contains("mirror hub: ") && stat.printed().contains("serve site: "));
     assert_eq!(appliance.terminate(), Some(0));
 }

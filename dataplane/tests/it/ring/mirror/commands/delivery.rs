@@ -34,8 +34,8 @@ fn two_copies_of_each_datagram_are_one_record() {
         let mut more = way.serve();
         more.extend(["--dup".into(), "2".into(), "--linger-us".into(), "50".into()]);
         let _served = serve(&ring, &bind, &more);
-        let mirrored = mirror(&bind, &copy, "oldest", &[way.mirror(), &["--json"]].concat());
-        until("it is there", || mirrored.log().contains(way.told()).then_some(()));
+        let mut mirrored = mirror(&bind, &copy, "oldest", &[way.mirror(), &["--json"]].concat());
+        mirrored.logs(way.told());
         source.push(2_000, 8);
         Checker::attach(&copy, 2).whole_until(2_000);
         let told = terminate_json(mirrored);
@@ -53,12 +53,11 @@ fn a_hub_passes_on_what_it_mirrors() {
         let mut source = Source::create(&ring, CAPACITY, 3);
         let (bind, site) = (tcp_address(), tcp_address());
         let _serve = serve(&ring, &bind, &first.serve());
-        let hub_mirror = mirror(&bind, &hub, "oldest", &[first.mirror(), &["--json"]].concat());
+        let mut hub_mirror = mirror(&bind, &hub, "oldest", &[first.mirror(), &["--json"]].concat());
         let _site = serve(&hub, &site, &second.serve());
-        let leaf_mirror = mirror(&site, &leaf, "oldest", &[second.mirror(), &["--json"]].concat());
-        until("both are there", || {
-            (hub_mirror.log().contains(first.told()) && leaf_mirror.log().contains(second.told())).then_some(())
-        });
+        let mut leaf_mirror = mirror(&site, &leaf, "oldest", &[second.mirror(), &["--json"]].concat());
+        hub_mirror.logs(first.told());
+        leaf_mirror.logs(second.told());
         source.push(3_000, 16);
         let mut reader = Checker::attach(&leaf, 3);
         reader.whole_until(3_000);
@@ -113,7 +112,7 @@ fn after_a_gap_readers_of_the_copy_are_as_lapped_as_readers_of_the_source() {
         remote.whole_until(100);
         let mut local = Checker::attach(&ring, 15);
         local.whole_until(100);
-        mirrored.signal(Signal::SIGSTOP);
+        mirrored.halt();
         // More than the ring and, with datagrams, than the socket holds; in bursts, so that the serve keeps up.
         source.push(400_000, 512);
         mirrored.signal(Signal::SIGCONT);
@@ -140,10 +139,10 @@ fn a_source_has_any_address_or_a_name() {
         let served = serve(&ring, &format!("[::]:{port}"), &way.serve());
         for from in [format!("[::1]:{port}"), format!("127.0.0.1:{port}"), format!("localhost:{port}")] {
             let copy = Shm::new("copy");
-            let mirrored = mirror(&from, &copy, "oldest", way.mirror());
+            let mut mirrored = mirror(&from, &copy, "oldest", way.mirror());
             Checker::attach(&copy, 19).whole_until(100);
             let way = if from.starts_with('[') { Way::Tcp } else { way };
-            until(&format!("{from} by {way:?}"), || mirrored.log().contains(way.told()).then_some(()));
+            mirrored.logs(way.told());
         }
         assert_eq!(served.terminate(), Some(0));
     }

@@ -27,9 +27,7 @@ fn overwritten_bodies_are_one_gap() {
         push(10);
         await_head(&copy, 10);
 
-        server.signal(Signal::SIGSTOP);
-        let state = || std::fs::read_to_string(format!("/proc/{}/stat", server.id())).ok();
-        until("the server is paused", || state().filter(|state| state.contains(") T ")));
+        server.halt();
         push(10_000);
         server.signal(Signal::SIGCONT);
 

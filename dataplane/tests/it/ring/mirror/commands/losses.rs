@@ -20,15 +20,16 @@ fn a_gap_fails_once_and_a_timed_run_but_no_stop_by_a_signal() {
     let folder = tempfile::tempdir().expect("a directory");
     let cpu = sluice::sys::process::cpu::allowed()[0];
     let text = format!(
-        "core = [{{ name = \"c\", cpu = {cpu} }}]\n[control]\nlisten = \"127.0.0.1:0\"\n\
+        "core = [{{ name = \"c\", cpu = {cpu} }}]\n{}\
          [[ring.mirror]]\nname = \"m\"\ncore = \"c\"\nsource = \"{bind}\"\nring = {:?}\nfrom = \"resume\"\n",
+        support::control("listen = \"127.0.0.1:0\""),
         copies[2].text()
     );
     std::fs::write(folder.path().join("sluice.toml"), text).expect("writable");
     let (code, log) = until("a timed run has reached the source", || {
         let mut timed = Process::sluice_in(folder.path(), &["run", "sluice.toml", "--for", "500ms", "--json"]);
         let code = timed.wait().code();
-        Some((code, timed.log())).filter(|(_, log)| log.contains("Losing data: mirror m: "))
+        timed.printed().contains("Losing data: mirror m: ").then(|| (code, timed.log()))
     });
     assert!(code == Some(4) && log.contains("sluice: incomplete: mirror m: 3,97"), "{code:?}: {log}");
 

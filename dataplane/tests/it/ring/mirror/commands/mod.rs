@@ -15,9 +15,9 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use sluice::ring::RingSettings;
 
-use crate::support::Process;
-use crate::support::ring::mirrors::{Checker, Shm, Source, Way, mirror, serve, tcp_address};
+use crate::support::ring::mirrors::{Checker, Shm, Source, Way, mirror, serve, tcp_address, terminate_json};
 use crate::support::wait::until;
+use crate::support::{self, Process};
 
 /// Slots of most rings here.
 const CAPACITY: u64 = 1 << 14;

@@ -1,9 +1,10 @@
 //! Restarts and silence of producer, server and mirror.
 
+use std::process::{Command, Stdio};
+
 use sluice::ring::Producer;
 
 use super::*;
-use crate::support::command::captured;
 use crate::support::wait::together;
 
 #[test]
@@ -78,9 +79,9 @@ fn a_restarted_producer_is_followed_with_a_new_file() {
 fn a_serve_waits_for_its_ring() {
     let (ring, copy) = (Shm::new("source"), Shm::new("copy"));
     let bind = tcp_address();
-    let served = serve(&ring, &bind, &[]);
+    let mut served = serve(&ring, &bind, &[]);
     let _mirrored = mirror(&bind, &copy, "oldest", &[]);
-    until("the log line of the server", || served.log().contains("no ring to serve yet").then_some(()));
+    served.logs("no ring to serve yet");
     let mut source = Source::create(&ring, CAPACITY, 9);
     source.push(100, 1);
     Checker::attach(&copy, 9).whole_until(100);
@@ -94,14 +95,14 @@ fn a_silent_source_shows_in_the_copy() {
         let mut source = Source::create(&ring, CAPACITY, 10);
         let bind = tcp_address();
         let served = serve(&ring, &bind, &way.serve());
-        let mirrored = mirror(&bind, &copy, "oldest", way.mirror());
+        let mut mirrored = mirror(&bind, &copy, "oldest", way.mirror());
         source.push(10, 1);
         let mut reader = Checker::attach(&copy, 10);
         reader.whole_until(10);
         assert_eq!(reader.ring.producer(), Producer::Alive, "{way:?}");
-        served.signal(Signal::SIGSTOP);
+        served.halt();
         until("the stall is seen", || (reader.ring.producer() == Producer::Stalled).then_some(()));
-        until("the log line of the mirror", || mirrored.log().contains("the source is silent").then_some(()));
+        mirrored.logs("the source is silent");
         served.signal(Signal::SIGCONT);
         until("the beat is seen", || (reader.ring.producer() == Producer::Alive).then_some(()));
         source.push(10, 1);
@@ -153,15 +154,15 @@ fn the_end_of_a_connection_does_not_change_the_state_of_the_producer() {
         let mut source = Source::create_kept(&ring, CAPACITY, 22, true);
         let bind = tcp_address();
         let served = serve(&ring, &bind, &way.serve());
-        let mirrored = mirror(&bind, &copy, "oldest", way.mirror());
+        let mut mirrored = mirror(&bind, &copy, "oldest", way.mirror());
         source.push(10, 1);
         Checker::attach(&copy, 22).whole_until(10);
         drop(source);
-        until("the log line", || mirrored.log().contains("the source's producer is gone or stalls").then_some(()));
+        mirrored.logs("the source's producer is gone or stalls");
         served.terminate();
-        until("the connection is over", || mirrored.log().contains("connection ended").then_some(()));
+        mirrored.logs("connection ended");
         // The pass that ends a connection logs what it changed: another line is the proof that it is over.
-        until("it tries again", || mirrored.log().contains("no connection to the source").then_some(()));
+        mirrored.logs("no connection to the source");
         assert!(!mirrored.log().contains("is there again"), "{way:?}: {}", mirrored.log());
     });
 }
@@ -206,27 +207,20 @@ fn plays_the_source() {
 #[test]
 #[ignore = "slow"]
 fn a_producer_killed_as_it_publishes_is_followed() {
-    struct Killed(std::process::Child);
-    impl Drop for Killed {
-        fn drop(&mut self) {
-            let _ = self.0.kill();
-            let _ = self.0.wait();
-        }
-    }
     for way in Way::ALL {
         let (ring, copy) = (Shm::new("source"), Shm::new("copy"));
         let bind = tcp_address();
         let _served = serve(&ring, &bind, &way.serve());
         let _mirrored = mirror(&bind, &copy, "oldest", way.mirror());
         for history in 1..6 {
-            let mut command = std::process::Command::new(std::env::current_exe().expect("a test binary"));
+            let mut command = Command::new(std::env::current_exe().expect("a test binary"));
             command.args(["--exact", "ring::mirror::commands::restarts::plays_the_source", "--nocapture"]);
-            command.env(SOURCE, format!("{} {history}", ring.text())).stdout(std::process::Stdio::null());
-            let producer = Killed(command.stderr(captured()).spawn().expect("the test binary runs"));
+            command.env(SOURCE, format!("{} {history}", ring.text())).stdin(Stdio::null());
+            let producer = Process::start(&mut command);
             let mut reader = Checker::attach_new(&copy, history);
             reader.until(500);
             // Not at rest: it publishes in this moment.
-            drop(producer);
+            producer.kill();
             let dead = || (reader.ring.producer() != Producer::Alive).then_some(());
             until("the reader notices it", dead);
             reader.take();

@@ -7,7 +7,7 @@ use crate::support::wait::together;
 /// Mirrors 100 records. `outage` ends the server and the producer, and then both start again.
 /// With `heartbeat`, the idle producer counts as stalled.
 /// Returns the mirror's gaps, their records, and the `lapped` of a reader of the old copy.
-fn losses_after(way: Way, heartbeat: bool, outage: impl FnOnce(Source, Process, &Process)) -> [u64; 3] {
+fn losses_after(way: Way, heartbeat: bool, outage: impl FnOnce(Source, Process, &mut Process)) -> [u64; 3] {
     let ring = Shm::new("source");
     let copy = Shm::new("copy");
     let mut source =
@@ -15,10 +15,10 @@ fn losses_after(way: Way, heartbeat: bool, outage: impl FnOnce(Source, Process, 
     source.push(100, 0);
     let bind = tcp_address();
     let server = serve(&ring, &bind, &way.serve());
-    let mirrored = mirror(&bind, &copy, "oldest", &[way.mirror(), &["--json"]].concat());
+    let mut mirrored = mirror(&bind, &copy, "oldest", &[way.mirror(), &["--json"]].concat());
     let mut reader = Checker::attach(&copy, 1);
     reader.whole_until(100);
-    outage(source, server, &mirrored);
+    outage(source, server, &mut mirrored);
     let mut source = Source::create(&ring, CAPACITY, 2);
     source.push(50, 0);
     let _server = serve(&ring, &bind, &way.serve());
@@ -27,10 +27,6 @@ fn losses_after(way: Way, heartbeat: bool, outage: impl FnOnce(Source, Process, 
     let status = terminate_json(mirrored);
     let count = |key: &str| status[key].as_u64().expect("a counter");
     [count("gaps"), count("gap_records"), reader.lapped()]
-}
-
-fn await_text(process: &Process, text: &str) {
-    until(text, || process.log().contains(text).then_some(()));
 }
 
 #[test]
@@ -48,7 +44,7 @@ fn a_mirror_counts_one_record_for_an_end_that_it_has_not_seen() {
 fn a_stall_is_not_the_end_of_a_ring() {
     let losses = losses_after(Way::Tcp, true, |mut source, server, mirrored| {
         source.ring.beat();
-        await_text(mirrored, "gone or stalls");
+        mirrored.logs("gone or stalls");
         server.terminate();
         source.push(100, 0);
     });
@@ -64,7 +60,7 @@ fn a_producer_that_ends_before_its_server_leaves_no_gap() {
         });
         let killed = losses_after(way, false, |source, server, mirrored| {
             drop(source);
-            await_text(mirrored, "gone or stalls");
+            mirrored.logs("gone or stalls");
             server.kill();
         });
         assert_eq!([stopped, killed], [[0; 3]; 2], "{way:?}");
@@ -85,12 +81,12 @@ fn the_restart_of_a_feed_with_its_server_is_a_warning_and_no_gap() {
     let player = play();
     let server = serve(&ring, &bind, &[]);
     let mirrored = mirror(&bind, &copy, "oldest", &["--json"]);
-    let tail = Process::sluice(&["ring", "tail", copy.text(), "--follow"]);
-    await_text(&tail, " message ");
+    let mut tail = Process::sluice(&["ring", "tail", copy.text(), "--follow"]);
+    tail.until("a message", |tail| tail.printed().find(" message "));
     server.terminate();
     player.terminate();
     let _again = [play(), serve(&ring, &bind, &[])];
-    await_text(&tail, "is a new ring");
+    tail.logs("is a new ring");
     assert_eq!(terminate_json(mirrored)["gaps"], 0);
 }
 
@@ -104,23 +100,19 @@ fn paused_readers_warn_of_the_records_between_two_rings() {
         source
     };
     let first = produce(1);
-    let tail = Process::sluice(&["ring", "tail", ring.text(), "--follow", "--from", "oldest", "--limit", "200"]);
+    let mut tail = Process::sluice(&["ring", "tail", ring.text(), "--follow", "--from", "oldest", "--limit", "200"]);
     let recorder = Process::sluice_in(folder.path(), &["ring", "record", ring.text(), "--follow", "--out", "store"]);
-    await_text(&tail, "\n100 ");
+    tail.until("the last record", |tail| tail.printed().find("\n100 "));
     until("the recorder has the ring", || folder.path().join("store").exists().then_some(()));
-    let readers = [tail, recorder];
-    for reader in &readers {
-        reader.signal(Signal::SIGSTOP);
-        let state = || std::fs::read_to_string(format!("/proc/{}/stat", reader.id())).ok();
-        until("the reader is paused", || state().filter(|state| state.contains(") T ")));
-    }
+    let mut readers = [tail, recorder];
+    readers.iter().for_each(Process::halt);
     drop(first);
     drop(produce(2));
     let _third = produce(3);
     let warning = format!("warning: {} is a new ring: records between two rings cannot be counted", ring.text());
-    for reader in &readers {
+    for reader in &mut readers {
         reader.signal(Signal::SIGCONT);
-        await_text(reader, &warning);
+        reader.logs(&warning);
     }
     readers[1].signal(Signal::SIGTERM);
     for mut reader in readers {

@@ -1,6 +1,7 @@
 //! Programs that call server, mirror and sender themselves.
 
 use super::*;
+use crate::support::wait::Deadline;
 
 /// The library's stepped server and mirror: a step never waits, and moves at most 32 datagrams and one frame.
 #[test]
@@ -26,10 +27,10 @@ fn mirror_step_bound() {
         wanted.unicast = way == Way::Unicast;
         wanted.interface = std::net::Ipv4Addr::LOCALHOST;
         let mut mirror = Mirror::new(&wanted).expect("made");
-        let end = std::time::Instant::now() + crate::support::wait::BOUND;
+        let deadline = Deadline::new();
         let (mut datagrams_most, mut frames_most) = (0, 0);
         while mirror.status().next < 40_001 {
-            assert!(std::time::Instant::now() < end, "{way:?}: {:?} {:?}", mirror.status(), server.counters());
+            deadline.check(format_args!("{way:?}: {:?} {:?}", mirror.status(), server.counters()));
             if mirror.status().live && source.head() < 40_000 {
                 source.push(2_000, 0);
             }
@@ -82,9 +83,9 @@ fn an_inline_producer_sends_its_own_datagrams() {
         wanted.unicast = way == Way::Unicast;
         wanted.interface = std::net::Ipv4Addr::LOCALHOST;
         let mut mirror = Mirror::new(&wanted).expect("made");
-        let end = std::time::Instant::now() + crate::support::wait::BOUND;
+        let deadline = Deadline::new();
         while mirror.status().next < 5_001 {
-            assert!(std::time::Instant::now() < end, "{way:?}: {:?} {:?}", mirror.status(), server.counters());
+            deadline.check(format_args!("{way:?}: {:?} {:?}", mirror.status(), server.counters()));
             let head = producer.sequence();
             if mirror.status().live && head < 5_000 {
                 producer.push(&crate::support::ring::mirrors::tick(17, head + 1));
@@ -131,10 +132,10 @@ fn server_step_bound() {
     let mut streams: Vec<_> = (0..8).map(|_| connect(&mut server, WANT_OLDEST, 0)).collect();
     let mut silent: Vec<_> = (0..8).map(|_| connect(&mut server, WANT_NEW, hello_flag::UNICAST)).collect();
     let udp = std::net::UdpSocket::bind("127.0.0.1:0").expect("the loopback");
-    let end = std::time::Instant::now() + crate::support::wait::BOUND;
+    let deadline = Deadline::new();
     let mut punched = 0;
     while streams.iter().any(|(.., records)| *records < 10_000) || server.counters().datagram_records < 5_000 {
-        assert!(std::time::Instant::now() < end, "{:?}", server.counters());
+        deadline.check(format_args!("{:?}", server.counters()));
         if punched == silent.len() && source.head() < 15_000 {
             source.push(500, 0);
         }
@@ -196,9 +197,9 @@ fn a_stream_stays_complete_through_full_sockets_and_sleeps() {
         (0..200).for_each(|_| _ = server.step().expect("steps"));
         (server.counters().stream_records == before).then_some(())
     });
-    let end = std::time::Instant::now() + crate::support::wait::BOUND;
+    let deadline = Deadline::new();
     for turn in 0.. {
-        assert!(std::time::Instant::now() < end, "{:?} {:?}", mirror.status(), server.counters());
+        deadline.check(format_args!("{:?} {:?}", mirror.status(), server.counters()));
         match mirror.status().next {
             201_001.. => break,
             next if next > source.head() => source.push(1, 0),

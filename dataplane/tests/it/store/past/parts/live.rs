@@ -1,13 +1,12 @@
 //! The live readers of Rust, C and the command line on a directory of rings.
 
-use std::process::Command;
-
 use sluice::ring::StartAt;
 use sluice::ring::feed::follow::FeedFollower;
 
 use super::*;
-use crate::ring::c_readers::{C, compile, finish, start};
-use crate::support::ring::mirrors::until;
+use crate::ring::c_readers::{C, compile, finish, start, wait_for_readers};
+use crate::support::Process;
+use crate::support::wait::until;
 
 fn open(ring: &Shm, follow: bool) -> FeedFollower {
     FeedFollower::open(ring, StartAt::Oldest, &ConsumerSettings { follow, ..Default::default() }).expect("opens")
@@ -78,11 +77,11 @@ fn a_part_that_ends_alone_or_is_missing_or_doubled_is_reported() {
     let (site, ring, doubled) = (Site::new(), Shm::new("parts"), Shm::new("doubled"));
     let mut capture = Capture::start(&site, Some(&ring), Cores::Parts(2)).send_all(1..=5);
     let mut follower = open(&ring, false);
-    let mut command = crate::support::Process::sluice(&["ring", "tail", ring.text(), "--from", "oldest"]);
-    until("it reads", || command.log().contains("CHANNEL-03").then_some(()));
+    let mut command = Process::sluice(&["ring", "tail", ring.text(), "--from", "oldest"]);
+    command.until("it reads", |tail| tail.printed().find("CHANNEL-03"));
     let printers = printers(&site);
     let in_c = printers.first().map(|program| start(program, &[ring.text()]));
-    crate::ring::c_readers::wait_for_readers(&ring.join("part-1-of-2"), &in_c);
+    wait_for_readers(&ring.join("part-1-of-2"), &in_c);
     capture.rings[1] = None;
     let mut got = Got::default();
     let fault = read(&mut follower, &mut got, 6);
@@ -90,8 +89,8 @@ fn a_part_that_ends_alone_or_is_missing_or_doubled_is_reported() {
         fault.starts_with("true ") && fault.contains("part-1-of-2: read: the producer of this part has"),
         "{fault}"
     );
-    until("it reports", || command.log().contains("-- a part has failed").then_some(()));
-    if let Some(output) = in_c.map(|program| program.wait_with_output().expect("it ends")) {
+    command.until("it reports", |tail| tail.printed().find("-- a part has failed"));
+    if let Some(output) = in_c.map(Process::finish) {
         assert!(!output.status.success() && text(&output.stderr).contains("part-1-of-2: the producer"), "{output:?}");
     }
 
@@ -113,16 +112,14 @@ fn a_part_that_ends_alone_or_is_missing_or_doubled_is_reported() {
     let output = sluice(&["ring", "tail", doubled.text(), "--from", "oldest", "--json", "--idle", "100ms"]);
     assert_eq!((output.status.code(), Ranges::of_lines(&text(&output.stdout)).as_str()), (Some(3), "1..3 1..3"));
     assert!(text(&output.stderr).contains("can come twice"), "{output:?}");
-    if let Some(output) =
-        printers.first().map(|program| Command::new(program).arg(doubled.path()).output().expect("it runs"))
-    {
+    if let Some(output) = printers.first().map(|program| start(program, &[doubled.text()]).finish()) {
         assert!(!output.status.success() && text(&output.stderr).contains("can come twice"), "{output:?}");
     }
 
     // The same readers in C, with sanitizers.
     let capture = Capture::start(&site, Some(&ring), Cores::Parts(3)).send_all(10..=20);
     let running: Vec<_> = printers.iter().map(|program| start(program, &[ring.text()])).collect();
-    crate::ring::c_readers::wait_for_readers(&ring.join("part-2-of-3"), &running);
+    wait_for_readers(&ring.join("part-2-of-3"), &running);
     capture.send_all(21..=60).stop();
     for printed in running.into_iter().filter_map(finish) {
         for channel in 0..CHANNELS {
@@ -145,7 +142,7 @@ fn readers_follow_a_restart_with_other_cores() {
         Cores::Parts(count) => ring.join(format!("part-{}-of-{count}", count - 1)),
         _ => ring.to_path_buf(),
     };
-    crate::ring::c_readers::wait_for_readers(&ring, &running);
+    wait_for_readers(&ring, &running);
     for (round, cores) in (1..).zip([Cores::Parts(2), Cores::Parts(2), Cores::Parts(3), Cores::One]) {
         // The reader still has old records when the new rings are there.
         capture.stop();
@@ -156,7 +153,7 @@ fn readers_follow_a_restart_with_other_cores() {
             assert!(["Died", "Replaced true"].contains(&events[events.len() - 1].as_str()), "{events:?}");
         }
         assert_eq!(got.texts(), vec![format!("1..{}", 10 * round); CHANNELS]);
-        crate::ring::c_readers::wait_for_readers(&last_ring(cores), &running);
+        wait_for_readers(&last_ring(cores), &running);
     }
     assert_eq!((read(&mut follower, &mut got, 50), follower.lapped()), (String::new(), 0));
     assert_eq!(got.texts(), ["1..50"; CHANNELS]);
@@ -185,7 +182,7 @@ fn a_host_that_lacks_a_part_is_reported_once() {
     let stat = sluice(&["ring", "stat", copy.text()]);
     assert!(stat.status.code() == Some(3) && text(&stat.stderr).contains(expected), "{stat:?}");
     for program in printers(&site).iter().take(1) {
-        let output = Command::new(program).arg(copy.path()).output().expect("it runs");
+        let output = start(program, &[copy.text()]).finish();
         assert!(!output.status.success() && text(&output.stderr).contains(expected), "{output:?}");
     }
 
