@@ -469,6 +469,10 @@ impl Source for ReportSource {
 }
 
 #[cfg(test)]
+#[path = "../../tests/support/wait.rs"]
+mod test_wait;
+
+#[cfg(test)]
 mod tests {
     use super::*;
     use crate::capture::quality::DayReport;
@@ -548,11 +552,7 @@ mod tests {
             let text = std::fs::read_to_string(file_of(directory.path(), day, "json")).expect("reads");
             serde_json::from_str(&text).expect("a report")
         };
-        let end = clock::monotonic_ns() + 40_000_000_000;
-        while read(yesterday).parts.len() < 2 {
-            assert!(clock::monotonic_ns() < end, "the day does not roll");
-            clock::sleep(Duration::from_millis(20));
-        }
+        test_wait::wait("the day rolls", || read(yesterday).parts.len() >= 2);
         reporter.finish();
         let ends = |day: Day| read(day).parts.iter().map(|part| part.end).collect::<Vec<_>>();
         assert_eq!(ends(yesterday), [PartEnd::BrokenOff, PartEnd::DayOver]);

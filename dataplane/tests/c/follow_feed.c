@@ -12,7 +12,7 @@ int main(int count, char **words) {
     int got = wanted ? sluice_feed_open(&feed, words[1], SLUICE_OLDEST) : SLUICE_E_ARGUMENT;
     if (got != SLUICE_OK) return 2;
     while (messages < wanted && got >= 0 && got != SLUICE_LAPPED) {
-        got = sluice_feed_read(&feed, &message, INT64_C(60000000000));
+        got = sluice_feed_read(&feed, &message, INT64_C(300000000000));
         if (got == SLUICE_EMPTY) break;
         if (got != SLUICE_RECORD || message.kind != SLUICE_MESSAGE) continue;
         if (message.sequence != ++last[(unsigned char)message.stream[strlen(message.stream) - 4]]) break;

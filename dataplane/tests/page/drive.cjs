@@ -12,11 +12,11 @@ const [modules, chromiumPath, part, url, processText, feedName, shots, sluice] =
 const { chromium } = createRequire(path.join(modules, "package.json"))("playwright-core");
 const appliance = Number(processText);
 
-// What must come may take so long: 20 times what it takes.
-const PATIENCE_MS = 30000;
+// As `BOUND` in support/wait.rs: it only ends a test that hangs.
+const BOUND_MS = 300000;
 
 async function until(what, look) {
-  const end = Date.now() + PATIENCE_MS;
+  const end = Date.now() + BOUND_MS;
   let last;
   for (;;) {
     try {
@@ -24,7 +24,7 @@ async function until(what, look) {
     } catch (error) {
       last = error;
     }
-    if (Date.now() > end) throw new Error(`not within ${PATIENCE_MS} ms: ${what}: ${last.message}`);
+    if (Date.now() > end) throw new Error(`not within ${BOUND_MS} ms: ${what}: ${last.message}`);
     await new Promise((resolve) => setTimeout(resolve, 100));
   }
 }

@@ -1,6 +1,5 @@
 //! Runs `sluice` like a user, and reads its output.
 
-use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
@@ -69,17 +68,6 @@ pub fn sluice_line(folder: &Path, line: &str) -> Output {
 /// Runs it to its end with this standard output.
 pub fn sluice_to(args: &[&str], out: impl Into<Stdio>) -> Output {
     Process::start_to(&mut command_in(Path::new("."), args), out).finish()
-}
-
-/// An output for a child. Its lines become output of the test, which the harness shows only after a failure.
-pub fn captured() -> Stdio {
-    let (reader, writer) = std::io::pipe().expect("a pipe");
-    std::thread::spawn(move || {
-        for line in BufReader::new(reader).split(b'\n').map_while(Result::ok) {
-            eprintln!("{}", text(&line));
-        }
-    });
-    writer.into()
 }
 
 /// One of its outputs.

@@ -261,7 +261,7 @@ fn threads(process: u32) -> Vec<Thread> {
 }
 
 /// A line for each thread of a process and of its descendants: `sluice` can be the child of `unshare` or of a shell.
-pub fn thread_table(process: u32) -> String {
+fn thread_table(process: u32) -> String {
     let mut table = String::new();
     for Thread { id, name, state, wchan, children } in threads(process) {
         table += &format!("  process {process}, thread {id} {name:?}: state {state}, wchan {wchan}\n");

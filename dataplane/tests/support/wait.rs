@@ -1,9 +1,10 @@
 //! Waits for conditions. Their limit only ends a test that hangs, so it is far above the time of a busy host.
+//!
+//! The unit tests of the crates include this file too, so it uses only the standard library.
+#![allow(dead_code, clippy::disallowed_methods)]
 
 use std::fmt::Display;
-use std::time::Duration;
-
-use sluice::sys::clock;
+use std::time::{Duration, Instant};
 
 /// The longest wait for something that must come.
 pub const BOUND: Duration = Duration::from_secs(300);
@@ -27,28 +28,24 @@ pub fn until_ok<T, E: Display>(what: &str, mut look: impl FnMut() -> Result<T, E
             Err(seen) => seen,
         };
         deadline.check(format_args!("{what}: the last look found {seen:#}"));
-        clock::sleep((deadline.waited() / 16).clamp(Duration::from_millis(1), PAUSE_MAX));
+        std::thread::sleep((deadline.begun.elapsed() / 16).clamp(Duration::from_millis(1), PAUSE_MAX));
     }
 }
 
 /// The end of [`BOUND`], for a loop that must not pause, because it does the work itself.
 pub struct Deadline {
-    begun_ns: i64,
+    begun: Instant,
 }
 
 impl Deadline {
     pub fn new() -> Deadline {
-        Deadline { begun_ns: clock::monotonic_ns() }
+        Deadline { begun: Instant::now() }
     }
 
     /// Fails the test if the time is over.
     #[track_caller]
     pub fn check(&self, what: impl Display) {
-        assert!(self.waited() < BOUND, "not within {BOUND:?}: {what}");
-    }
-
-    fn waited(&self) -> Duration {
-        Duration::from_nanos((clock::monotonic_ns() - self.begun_ns) as u64)
+        assert!(self.begun.elapsed() < BOUND, "not within {BOUND:?}: {what}");
     }
 }
 
@@ -56,28 +53,6 @@ impl Deadline {
 #[track_caller]
 pub fn wait(what: &str, mut holds: impl FnMut() -> bool) {
     until(what, || holds().then_some(()));
-}
-
-/// Waits until a `sluice` process handles SIGINT itself. Before that, the signal would kill it.
-#[track_caller]
-pub fn takes_signals(process: u32) {
-    // The mask of blocked signals proves nothing: the process also blocks them while it starts a thread.
-    wait("the process takes signals", || {
-        let descriptors = std::fs::read_dir(format!("/proc/{process}/fd")).expect("it runs");
-        let mut targets = descriptors.filter_map(|entry| std::fs::read_link(entry.ok()?.path()).ok());
-        targets.any(|target| target.as_os_str() == "anon_inode:[signalfd]")
-    });
-}
-
-/// Waits until SIGSTOP has stopped each thread of a process. On a busy host some still work long after the signal.
-#[track_caller]
-pub fn stopped(process: u32) {
-    wait("all threads are stopped", || {
-        std::fs::read_dir(format!("/proc/{process}/task")).expect("it runs").flatten().all(|task| {
-            let stat = std::fs::read_to_string(task.path().join("stat")).unwrap_or_default();
-            stat.rsplit_once(')').is_none_or(|(_, rest)| rest.starts_with(" T"))
-        })
-    });
 }
 
 /// Runs independent cases at the same time, so that their waits overlap.

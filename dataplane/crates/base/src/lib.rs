@@ -19,6 +19,9 @@ pub mod sync;
 #[cfg(any(feature = "ring", feature = "runtime", feature = "ledger-client"))]
 #[doc(hidden)]
 pub mod sys;
+#[cfg(test)]
+#[path = "../../../tests/support/wait.rs"]
+mod test_wait;
 pub mod units;
 #[cfg(any(feature = "ring", feature = "runtime", feature = "ledger-client"))]
 #[doc(hidden)]

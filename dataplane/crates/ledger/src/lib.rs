@@ -12,3 +12,7 @@ use sluice_base::{log, measure, sync};
 use sluice_base::{sys, units, wire};
 #[cfg(feature = "ledger")]
 use sluice_runtime::{access, config, disk, metrics, runtime};
+
+#[cfg(test)]
+#[path = "../../../tests/support/wait.rs"]
+mod test_wait;

@@ -21,3 +21,7 @@ pub mod runtime;
 pub mod values;
 
 use sluice_base::{log, measure, sync, sys, units, wire};
+
+#[cfg(test)]
+#[path = "../../../tests/support/wait.rs"]
+mod test_wait;

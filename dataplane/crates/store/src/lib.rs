@@ -13,3 +13,7 @@ use sluice_base::{log, sync, sys, wire};
 #[cfg(feature = "capture")]
 use sluice_feed::feed;
 use sluice_runtime::{config, disk, metrics, runtime, values};
+
+#[cfg(test)]
+#[path = "../../../tests/support/wait.rs"]
+mod test_wait;

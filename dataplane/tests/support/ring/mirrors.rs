@@ -10,8 +10,6 @@ use std::time::Duration;
 
 use sluice::ring::{ConsumerSettings, RingConsumer, RingProducer, RingSettings, StartAt};
 
-#[allow(unused_imports)]
-pub use crate::support::wait::{BOUND, until};
 use crate::support::{Process, wait};
 
 /// A record of 56 bytes: its slot is one cache line.

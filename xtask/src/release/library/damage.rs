@@ -8,7 +8,8 @@ use crate::shell;
 
 const MESSAGES: usize = 30_000;
 /// Stores `m.pcap` in about five segments.
-const CONFIG: &str = "[control]\nlisten = \"127.0.0.1:0\"\n[[core]]\nname = \"c\"\ncpu = 0\nidle = \"nap\"\n\
+const CONFIG: &str = "[control]\nlisten = \"127.0.0.1:0\"\ndrain = \"1h\"\nstall = \"1h\"\n\
+    [[core]]\nname = \"c\"\ncpu = 0\nidle = \"nap\"\n\
     [[feed]]\nname = \"f\"\nprotocol = \"moldudp64\"\ncore = \"c\"\nstore = \"s\"\n\
     [[feed.side]]\nname = \"A\"\nsource = \"file\"\nfile = \"m.pcap\"\ncore = \"c\"\n\
     [[store]]\nname = \"s\"\ncore = \"c\"\nsegment = \"512KiB\"\nblock = \"128KiB\"\n";

@@ -109,13 +109,14 @@ impl<T> Drop for DiskThreads<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::test_wait::BOUND;
 
     #[test]
     fn jobs_end_while_the_caller_does_something_else() {
         let mut threads = DiskThreads::start("sluice-test", 2).expect("threads");
         assert_eq!(threads.next(Duration::ZERO), None);
         (0..10).for_each(|job| threads.run(move || job * job));
-        let mut results: Vec<u32> = std::iter::from_fn(|| threads.next(Duration::from_secs(10))).take(10).collect();
+        let mut results: Vec<u32> = std::iter::from_fn(|| threads.next(BOUND)).take(10).collect();
         results.sort_unstable();
         assert_eq!(results, [0, 1, 4, 9, 16, 25, 36, 49, 64, 81]);
         assert_eq!(threads.unfinished(), 0);
@@ -125,9 +126,9 @@ mod tests {
     fn a_job_that_panics_is_not_lost() {
         let mut threads = DiskThreads::start("sluice-test", 1).expect("threads");
         threads.run(|| panic!("on purpose"));
-        assert!(catch_unwind(AssertUnwindSafe(|| threads.next(Duration::from_secs(10)))).is_err());
+        assert!(catch_unwind(AssertUnwindSafe(|| threads.next(BOUND))).is_err());
         threads.run(|| 7);
-        assert_eq!(threads.next(Duration::from_secs(10)), Some(7), "the thread takes the next one");
+        assert_eq!(threads.next(BOUND), Some(7), "the thread takes the next one");
     }
 
     #[test]
@@ -138,7 +139,7 @@ mod tests {
         threads.run(|| thread::sleep(Duration::from_millis(20)));
         threads.wake(&mut ring, 5);
         while threads.next(Duration::ZERO).is_none() {
-            ring.submit_and_wait(Some(Duration::from_secs(10))).expect("waits");
+            ring.submit_and_wait(Some(BOUND)).expect("waits");
             assert_eq!(ring.next_completion().map(|completion| completion.user_data), Some(5));
             threads.woken();
         }

@@ -604,14 +604,12 @@ mod tests {
         let launched = launch(vec![first, second]).unwrap();
         launched.go();
 
-        // The bound is over at once. So each stage begins only when its workers have sent the reports that they ever will.
+        // One worker of each stage finishes. Its report must count, although the bound is over before anyone reads it.
         let (shared, reports) = (launched.shared.clone(), launched.reports.clone());
         let next_stage = AtomicU8::new(0);
         let await_one_report = || {
             shared.stop_stage.store(next_stage.fetch_add(1, Ordering::Relaxed), Ordering::Release);
-            while reports.is_empty() {
-                clock::sleep(JOIN_PAUSE);
-            }
+            crate::test_wait::wait("a report", || !reports.is_empty());
         };
         let late = launched.stop_with(Duration::ZERO, await_one_report).unwrap_err();
 

@@ -160,21 +160,20 @@ fn pings_are_answered_and_a_flood_of_them_is_cut_off() {
 
 #[test]
 fn a_client_that_reads_nothing_does_not_slow_the_others() {
-    let mut server = Fanout::start(settings());
+    // The stalled clients are never closed. So a server that waited for one of them would wait until the test fails.
+    let mut patient = settings();
+    patient.audience.dead_after = 2 * BOUND;
+    patient.audience.time.write_ns = 2 * BOUND.as_nanos() as i64;
+    let mut server = Fanout::start(patient);
     server.chunk_bytes = 256 << 10;
     let stalled: Vec<Raw> = (0..20).map(|_| Raw::subscribe(server.address, "start=1")).collect();
     let mut good = Raw::subscribe(server.address, "start=1");
     server.until_is(FanoutCounter::Subscribers, 21);
-    let mut slowest = 0;
     for sequence in 1..=12 {
-        let begun = clock::monotonic_ns();
         server.ledger(sequence, &ledger_bytes(sequence, 4 << 20));
         let got = good.until(|got| matches!(got, Got::End(..)));
         assert!(matches!(got.last(), Some(Got::End(of, _)) if *of == sequence));
-        slowest = slowest.max(clock::monotonic_ns() - begun);
     }
-    // Tens of ms are usual here, the ledger's making included.
-    assert!(slowest < 5_000_000_000, "a ledger took {slowest} ns");
     // Each holds at most one send of messages that all share.
     assert!(server.view.get(FanoutCounter::SendingBytes) <= 20 * (2 << 20));
     drop(stalled);

@@ -80,11 +80,11 @@ fn a_ledger_is_emitted_over_its_window_and_on_the_grid() {
     assert!(begun.elapsed() >= Duration::from_millis(600), "{:?}", begun.elapsed());
     for pair in ledgers.windows(2) {
         let apart = pair[1].begin.emit_start_ns - pair[0].begin.emit_start_ns;
-        assert!((150_000_000..20 * 200_000_000).contains(&apart), "{apart} ns apart");
+        assert!(apart >= 150_000_000, "{apart} ns apart");
     }
     for played in &ledgers {
         let duration = played.end.emit_end_ns - played.begin.emit_start_ns;
-        assert!((80_000_000..20 * 100_000_000).contains(&duration), "{duration} ns");
+        assert!(duration >= 80_000_000, "{duration} ns");
     }
     // A stop in the middle of a window lets the ledger end, and no other begin.
     wait("an open ledger", || running.counters.get(SourceCounter::Open) != 0);

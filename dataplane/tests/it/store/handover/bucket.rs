@@ -99,7 +99,7 @@ fn server(script: impl Fn(&str) -> Answer + Send + Sync + 'static) -> (String, P
 fn client(folder: &Path, words: &[&str], endpoint: &str) -> Command {
     let mut command = command_in(folder, words);
     command.env_clear().env("AWS_ACCESS_KEY_ID", "test").env("AWS_SECRET_ACCESS_KEY", "test").env("AWS_REGION", "test");
-    command.env("AWS_ENDPOINT", endpoint).env("AWS_ALLOW_HTTP", "true").env("AWS_READ_TIMEOUT", "1s");
+    command.env("AWS_ENDPOINT", endpoint).env("AWS_ALLOW_HTTP", "true");
     command
 }
 
@@ -144,7 +144,9 @@ fn a_slow_upload_outlasts_the_limit_on_silence_and_repeats_only_a_failed_part() 
         _ if std::mem::replace(&mut *has_failed.lock().expect("no panic"), true) => Answer::Normal,
         _ => Answer::Error(400, "IncompleteBody"),
     });
-    let (_, told) = ended(client(folder.path(), RUN, &url), 0);
+    let mut run = client(folder.path(), RUN, &url);
+    run.env("AWS_READ_TIMEOUT", "1s");
+    let (_, told) = ended(run, 0);
     assert!(told.contains("IncompleteBody") && objects(&parts) == segments(&store), "{told}");
 }
 

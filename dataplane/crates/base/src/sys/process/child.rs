@@ -378,33 +378,18 @@ pub fn shell(command: impl AsRef<OsStr>) -> (OsString, Vec<OsString>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::clock;
-    use std::time::Duration;
-
-    /// Far more than anything here takes.
-    const PATIENCE_NS: i64 = 20_000_000_000;
+    use crate::test_wait::until;
 
     fn command(text: &str) -> PipedCommand {
         let (program, arguments) = shell(text);
         PipedCommand { program, arguments, directory: None, cpus: Vec::new(), pipe_bytes: 1 << 20 }
     }
 
-    fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-        let end = clock::monotonic_ns() + PATIENCE_NS;
-        loop {
-            if let Some(found) = look() {
-                return found;
-            }
-            assert!(clock::monotonic_ns() < end, "{what} did not come");
-            clock::sleep(Duration::from_millis(5));
-        }
-    }
-
     /// All bytes up to the end.
     fn read_all(pipe: &PipeReader) -> Vec<u8> {
         let mut all = Vec::new();
         let mut room = [0; 4096];
-        wait_for("the end", || {
+        until("the end", || {
             while let Some(bytes) = pipe.read(&mut room).expect("reads") {
                 all.extend_from_slice(&room[..bytes]);
                 if bytes == 0 {
@@ -431,7 +416,7 @@ mod tests {
             let (mut group, pipe) = start(&command(text)).expect("starts");
             assert_eq!(read_all(&pipe), bytes, "{text}");
             assert!(group.watch_fd().is_some());
-            assert_eq!(wait_for("its exit", || group.exit()), exit, "{text}");
+            assert_eq!(until("its exit", || group.exit()), exit, "{text}");
             assert!(!group.is_alive());
             assert!(pipe.is_readable(), "the end is something to read");
         }
@@ -456,15 +441,15 @@ mod tests {
         // More than the pipe holds: the last write has room only where the others were taken out.
         let text = "head -c 131072 /dev/zero >&3; echo >&3";
         let (mut group, pipe) = start(&PipedCommand { pipe_bytes: 128 << 10, ..command(text) }).expect("starts");
-        wait_for("the first byte", || pipe.read(&mut [0; 1]).expect("reads"));
-        assert_eq!(wait_for("its exit", || group.exit()), Exit::Code(0), "and nothing more was read");
+        until("the first byte", || pipe.read(&mut [0; 1]).expect("reads"));
+        assert_eq!(until("its exit", || group.exit()), Exit::Code(0), "and nothing more was read");
         assert_eq!(read_all(&pipe).len(), 131_072);
     }
 
     #[test]
     fn the_whole_group_is_ended_and_reaped() {
         let (mut group, pipe) = start(&command("sleep 100 & echo $! >&3; wait")).expect("starts");
-        let line = wait_for("the number", || {
+        let line = until("the number", || {
             let mut room = [0; 64];
             let bytes = pipe.read(&mut room).expect("reads")?;
             Some(String::from_utf8(room[..bytes].to_vec()).expect("text"))
@@ -472,18 +457,18 @@ mod tests {
         let inner: u32 = line.trim().parse().expect("a number");
         assert!(is_running(inner) && group.exit().is_none() && group.is_alive());
         group.terminate();
-        assert_eq!(wait_for("its exit", || group.exit()), Exit::Signal(15));
-        wait_for("the group's end", || (!group.is_alive()).then_some(()));
+        assert_eq!(until("its exit", || group.exit()), Exit::Signal(15));
+        until("the group's end", || (!group.is_alive()).then_some(()));
         assert!(!is_running(inner));
 
         let (group, pipe) = start(&command("trap '' TERM; sleep 100 & echo $! >&3; wait")).expect("starts");
-        let inner: u32 = wait_for("the number", || {
+        let inner: u32 = until("the number", || {
             let mut room = [0; 64];
             let bytes = pipe.read(&mut room).expect("reads")?;
             String::from_utf8_lossy(&room[..bytes]).trim().parse().ok()
         });
         drop(group);
-        wait_for("the end of who ignored the signal", || (!is_running(inner)).then_some(()));
+        until("the end of who ignored the signal", || (!is_running(inner)).then_some(()));
     }
 
     #[test]
@@ -491,8 +476,8 @@ mod tests {
         let (mut group, _pipe) = start(&command("trap '' TERM; sleep 100 & wait")).expect("starts");
         // The kernel closes this descriptor in the same way when the process ends.
         drop(group.guard.as_mut().expect("there").stdin.take());
-        assert_eq!(wait_for("its end", || group.exit()), Exit::Signal(9));
-        wait_for("the group's end", || (!group.is_alive()).then_some(()));
+        assert_eq!(until("its end", || group.exit()), Exit::Signal(9));
+        until("the group's end", || (!group.is_alive()).then_some(()));
     }
 
     #[test]

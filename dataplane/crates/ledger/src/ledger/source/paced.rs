@@ -162,7 +162,7 @@ mod tests {
     use crate::ledger::encode::message::HEADROOM;
     use crate::ledger::pool::Pool;
     use crate::ledger::source::read_ahead::LedgerMaker;
-    use crate::sys::clock;
+    use crate::test_wait::Deadline;
 
     /// Ledgers of 100,000 bytes, each byte the sequence; fails after the last.
     struct Numbers {
@@ -198,13 +198,13 @@ mod tests {
 
     /// Polls until the thread has made the ledger. The virtual time does not change meanwhile.
     fn ask(source: &mut PacedSource, room: &mut [u8], now: i64) -> Result<Poll, SourceError> {
-        let end = clock::monotonic_ns() + 20_000 * MILLI;
+        let deadline = Deadline::new();
         loop {
             let answer = source.poll(room, now);
             if !matches!(answer, Ok(Poll::Wait)) || source.deadline() != Some(now + CHECK_AGAIN_NS) {
                 return answer;
             }
-            assert!(clock::monotonic_ns() < end, "the thread made nothing");
+            deadline.check("the thread makes a ledger");
             std::thread::yield_now();
         }
     }
@@ -251,9 +251,9 @@ mod tests {
         let mut room = vec![0; BYTES];
         let mut begin = |now: i64| {
             // The ledger is ready. Only the poll is late, not the thread.
-            let end = clock::monotonic_ns() + 20_000 * MILLI;
+            let deadline = Deadline::new();
             while !source.ahead.is_ready() {
-                assert!(clock::monotonic_ns() < end, "the thread made nothing");
+                deadline.check("the thread makes a ledger");
                 std::thread::yield_now();
             }
             let begun = ask(&mut source, &mut room, now).expect("runs");

@@ -177,7 +177,7 @@ fn every_restart_of_a_producer_is_followed_without_a_pause() {
     let bind = tcp_address();
     let _served = serve(&ring, &bind, &[]);
     until("it listens", || std::net::TcpStream::connect(&bind).ok());
-    let log = ["ring", "mirror", &bind, copy.text(), "--from", "oldest", "--reconnect-ms", "60000"];
+    let log = ["ring", "mirror", &bind, copy.text(), "--from", "oldest", "--reconnect-ms", "3600000"];
     let _mirrored = Process::sluice(&log);
     Checker::attach_new(&copy, 1).whole_until(10);
     for history in 2..5 {

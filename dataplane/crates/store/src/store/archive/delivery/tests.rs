@@ -8,6 +8,7 @@ use super::*;
 use crate::store::retention::delivered::RECORD_NAME;
 use crate::store::retention::waiting::{Deliveries, Urgency};
 use crate::store::segments::file_list::SEALED_SUFFIX;
+use crate::test_wait::wait;
 
 fn segment(directory: &Path, number: u64) -> PathBuf {
     let path = directory.join(format!("{number:010}-00000000{SEALED_SUFFIX}"));
@@ -28,14 +29,6 @@ fn into(list: &Arc<Mutex<Vec<String>>>, mut failures: u32) -> Deliver {
     })
 }
 
-fn wait_for(what: impl Fn() -> bool) {
-    let until = clock::monotonic_ns() + 60_000_000_000;
-    while !what() {
-        assert!(clock::monotonic_ns() < until, "it does not happen");
-        clock::sleep(Duration::from_millis(1));
-    }
-}
-
 #[test]
 fn each_segment_is_handed_over_once_in_order_and_at_the_stop() {
     let folder = tempfile::tempdir().expect("a folder");
@@ -45,10 +38,10 @@ fn each_segment_is_handed_over_once_in_order_and_at_the_stop() {
     segment(folder.path(), 1);
     fs::write(folder.path().join("0000000003-00000000.tri.partial"), "being written").expect("room");
     let delivery = Handover::start("s", folder.path(), into(&got, 1)).expect("started");
-    wait_for(|| lines().len() == 2);
+    wait("two lines", || lines().len() == 2);
     segment(folder.path(), 4);
     delivery.sealed();
-    wait_for(|| lines().len() == 3);
+    wait("three lines", || lines().len() == 3);
     segment(folder.path(), 5);
     let counts = delivery.counts();
     drop(delivery);
@@ -66,7 +59,7 @@ fn what_retention_deletes_before_is_counted() {
     let [first, second] = [1, 2].map(|number| segment(folder.path(), number));
     let got = Arc::new(Mutex::new(Vec::new()));
     let delivery = Handover::start("s", folder.path(), into(&got, 0)).expect("started");
-    wait_for(|| got.lock().expect("no panic").len() == 2);
+    wait("two segments", || got.lock().expect("no panic").len() == 2);
     // Deleted before the thread could see it.
     let third = first.with_file_name("0000000003-00000000.tri");
     fs::remove_file(&first).expect("there");
@@ -180,9 +173,9 @@ fn a_delivery_that_never_returns_does_not_hold_the_stop() {
     let (release, blocked) = crossbeam_channel::bounded::<()>(0);
     let stuck: Deliver = Box::new(move |_, _| blocked.recv().map_err(|error| error.to_string()));
     let delivery = start(folder.path(), vec![destination("upload", "/a", stuck)]);
-    wait_for(|| delivery.destinations()[0].running_ns.is_some());
+    wait("a delivery runs", || delivery.destinations()[0].running_ns.is_some());
     delivery.stop(Stop::Now);
-    wait_for(|| delivery.has_stopped());
+    wait("the delivery has stopped", || delivery.has_stopped());
     assert_eq!(delivery.destinations()[0].waiting, 1);
     drop(release);
 }
