@@ -10,6 +10,7 @@ mod cli;
 mod config;
 mod feed;
 mod ledger;
+mod rig;
 mod ring;
 mod store;
 mod tables;

@@ -196,16 +196,14 @@ impl Process {
         self.child.kill().expect("our own child");
         self.wait()
     }
-}
 
-impl Drop for Process {
-    /// Prints also without a failure, because the test can still fail. The harness shows only the output of failed tests.
-    fn drop(&mut self) {
-        let mut report = String::new();
-        match self.child.try_wait() {
-            Ok(Some(status)) => report += &format!("--- {} has ended ({status})\n", self.line),
-            _ => report += &format!("--- {} still runs, and is killed\n{}", self.line, thread_table(self.id())),
-        }
+    /// Its state, its threads, and the end of each output.
+    pub fn report(&mut self) -> String {
+        let mut report = match self.child.try_wait() {
+            Ok(Some(status)) => format!("--- {} has ended ({status})\n", self.line),
+            _ => format!("--- {} still runs\n{}", self.line, thread_table(self.id())),
+        };
+
         for (name, file) in [("output", &self.printed), ("log", &self.log)] {
             let bytes = contents(file);
             if !bytes.is_empty() {
@@ -213,8 +211,14 @@ impl Drop for Process {
                 report += &format!("its {name} ({} bytes):\n{}\n", bytes.len(), text(shown).trim_end());
             }
         }
-        eprint!("{report}");
+        report
+    }
+}
 
+impl Drop for Process {
+    /// Prints also without a failure, because the test can still fail. The harness shows only the output of failed tests.
+    fn drop(&mut self) {
+        eprint!("{}", self.report());
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
