@@ -71,7 +71,8 @@ class Session:
             for side in "AB"
         )
         (folder / "run.toml").write_text(
-            f'[control]\nlisten = "127.0.0.1:0"\n[[core]]\nname = "all"\ncpu = {min(os.sched_getaffinity(0))}\n'
+            '[control]\nlisten = "127.0.0.1:0"\ndrain = "1h"\nstall = "1h"\n'
+            f'[[core]]\nname = "all"\ncpu = {min(os.sched_getaffinity(0))}\n'
             f'[[feed]]\nname = "deep"\nprotocol = "iex-tp"\ncore = "all"\nstore = "main"\npublish = "{self.ring}"\n'
             f"publish_capacity = {capacity}\n"
             f'{sides}[[store]]\nname = "main"\npath = "{folder}/store"\ncore = "all"\n'

@@ -13,7 +13,7 @@ from typing import Any
 from exchange import FIRST_CHANNELS, SIDES, group
 from host import Host, cpus
 from hours import Hours
-from sandbox import WAIT_SECONDS_MAX, get, wait
+from sandbox import WAIT_SECONDS_MAX, control, get, wait
 from wire import SENDER
 
 PORT = 9480
@@ -56,7 +56,7 @@ class Settings:
         """Write the configuration. Its memory is small, and its time limits suit a busy host."""
         cores = {f"c{at}": cpu for at, cpu in enumerate(cpus()[: self.cores])}
         one_core: dict[str, object] = {"core": "c0"} if len(cores) == 1 else {}
-        text = section("[control]", listen=f"127.0.0.1:{PORT}", stall="1h", drain="1h")
+        text = control(PORT)
         text += section("[process]", lock_memory=False)
         for name, cpu in cores.items():
             text += section("[[core]]", name=name, cpu=cpu, idle="nap", nap=self.nap)

@@ -11,7 +11,7 @@ from capture import PORT, Capture, Settings, section
 from exchange import FIRST_CHANNELS, SIDES, group
 from host import Host, cpus
 from moved_clock import MovedClock
-from sandbox import Sandbox, wait
+from sandbox import Sandbox, control, wait
 from week import CLOSE, FILE_NS, HOUR, NOON, OPEN, Week
 
 # A live day rests at these planned times. Questions about it begin and end there.
@@ -38,7 +38,7 @@ def run_over_file(sandbox: Sandbox, week: Week, store: str) -> None:
     """Let `sluice run` read the week from one file."""
     file = f"{store}.pcap"
     (sandbox.folder / file).write_bytes(week.pcap(week.packets))
-    text = section("[control]", listen=f"127.0.0.1:{PORT}", stall="1h", drain="1h")
+    text = control(PORT)
     text += section("[process]", lock_memory=False)
     text += section("[[core]]", name="c", cpu=cpus()[0], idle="nap", nap="5ms")
     text += section("[[store]]", name="main", path=store, core="c", segment="512KiB", block="128KiB")

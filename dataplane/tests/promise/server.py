@@ -11,7 +11,7 @@ from pathlib import Path
 
 from host import Host, Json, Process, body_of
 from network import FIRST, Network
-from sandbox import WAIT_SECONDS_MAX, ProgramError, wait
+from sandbox import WAIT_SECONDS_MAX, ProgramError, control, wait
 
 PORT, CONTROL_PORT, UPSTREAM_PORT = 8462, 8463, 8464
 URL = f"ws://127.0.0.1:{PORT}"
@@ -43,7 +43,7 @@ class Keys:
     chunk_size: str
     compress: str
     sync: str
-    drain: str = "60s"
+    drain: str = "1h"
     reset: bool = False
 
 
@@ -102,7 +102,7 @@ class Server:
         return (
             f'[[core]]\nname = "a"\ncpu = {cpus[os.getpid() % len(cpus)]}\nidle = "park"\n'
             f"[supervise]\nnode_restart = {json.dumps(self.keys.source == STAND_IN)}\n"
-            f'[control]\nlisten = "127.0.0.1:{CONTROL_PORT}"\n[ledger.serve]\n'
+            f"{control(CONTROL_PORT)}[ledger.serve]\n"
         ) + "".join(f"{key} = {json.dumps(value)}\n" for key, value in keys.items())
 
     def _require_running(self) -> None:

@@ -49,6 +49,11 @@ def get(port: int, path: str) -> tuple[int, bytes]:
         return response.status, response.read()
 
 
+def control(port: int) -> str:
+    """Write the section `[control]`. No busy host reaches its limits, whose defaults are 10 s."""
+    return f'[control]\nlisten = "127.0.0.1:{port}"\ndrain = "1h"\nstall = "1h"\n'
+
+
 def _tool(*words: str | Path) -> None:
     subprocess.run(words, check=True)
 
