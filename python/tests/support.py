@@ -21,7 +21,8 @@ import sluice
 
 PROGRAM = os.environ.get("SLUICE", "sluice")
 ROOT = Path(__file__).parents[2]
-PATIENCE = 60.0
+# Only a program that hangs reaches this limit. It equals `BOUND` in dataplane/tests/support/wait.rs.
+PATIENCE = 300.0
 SEGMENTS, IN_SEGMENT = 5, 1000
 MESSAGES = SEGMENTS * IN_SEGMENT
 ALL = list(range(1, MESSAGES + 1))
@@ -29,7 +30,8 @@ ALL = list(range(1, MESSAGES + 1))
 
 def run(*words: str | Path) -> str:
     """Run the program to its end."""
-    return subprocess.run([PROGRAM, *map(str, words)], check=True, capture_output=True, text=True).stdout
+    command = [PROGRAM, *map(str, words)]
+    return subprocess.run(command, check=True, capture_output=True, text=True, timeout=PATIENCE).stdout
 
 
 def python(code: str, *words: str | Path, environment: dict[str, str] | None = None) -> str:

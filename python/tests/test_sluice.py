@@ -30,25 +30,18 @@ import numpy as np
 import polars as pl
 import pyarrow as pa
 import pyarrow.compute as pc
+from support import PATIENCE, PROGRAM, run
 
 import sluice
 
-PROGRAM = os.environ.get("SLUICE", "sluice")
 MANUAL = Path(__file__).parents[2] / "docs/python.md"
 MESSAGES = 50_000
 """All of them fit into the ring: a slow reader loses none."""
-PATIENCE = 60.0
 
 
 def setUpModule() -> None:
     """Hide the warnings of the session's gaps: test_objects.py checks them."""
     warnings.simplefilter("ignore", sluice.LossWarning)
-
-
-def run(*words: str | Path) -> str:
-    """Run the program to its end."""
-    command = [PROGRAM, *map(str, words)]
-    return subprocess.run(command, check=True, capture_output=True, text=True).stdout
 
 
 class Session:

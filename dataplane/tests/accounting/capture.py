@@ -13,7 +13,7 @@ from typing import Any
 from exchange import FIRST_CHANNELS, SIDES, group
 from host import Host, cpus
 from hours import Hours
-from sandbox import WAIT_SECONDS_MAX, control, get, wait
+from sandbox import control, exit_code, get, wait
 from wire import SENDER
 
 PORT = 9480
@@ -181,5 +181,5 @@ class Capture:
     def end(self, how: signal.Signals, codes: tuple[int, ...]) -> None:
         """Send a signal. The process must end with one of `codes`."""
         self.process.send_signal(how)
-        if self.process.wait(WAIT_SECONDS_MAX) not in codes:
+        if exit_code(self.process) not in codes:
             raise self.host.ended(self.process)

@@ -13,7 +13,7 @@ from exchange import SIDES
 from host import Host
 from hours import Hours
 from moved_clock import MovedClock
-from sandbox import wait
+from sandbox import require, wait
 from traffic import DELAY_NS, Packet
 from venues import SECOND
 from week import MINUTE
@@ -75,7 +75,8 @@ class FastCapture:
                 packets.append(self._coming.popleft())
             self._move_to(minute_ns + DELAY_NS)
             self._deliver(packets)
-            assert self._clock.now_ns() < minute_ns + MINUTE, "this host is too busy to send a packet in its minute"
+            # The kernel stamps each frame, so the clock cannot stand still. It leaves 55 s for some ms of work.
+            require(self._clock.now_ns() < minute_ns + MINUTE, "the test or the capture has stood still for a minute")
         self._move_to(end_ns)
 
     def play_until(self, end_ns: int) -> None:

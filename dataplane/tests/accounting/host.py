@@ -9,7 +9,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from exchange import SIDES
-from sandbox import DISK_BYTES, Sandbox, wait
+from sandbox import DISK_BYTES, Process, Sandbox, wait
 
 # From linux/socket.h and linux/if_packet.h.
 SOL_PACKET, PACKET_QDISC_BYPASS = 263, 20
@@ -87,14 +87,9 @@ class Host(Sandbox):
         self.resize_disk(DISK_BYTES)
         (self.disk / "filler").unlink()
 
-    def start(self, *words: object, program: str | None = None) -> subprocess.Popen[bytes]:
+    def start(self, *words: object, program: str | None = None) -> Process:
         """Start a command of the program. Its errors go to the file `log`."""
-        line = [program or self.program, *map(str, words)]
-        with (self.folder / "log").open("ab") as log:
-            process = subprocess.Popen(line, cwd=self.folder, stdout=subprocess.DEVNULL, stderr=log)
-        self.cleanup.callback(process.wait)
-        self.cleanup.callback(process.kill)
-        return process
+        return self.spawn([program or self.program, *map(str, words)], "log")
 
 
 def cpus() -> list[int]:

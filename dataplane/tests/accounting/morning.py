@@ -23,7 +23,8 @@ from week import HOUR, MINUTE
 # Both lines are dead after the close, so only the missing end mark shows the loss.
 EVENING = Incident("lines-evening", Cause.LINES, ((TUESDAY, "16:30"), (TUESDAY, "23:00")))
 MORNING_FEEDS = ("moldudp64",)
-# With this first pause, a wait in vain moves the clock by less than half an hour.
+# A wait for a verdict moves the clock by this time at most. Later, another verdict could be right.
+LOOK_NS_MAX = 25 * MINUTE
 PAUSE_SECONDS = 0.1
 GAUGE = re.compile(r"^sluice_store_last_day_age_seconds{(.*)} (\S+)$", re.MULTILINE)
 
@@ -89,10 +90,11 @@ class Mornings:
     def _look(self, moment: tuple[int, str], day: int, verdict: str) -> Iterator[Breach]:
         date = str(self._feed.date(day))
         self._now_ns = max(self._now_ns, self._feed.at(*moment))
+        end_ns = self._now_ns + LOOK_NS_MAX
 
         def has_verdict() -> bool:
             # The store is judged once in a minute of its clock.
-            self._now_ns += MINUTE
+            self._now_ns = min(self._now_ns + MINUTE, end_ns)
             self._site.play_until(self._now_ns)
             days = json.loads(get(PORT, "/status")[1]).get("last_days", ())
             return [(last["day"], last["verdict"]) for last in days] == [(date, verdict)]

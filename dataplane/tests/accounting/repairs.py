@@ -10,7 +10,7 @@ from events import Action, loss_on_both_sides
 from exchange import SIDES, Cause, Message, Packet
 from harm import blocks_within
 from imports import capture_file
-from sandbox import WAIT_SECONDS_MAX, ProgramError, wait
+from sandbox import ProgramError, exit_code, wait
 
 # A running capture gets up to so many packets of each channel during a repair.
 ROUNDS_MEANWHILE = 24
@@ -121,7 +121,7 @@ def killed_repair(day: Day, random: Random) -> None:
             wait("the writer appends", lambda: capture.look() and capture.store("next_arrival") > before, 0.001)
         day.kill()
         day.exchange.harm |= Cause.NOT_RUNNING
-    if process.wait(WAIT_SECONDS_MAX) > 0:
+    if exit_code(process) > 0:
         raise day.host.ended(process)
     if random.random() < 0.5:
         day.running()

@@ -16,7 +16,7 @@ from deliveries import LABEL
 from exchange import group
 from host import Host
 from readers import CODES
-from sandbox import WAIT_SECONDS_MAX, ProgramError, wait
+from sandbox import WAIT_SECONDS_MAX, ProgramError, exit_code, wait
 from traffic import Packet
 from week import MINUTE
 
@@ -179,7 +179,7 @@ class Asker:
         try:
             labels = self._read_ring(ring, "--from", "oldest") if player.poll() is None else []
         finally:
-            code = player.wait(WAIT_SECONDS_MAX)
+            code = exit_code(player)
         if code:
             raise self._host.ended(player)
         return labels

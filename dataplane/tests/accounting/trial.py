@@ -9,7 +9,6 @@ from http.client import HTTPException
 from itertools import chain, cycle
 from pathlib import Path
 from random import Random
-from subprocess import TimeoutExpired
 from typing import NamedTuple
 
 import planted
@@ -65,7 +64,7 @@ WEEKS = (
 # The weeks take these protocols in turn. Those with end marks, and CME, have two turns.
 TURNS = (*VENUES.values(), *(venue for venue in VENUES.values() if END in venue.controls), VENUES["cme-mdp3"])
 EVENTS_MAX = 4
-FAILURES = (ProgramError, TimeoutExpired, HTTPException, ConnectionError, TimeoutError)
+FAILURES = (ProgramError, HTTPException, ConnectionError, TimeoutError)
 
 # For each kind of breach: the readers that show it, each with its first example.
 Faults = dict[str, dict[str, str]]

@@ -3,7 +3,6 @@
 import json
 import os
 import signal
-import subprocess
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from contextlib import ExitStack, suppress
@@ -20,7 +19,7 @@ from job import BODY
 from nightly import TWIN, TWIN_FILE, describe_twin, play_nightly
 from readers import CODES
 from repairs import SMALL_MEMORY
-from sandbox import WAIT_SECONDS_MAX, require, wait
+from sandbox import exit_code, require, wait
 from schedules import MONDAY, TUESDAY, WEDNESDAY
 from traffic import Packet, capture_file
 from trial import FAILURES, Faults
@@ -97,11 +96,9 @@ class GroupReader:
     def __init__(self, host: Host, store: str) -> None:
         self._path = host.folder / "read"
         flags = "--store", store, "--from", "oldest", "--stream", group(1, "A"), "--follow", "--json"
-        with self._path.open("wb") as out:
-            words = host.program, "ring", "tail", "./no-ring", *flags
-            self._process = subprocess.Popen(words, cwd=host.folder, stdout=out, stderr=out)
-        host.cleanup.callback(self._process.wait)
-        host.cleanup.callback(self._process.kill)
+        self._path.write_bytes(b"")
+        with self._path.open("ab") as out:
+            self._process = host.spawn([host.program, "ring", "tail", "./no-ring", *flags], "read", out.fileno())
 
     def await_messages(self, packets: Iterable[Packet]) -> None:
         """Wait until it has exactly these messages of its channel."""
@@ -115,7 +112,7 @@ class GroupReader:
         """Wait for a message, after which the reader must not end with 0."""
         wait(f"the reader says {text!r}", lambda: text in self._path.read_text())
         self._process.send_signal(signal.SIGINT)
-        require(self._process.wait(WAIT_SECONDS_MAX) in (3,), "the reader does not end with 3")
+        require(exit_code(self._process) in (3,), "the reader does not end with 3")
 
 
 def _same_answers(days: Days) -> None:

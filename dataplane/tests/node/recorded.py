@@ -24,7 +24,8 @@ from stream import ledgers_of, replace
 
 NODE = Path(__file__).resolve().with_name("node.py")
 CALLS = 27
-WAIT_SECONDS_MAX = 90
+# It equals `BOUND` in support/wait.rs.
+WAIT_SECONDS_MAX = 300
 PASSPHRASE = "Private Test Network ; 2026"
 CONFIG = f"""NETWORK_PASSPHRASE = "{PASSPHRASE}"
 UNSAFE_QUORUM = true
@@ -72,11 +73,11 @@ def _prepare(situation: str, cleanup: ExitStack) -> dict[str, str]:
         shutil.rmtree("buckets")
     elif situation.startswith("the network was reset"):
         replace("tip", 80)
-        assert _start(["catchup", "71/0"], {}).wait() == 0
+        assert _start(["catchup", "71/0"], {}).wait(WAIT_SECONDS_MAX) == 0
         os.replace("upgrades", "meta")
     elif situation == "the disk is full":
         replace("tip", 200)
-        assert _start(["catchup", "174/0"], {}).wait() == 0
+        assert _start(["catchup", "174/0"], {}).wait(WAIT_SECONDS_MAX) == 0
         os.symlink("/dev/full", "stellar.db.new")
         cleanup.callback(os.remove, "stellar.db.new")
     replace("cfg", config)
@@ -137,7 +138,7 @@ def _play_damaged(call: Call) -> None:
     situation = call["situation"]
     for path in Path().glob("stellar*.db"):
         path.unlink()
-    assert _start(["new-db"], {}).wait() == 0
+    assert _start(["new-db"], {}).wait(WAIT_SECONDS_MAX) == 0
     if situation == "bucket_missing":
         os.remove("buckets/bucket-0.xdr")
     else:

@@ -5,7 +5,6 @@ It needs root. SLUICE_PROGRAM names the program.
 
 import argparse
 import os
-import subprocess
 import sys
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import ExitStack
@@ -45,7 +44,7 @@ def _play(program: str, keep: Path | None, seed: int, events: list[str]) -> str 
                 ACTIONS[name](trial, Random(event_seed))
                 trial.check()
             trial.stop()
-        except (ProgramError, OSError, subprocess.TimeoutExpired) as error:
+        except (ProgramError, OSError) as error:
             return f"FAILED: --seed {seed} --events {' '.join(begun)}\n  {error}"
     return None
 
@@ -66,9 +65,10 @@ def _main() -> int:
         events[:0] = (text.split() for text in REGRESSIONS.values())
     failed = 0
     with ProcessPoolExecutor(arguments.jobs) as pool:
-        for failure in filter(None, pool.map(partial(_play, program, arguments.keep), seeds, events)):
-            print(failure, flush=True)
-            failed += 1
+        for trial in pool.map(partial(seeded.observe, _play, program, arguments.keep), seeds, events):
+            if trial.result:
+                print(trial.result, trial.report, sep="\n", flush=True)
+                failed += 1
     print(f"promise: {len(seeds) - failed} of {len(seeds)} seeds pass")
     return 1 if failed else 0
 

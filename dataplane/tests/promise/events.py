@@ -12,7 +12,7 @@ from random import Random
 
 from host import require_none, segments
 from network import FIRST, Network, span
-from sandbox import ProgramError, wait
+from sandbox import ProgramError, exit_code, wait
 from server import URL, set_node
 from trial import EXIT_HOST, Trial, choose_keys
 
@@ -338,7 +338,7 @@ def new_network(trial: Trial, random: Random) -> None:
     account.deletable["reset"] = earlier.tip
     set_node(trial.host, FIRST - 1)
     if by_command := bool(random.getrandbits(1)):
-        trial.host.start("ledger", "reset", account.data_dir, log="log").wait()
+        exit_code(trial.host.start("ledger", "reset", account.data_dir, log="log"))
     trial.start(replace(trial.keys, reset=not by_command))
     trial.send()
     trial.stop()

@@ -1,7 +1,6 @@
 """A host for one trial: its own loopback, a disk that can be full, and its processes."""
 
 import json
-import os
 import shutil
 import subprocess
 import tempfile
@@ -9,10 +8,9 @@ from pathlib import Path
 from typing import Any
 
 from network import span, spans
-from sandbox import DISK_BYTES, ProgramError, Sandbox, get
+from sandbox import DISK_BYTES, Process, ProgramError, Sandbox, get
 
 Json = dict[str, Any]
-Process = subprocess.Popen[bytes]
 
 
 def require_none(ledgers: set[int], what: str) -> None:
@@ -59,12 +57,7 @@ class Host(Sandbox):
 
     def start(self, *words: object, log: str = "others.log", stdout: int = subprocess.DEVNULL) -> Process:
         """Start a command of the program."""
-        line, variables = [self.program, *map(str, words)], {**os.environ, "RUST_LOG": "info"}
-        with (self.folder / log).open("ab") as file:
-            process = subprocess.Popen(line, cwd=self.folder, env=variables, stdout=stdout, stderr=file)
-        self.cleanup.enter_context(process)
-        self.cleanup.callback(process.kill)
-        return process
+        return self.spawn([self.program, *map(str, words)], log, stdout, RUST_LOG="info")
 
     def gaps(self, data_dir: Path, *flags: str) -> Json:
         """Give the report of `ledger gaps`."""

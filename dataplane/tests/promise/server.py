@@ -9,9 +9,9 @@ from contextlib import suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from host import Host, Json, Process, body_of
+from host import Host, Json, body_of
 from network import FIRST, Network
-from sandbox import WAIT_SECONDS_MAX, ProgramError, control, wait
+from sandbox import WAIT_SECONDS_MAX, Process, ProgramError, control, exit_code, wait
 
 PORT, CONTROL_PORT, UPSTREAM_PORT = 8462, 8463, 8464
 URL = f"ws://127.0.0.1:{PORT}"
@@ -161,7 +161,7 @@ class Server:
 
     def await_end(self) -> int:
         """Wait for the end of the process, and give its exit code."""
-        code = self.process.wait(WAIT_SECONDS_MAX)
+        code = exit_code(self.process)
         if self._upstream:
             self._upstream.kill()
             self._upstream.wait()

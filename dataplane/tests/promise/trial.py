@@ -1,6 +1,5 @@
 """One trial: starts, feeds and stops the server, and keeps the account of its ledgers."""
 
-import time
 from dataclasses import replace
 from random import Random
 
@@ -12,8 +11,6 @@ from server import Keys, Server, install_node
 
 SOURCES = "pipe", "captive", "follow"
 EXIT_HOST = 4
-# The pauses before a failed check is repeated, in seconds. The status is some ms late, and a relay may fill a gap.
-PAUSES = 0.05, 0.1, 0.2, 0.5, 1, 2, 4
 
 
 def choose_keys(random: Random) -> Keys:
@@ -101,12 +98,23 @@ class Trial:
         # A relay would hide them: it fetches them again.
         if (dropped := self.server.status()["unwritten_dropped"]) and not self.may_drop:
             raise ProgramError(f"{dropped} ledgers were dropped, although the disk works")
-        for pause in PAUSES:
+
+        # The status is some ms late, and a relay may fill a gap.
+        breaches: list[ProgramError] = []
+
+        def holds() -> bool:
+            status = self.server.status()
             try:
-                return self.account.check_server(self.server.status())
-            except ProgramError:
-                time.sleep(pause)
-        return self.account.check_server(self.server.status())
+                self.account.check_server(status)
+            except ProgramError as breach:
+                breaches.append(breach)
+                return False
+            return True
+
+        try:
+            wait("the rule holds", holds, 0.05)
+        except ProgramError as error:
+            raise ProgramError("; ".join(map(str, (*breaches[-1:], error)))) from None
 
     def stop(self) -> None:
         """Stop the server. Its exit code must show whether it has lost ledgers."""

@@ -31,7 +31,8 @@ STANDALONE = "Standalone Network ; February 2017"
 HISTORY, CORE = "stellar/framed/core-test-lcm-next-FrozenLedgerKeysTests-968502a58dcf1de3.xdr", "(V) (;,,;) (V)"
 LOAD = "stellar/framed/rpc-load-test-ledgers-v25-80c982d.xdr.zstd"
 KILLS = 20
-PATIENCE = 120
+# It equals `BOUND` in support/wait.rs.
+PATIENCE = 300
 
 
 def unpacked(path):

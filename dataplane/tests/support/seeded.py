@@ -1,9 +1,41 @@
-"""The command line of the seeded tests."""
+"""The command line of the seeded tests, and the run of one case."""
 
 import argparse
 import os
 from collections.abc import Callable
+from contextlib import redirect_stderr
+from dataclasses import dataclass
+from io import StringIO
 from pathlib import Path
+from typing import Generic, TypeVar
+
+Result = TypeVar("Result")
+
+
+@dataclass(frozen=True)
+class Observed(Generic[Result]):
+    """The result of a case, the reports of its sandboxes, and the CPU time of the test and its programs."""
+
+    result: Result
+    report: str
+    cpu_seconds: float
+
+
+def _cpu_seconds() -> float:
+    times = os.times()
+    return times.user + times.system + times.children_user + times.children_system
+
+
+def observe(play: Callable[..., Result], *arguments: object) -> Observed[Result]:
+    """Play one case. An error that the case does not expect gets the report as a note."""
+    began = _cpu_seconds()
+    with redirect_stderr(StringIO()) as report:
+        try:
+            result = play(*arguments)
+        except Exception as error:
+            error.add_note(f"in the case {arguments}\n{report.getvalue()}")
+            raise
+    return Observed(result, report.getvalue(), _cpu_seconds() - began)
 
 
 def parse(parser: argparse.ArgumentParser, event: Callable[[str], object]) -> argparse.Namespace:
