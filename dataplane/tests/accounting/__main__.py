@@ -69,7 +69,7 @@ def _matching(cases: Sequence[Case], pattern: str) -> list[Case]:
 
 
 def _play(keep: Path | None, seed: int, events: list[Event]) -> Faults:
-    return play(seed, events, keep / str(seed) if keep else None)
+    return play(seed, events, keep)
 
 
 def _print(title: str, seed: int, events: list[Event], faults: Faults) -> None:

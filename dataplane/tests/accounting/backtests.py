@@ -1,7 +1,6 @@
 """A strategy reads three days of one protocol. Then a repair adds a morning, a noon, an evening or a day behind it."""
 
 import json
-import os
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
@@ -13,6 +12,7 @@ from answer import Breach
 from deliveries import LABEL
 from exchange import group
 from feeds import FEEDS
+from host import Host
 from readers import CODES
 from repairs import SMALL_MEMORY
 from sandbox import Sandbox
@@ -101,7 +101,7 @@ def play_backtests(keep: Path | None, protocol: str) -> Faults:
     """Give what breaks a rule."""
     faults: Faults = {}
     with ExitStack() as cleanup:
-        sandbox = Sandbox(os.environ["SLUICE_PROGRAM"], cleanup, keep / f"backtests-{protocol}" if keep else None)
+        sandbox = Host(f"backtests-{protocol}", cleanup, keep)
         try:
             backtest = Backtest(sandbox, FEEDS[protocol])
             for name, is_lost in backtest.losses().items():

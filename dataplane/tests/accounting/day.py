@@ -2,7 +2,6 @@
 
 import shutil
 import signal
-import time
 from collections.abc import Iterable
 from dataclasses import replace
 from itertools import cycle
@@ -52,6 +51,10 @@ class Day:
         self._capture: Capture | None = None
         self._sent_before_start = 0
 
+    def now_ns(self) -> int:
+        """Give the time of the host, which is that of the exchange too."""
+        return self.host.clock.now_ns()
+
     def running(self) -> Capture:
         """Give the capture. If none runs, start one: it misses one burst, and gets the next."""
         if not self._capture:
@@ -77,7 +80,7 @@ class Day:
     def packets(self, rounds: int = ROUNDS, *, large: bool = False) -> list[Packet]:
         """Make the next packets of all channels."""
         channels = sorted(self.sending) * rounds
-        return [self.exchange.packet(channel, time.time_ns(), large=large) for channel in channels]
+        return [self.exchange.packet(channel, self.now_ns(), large=large) for channel in channels]
 
     def send(self, packets: Iterable[Packet], sides: str = SIDES) -> None:
         """Let packets arrive on these sides, and excuse those that the capture cannot get."""
@@ -112,7 +115,7 @@ class Day:
         race: Race = {}
         with self.running().paused():
             for early, late in ("BA", "AB", "BA"):
-                packets = [self.exchange.packet(channel, time.time_ns()) for channel in self.settings.channels]
+                packets = [self.exchange.packet(channel, self.now_ns()) for channel in self.settings.channels]
                 copy = Copy(early, self._deliver(packets, early))
                 self._deliver(packets, late)
                 race |= {message.body: copy for packet in packets for message in packet.messages}
@@ -124,7 +127,7 @@ class Day:
         expected = self.host.arrived(side) + len(packets)
         self.send(packets, side)
         wait("the frames have arrived", lambda: self.host.arrived(side) >= expected)
-        return time.time_ns()
+        return self.now_ns()
 
     def settle(self) -> None:
         """Wait until the capture has written what it got."""
@@ -133,13 +136,13 @@ class Day:
     def burst(self) -> None:
         """Send some packets and heartbeats without a loss, and wait for them."""
         self.send(self.packets())
-        self.send(self.exchange.controls(self.sending, time.time_ns()))
+        self.send(self.exchange.controls(self.sending, self.now_ns()))
         self.rest()
 
     def rest(self) -> None:
         """Wait for all packets, and note a time at which a question can begin or end."""
         self.settle()
-        self.exchange.rests_ns.append(time.time_ns())
+        self.exchange.rests_ns.append(self.now_ns())
 
     def stop(self, codes: tuple[int, ...] = (0,), faulty: tuple[str, ...] = ()) -> None:
         """Note the live verdict, which must name all that is `faulty`. Stop the capture if it runs."""

@@ -1,6 +1,5 @@
 """Three days of one protocol in a vendor's folder: whole, without a channel, on TAI, and with only first copies."""
 
-import os
 import re
 import time
 from collections import Counter, defaultdict
@@ -14,6 +13,7 @@ from answer import Breach
 from capture import section
 from exchange import SIDES, group
 from feeds import FEEDS
+from host import Host
 from sandbox import Sandbox
 from schedules import MONDAY, TUESDAY, WEDNESDAY, Schedule
 from traffic import DELAY_NS, Packet, Sender
@@ -150,8 +150,7 @@ def play_deliveries(keep: Path | None, protocol: str) -> Faults:
     """Give what breaks a rule."""
     faults: Faults = {}
     with ExitStack() as cleanup:
-        kept = keep / f"deliveries-{protocol}" if keep else None
-        vendor = Vendor(Sandbox(os.environ["SLUICE_PROGRAM"], cleanup, kept), FEEDS[protocol])
+        vendor = Vendor(Host(f"deliveries-{protocol}", cleanup, keep), FEEDS[protocol])
         for part in _whole, _absent, _on_tai, _first_copies:
             name = part.__name__.lstrip("_")
             try:

@@ -1,6 +1,5 @@
 """Descriptions of a user's own protocol that are corrected, lost or wrong, and groups that have no numbers."""
 
-import os
 import re
 import shutil
 from collections.abc import Callable, Iterable
@@ -139,7 +138,7 @@ def _two_stores(host: Host) -> None:
     # The copy in the spans goes with the segment that follows the import.
     for protocol in "cboe-pitch", "cme-mdp3":
         for segment in (host.folder / STORE).glob("*.tri"):
-            os.utime(segment, (1, 1))
+            host.clock.date_file(segment, SECOND)
         import_as(host, protocol, STORE, Days(host, protocol).sent)
     host.run("store", "prune", STORE, "--max-age", "1h")
     host.run("store", "repair", STORE)
@@ -225,7 +224,7 @@ def play_description(keep: Path | None, case: str) -> Faults:
     """Play one case in new namespaces."""
     with ExitStack() as cleanup:
         try:
-            DESCRIPTION_CASES[case](Host(os.environ["SLUICE_PROGRAM"], cleanup, keep / case if keep else None))
+            DESCRIPTION_CASES[case](Host(case, cleanup, keep))
         except FAILURES as error:
             return {"the program fails": {"host": str(error)}}
     return {}

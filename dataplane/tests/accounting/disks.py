@@ -20,7 +20,6 @@ from feeds import FEEDS
 from harm import BadSector, Block, blocks_within, overwrite
 from host import Host
 from job import BODY
-from moved_clock import MovedClock
 from readers import CODES
 from repairs import SMALL_MEMORY
 from same_answers import Asker
@@ -340,7 +339,7 @@ def _lost_marks(host: Host) -> None:
     import_as(host, "moldudp64", STORE, [packet for packet in days.sent if packet.day > TUESDAY])
 
     (host.folder / "hours.toml").write_text(section("[feed.hours]", **days.scenario.hours()._asdict()))
-    MovedClock(host, days.feed.at(TUESDAY + 1, "23:00"))
+    host.clock.set(days.feed.at(TUESDAY + 1, "23:00"))
     host.run("store", "repair", STORE, WHOLE, "--hours=hours.toml", "--day=last", "--check")
     days.require_verdicts(STORE, flags=["--hours=hours.toml"])
 
@@ -372,7 +371,7 @@ def play_disk(keep: Path | None, case: str) -> Faults:
     """Play one case in new namespaces."""
     with ExitStack() as cleanup:
         try:
-            DISK_CASES[case](Host(os.environ["SLUICE_PROGRAM"], cleanup, keep / case if keep else None))
+            DISK_CASES[case](Host(case, cleanup, keep))
         except FAILURES as error:
             return {"the program fails": {"host": str(error)}}
     return {}

@@ -1,7 +1,6 @@
 """One line brings packets late or twice, and the other one is perfect. That is no restart, but a real one still is."""
 
 import csv
-import os
 import signal
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
@@ -134,7 +133,7 @@ def play_disorder(keep: Path | None, protocol: str) -> Faults:
     """Give what breaks a rule."""
     venue = VENUES[protocol]
     with ExitStack() as cleanup:
-        host = Host(os.environ["SLUICE_PROGRAM"], cleanup, keep / f"disorder-{protocol}" if keep else None)
+        host = Host(f"disorder-{protocol}", cleanup, keep)
         try:
             faults = {"a disordered line does harm": dict(_disorders(host, venue))}
             if protocol in WITHOUT_TIMES:

@@ -139,7 +139,7 @@ def next_day(day: Day, random: Random) -> None:
     cause = Cause.NONE if day.exchange.controls(day.sending, 0, ends=True) else Cause.SILENT
     if random.random() < 0.3:
         _outage(day, cause)
-    day.send(day.exchange.controls(day.sending, time.time_ns(), ends=True) * 2)
+    day.send(day.exchange.controls(day.sending, day.now_ns(), ends=True) * 2)
     day.rest()
     _next_session(day)
     if random.random() < 0.5:
@@ -245,7 +245,7 @@ def dead_group(day: Day, random: Random) -> None:
         day.send(packets)
         time.sleep(1)
     # The other channels send last, so that each missed packet lies inside the silence.
-    day.send(day.exchange.packet(channel, time.time_ns()) for channel in sorted(day.sending - {day.dead}))
+    day.send(day.exchange.packet(channel, day.now_ns()) for channel in sorted(day.sending - {day.dead}))
     day.settle()
     day.stop(faulty=tuple(group(day.dead, side) for side in day.settings.sides))
     day.dead = None

@@ -12,7 +12,6 @@ from capture import Capture, Settings
 from exchange import SIDES
 from host import Host
 from hours import Hours
-from moved_clock import MovedClock
 from sandbox import require, wait
 from traffic import DELAY_NS, Packet
 from venues import SECOND
@@ -48,7 +47,8 @@ class FastCapture:
         self._host = host
         self.settings = settings
         self._coming = deque(packets)
-        self._clock = MovedClock(host, begin_ns)
+        self._clock = host.clock
+        self._clock.set(begin_ns, may_jump=True)
         self._capture: Capture | None = None
         self.start()
 

@@ -1,4 +1,4 @@
-"""A host for one day: its own network with two cables, a disk that can be full, and its processes."""
+"""A host for one day: its own network with two cables, its own clock, a disk that can be full, and its processes."""
 
 import errno
 import os
@@ -9,6 +9,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from exchange import SIDES
+from moved_clock import MovedClock, begin_of
 from sandbox import DISK_BYTES, Process, Sandbox, wait
 
 # From linux/socket.h and linux/if_packet.h.
@@ -20,10 +21,11 @@ def _ip(*lines: str) -> None:
 
 
 class Host(Sandbox):
-    """A sandbox with one cable for each side."""
+    """A sandbox with one cable for each side. The seed or the name of its `case` chooses the date and the hour."""
 
-    def __init__(self, program: str, cleanup: ExitStack, keep: Path | None) -> None:
-        super().__init__(program, cleanup, keep)
+    def __init__(self, case: str, cleanup: ExitStack, keep: Path | None, program: str | None = None) -> None:
+        super().__init__(program or os.environ["SLUICE_PROGRAM"], cleanup, keep / case if keep else None)
+        self.clock = MovedClock(self, begin_of(case))
         self._cables = {side: self._cable(side) for side in SIDES}
 
     def _cable(self, side: str) -> socket.socket:
@@ -89,7 +91,8 @@ class Host(Sandbox):
 
     def start(self, *words: object, program: str | None = None) -> Process:
         """Start a command of the program. Its errors go to the file `log`."""
-        return self.spawn([program or self.program, *map(str, words)], "log")
+        program = program or self.program
+        return self.spawn([program, *map(str, words)], "log", subprocess.DEVNULL, **self.clock.variables_of(program))
 
 
 def cpus() -> list[int]:

@@ -1,7 +1,6 @@
 """The bursts, delays and losses of each side, as an operator asks for them."""
 
 import json
-import os
 import re
 import signal
 import time
@@ -17,7 +16,6 @@ from capture import PORT, RING_FRAMES, STORE, Capture, section
 from exchange import SIDES, group
 from fast_capture import fast_settings, let_core_turn
 from host import Host
-from moved_clock import MovedClock
 from sandbox import get, require, wait
 from trial import FAILURES, Faults
 from venues import SECOND
@@ -62,7 +60,8 @@ class Lines:
 
     def __init__(self, host: Host, channels: int, cores: int = 1, record: str = "merged") -> None:
         self.host = host
-        self.clock = MovedClock(host, OPEN_NS)
+        self.clock = host.clock
+        self.clock.set(OPEN_NS, may_jump=True)
         settings = fast_settings(PROTOCOL, tuple(range(channels)), None)
         self.capture = Capture(host, replace(settings, cores=cores, record=record, nap="2ms"))
         self.number = 0
@@ -265,7 +264,7 @@ def play_lines(keep: Path | None, case: str) -> Faults:
     """Play one case in new namespaces."""
     with ExitStack() as cleanup:
         try:
-            LINE_CASES[case](Host(os.environ["SLUICE_PROGRAM"], cleanup, keep / case if keep else None))
+            LINE_CASES[case](Host(case, cleanup, keep))
         except FAILURES as error:
             return {"the program fails": {"host": str(error)}}
     return {}

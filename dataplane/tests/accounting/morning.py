@@ -1,7 +1,6 @@
 """What the operator sees of the last trading day: after a clean one, after a lost evening, and after its repair."""
 
 import json
-import os
 import re
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -43,7 +42,7 @@ class Mornings:
         self._feed = scenario.feed
 
         def store(name: str) -> Store:
-            host = Host(os.environ["SLUICE_PROGRAM"], cleanup, keep / f"morning-{name}" if keep else None)
+            host = Host(f"morning-{name}", cleanup, keep)
             return Store(host, STORE, scenario, [0], [])
 
         healthy = Site("healthy", "", store("healthy"), scenario.sent)

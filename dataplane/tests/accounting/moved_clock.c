@@ -1,6 +1,7 @@
 /* Shifts the clocks of a process by whole seconds, so that a test can play a week in seconds. LD_PRELOAD loads it.
  *
  * The variable MOVED_CLOCK names a file with one `struct shifts`. The test changes that file while the process runs.
+ * moved_clock.py explains the other variables.
  * The kernel knows nothing of the shifts. So this library also corrects each time that the kernel gives or takes. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -14,6 +15,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
+#include <sys/stat.h>
 #include <sys/syscall.h>
 #include <sys/timex.h>
 #include <time.h>
@@ -32,6 +34,8 @@ struct shifts {
 };
 
 static const _Atomic struct shifts *shared;
+static int may_jump, moves_tai;
+static int64_t files_s;
 static int (*real_clock_gettime)(clockid_t, struct timespec *);
 static int (*real_adjtimex)(struct timex *);
 static long (*real_syscall)(long, ...);
@@ -44,6 +48,10 @@ __attribute__((constructor)) static void load(void) {
     real_clock_gettime = dlsym(RTLD_NEXT, "clock_gettime");
     real_adjtimex = dlsym(RTLD_NEXT, "adjtimex");
     real_syscall = dlsym(RTLD_NEXT, "syscall");
+    may_jump = getenv("MOVED_CLOCK_JUMPS") != NULL;
+    moves_tai = getenv("MOVED_CLOCK_TAI") != NULL;
+    const char *files = getenv("MOVED_CLOCK_FILES");
+    files_s = files ? atoll(files) : 0;
     const char *path = getenv("MOVED_CLOCK");
     int descriptor = path ? open(path, O_RDONLY) : -1;
     void *page = (void *)real_syscall(SYS_mmap, NULL, sizeof *shared, PROT_READ, MAP_SHARED, descriptor, 0L);
@@ -58,7 +66,8 @@ static int64_t nanoseconds(struct timespec time) {
     return time.tv_sec * SECOND_NS + time.tv_nsec;
 }
 
-/* The XDP program adds one word of a map to the kernel's monotonic clock: SHARED_UTC_AHEAD in bpf/common. */
+/* The XDP program adds one word of a map to the kernel's monotonic clock: SHARED_UTC_AHEAD in bpf/common.
+ * The process writes the right word itself, unless its monotonic clock jumps. */
 enum { UTC_AHEAD = 2, MAPS_MAX = 64 };
 static _Atomic int64_t *_Atomic utc_ahead[MAPS_MAX];
 static _Atomic int maps;
@@ -75,7 +84,7 @@ static int is_bpf_map(int descriptor) {
 void *mmap(void *address, size_t bytes, int access, int flags, int descriptor, off_t offset) {
     load();
     void *mapped = (void *)real_syscall(SYS_mmap, address, bytes, (long)access, (long)flags, (long)descriptor, offset);
-    if (mapped == MAP_FAILED || descriptor < 0 || !is_bpf_map(descriptor)) {
+    if (!may_jump || mapped == MAP_FAILED || descriptor < 0 || !is_bpf_map(descriptor)) {
         return mapped;
     }
 
@@ -125,8 +134,30 @@ int adjtimex(struct timex *state) {
     load();
     int result = real_adjtimex(state);
     struct shifts now = atomic_load(shared);
-    state->tai -= now.origin_s + now.jumped_s;
+    state->tai -= moves_tai ? now.origin_s + now.jumped_s : 0;
     return result;
+}
+
+/* Rust reads the date of a file with this call. The shift never changes, because a store notes the dates of its segments. */
+int statx(int folder, const char *path, int flags, unsigned mask, struct statx *file) {
+    load();
+    if (real_syscall(SYS_statx, (long)folder, path, (long)flags, (long)mask, file) != 0) {
+        return -1;
+    }
+    file->stx_mtime.tv_sec += files_s;
+    return 0;
+}
+
+/* Rust sets the date of a file with this call. */
+int futimens(int descriptor, const struct timespec times[2]) {
+    enum { ACCESSED, MODIFIED };
+    load();
+    struct timespec real[2];
+    if (times) {
+        real[ACCESSED] = times[ACCESSED];
+        real[MODIFIED] = (struct timespec){times[MODIFIED].tv_sec - files_s, times[MODIFIED].tv_nsec};
+    }
+    return (int)real_syscall(SYS_utimensat, (long)descriptor, NULL, times ? real : NULL, 0L);
 }
 
 /* Waits in slices until the shifted clock has passed the deadline, so that a jump also ends a wait. */
@@ -160,7 +191,7 @@ long syscall(long number, ...) {
     va_end(list);
 
     int operation = (int)arguments[OPERATION] & ~FUTEX_PRIVATE_FLAG;
-    if (number == SYS_futex && operation == FUTEX_WAIT_BITSET && arguments[DEADLINE]) {
+    if (may_jump && number == SYS_futex && operation == FUTEX_WAIT_BITSET && arguments[DEADLINE]) {
         return wait_until(arguments, *(const struct timespec *)arguments[DEADLINE]);
     }
     return real_syscall(number, arguments[0], arguments[1], arguments[2], arguments[3], arguments[4], arguments[5]);

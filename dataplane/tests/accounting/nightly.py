@@ -3,7 +3,6 @@
 To save time, incidents share a store, in which each has its own channel. Only the last night has a job.
 """
 
-import os
 import shutil
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
@@ -18,7 +17,6 @@ from feeds import FEEDS, Scenario
 from host import Host
 from incidents import INCIDENTS, JOB, RETAIN_HOURS, Cause, Incident
 from job import PORT, Store, serve
-from moved_clock import MovedClock
 from repairs import SMALL_MEMORY
 from schedules import FRIDAY, MONDAY, TUESDAY, WEDNESDAY, Schedule
 from traffic import Packet, capture_file
@@ -74,7 +72,7 @@ def _import_and_prune(store: Store) -> None:
     _import(store, [packet for packet in store.received if packet.minute_ns >= store.kept_from_ns])
 
     for segment in old_segments:
-        os.utime(segment, ns=(store.kept_from_ns - HOUR, store.kept_from_ns - HOUR))
+        store.host.clock.date_file(segment, store.kept_from_ns - HOUR)
     store.host.run("store", "prune", store.path, "--max-age", f"{RETAIN_HOURS}h")
     assert not any(segment.exists() for segment in old_segments), "retention has kept an old segment"
 
@@ -147,8 +145,8 @@ def play_nightly(keep: Path | None, feed_name: str, *, as_twin: bool = False) ->
     faults: Faults = {}
     with ExitStack() as cleanup:
         try:
-            host = Host(os.environ["SLUICE_PROGRAM"], cleanup, keep / f"nightly-{feed_name}" if keep else None)
-            MovedClock(host, feed.at(*NOW))
+            host = Host(f"nightly-{feed_name}", cleanup, keep)
+            host.clock.set(feed.at(*NOW))
             if as_twin:
                 describe_twin(host, feed.venue.name)
             for name, incidents in _incidents_by_store().items():

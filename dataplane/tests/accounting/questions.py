@@ -13,7 +13,6 @@ from exchange import SIDES
 from host import Host
 from hours import Hours
 from judgement import COMPLETE, INCOMPLETE, Judgement
-from moved_clock import MovedClock
 from ranges import Ranges
 from recording import capture_live_day, import_files, run_over_file, write_files
 from truth import Truth
@@ -179,7 +178,7 @@ class Questions:
     def _live_day(self) -> Iterator[Breach]:
         venue = self._week.venue
         now_ns = self._week.dates[-1].start + self._random.randrange(24) * HOUR + 30 * MINUTE
-        moved = MovedClock(self._host, now_ns)
+        self._host.clock.set(now_ns)
 
         settings = Settings(venue.name, cores=1, rotates=False, uploads=False, store=STORE)
         # The report must not end during the test. Near midnight, it then judges an imported day too.
@@ -188,7 +187,7 @@ class Questions:
         # Without hours, the marks prove nothing across midnight.
         if self._random.random() < 0.7 or now_ns + HOUR not in self._week.dates[-1]:
             settings = replace(settings, hours=_live_hours(self._week, now_ns))
-        report = capture_live_day(self._host, self._week, settings, moved)
+        report = capture_live_day(self._host, self._week, settings)
         # The hours are longer than the live day. Only a session id and an end mark can prove the rest.
         has_marks = venue.names_sessions and END in venue.controls
         has_all = all(packet.sides for packet in self._week.packets if packet.day == self._week.live_day)

@@ -10,7 +10,6 @@ from typing import Any
 from capture import PORT, Capture, Settings, section
 from exchange import FIRST_CHANNELS, SIDES, group
 from host import Host, cpus
-from moved_clock import MovedClock
 from sandbox import Sandbox, control, wait
 from week import CLOSE, FILE_NS, HOUR, NOON, OPEN, Week
 
@@ -51,8 +50,9 @@ def run_over_file(sandbox: Sandbox, week: Week, store: str) -> None:
     sandbox.run("run", "files.toml")
 
 
-def capture_live_day(host: Host, week: Week, settings: Settings, clock: MovedClock) -> dict[str, Any]:
+def capture_live_day(host: Host, week: Week, settings: Settings) -> dict[str, Any]:
     """Send the live day within a moment, and give its daily report. The week gets the times of the clock."""
+    clock = host.clock
     capture = Capture(host, settings)
     week.rests_ns.append(clock.now_ns())
     today = (packet for packet in week.packets if packet.day == week.live_day)

@@ -5,7 +5,6 @@ A story names a protocol, a loss, the way in which the store gets its messages b
 
 import datetime as dt
 import json
-import os
 import shutil
 import signal
 from collections.abc import Iterator, Sequence
@@ -25,7 +24,6 @@ from fast_capture import FastCapture, fast_settings
 from feeds import FEEDS
 from harm import blocks_within
 from host import Host
-from moved_clock import MovedClock
 from readers import CODES
 from same_answers import Asker
 from sandbox import wait
@@ -144,11 +142,11 @@ class Site:
 
         self._import_kept()
         if self._story.way == "running":
-            clock = MovedClock(self._host, self._night_ns)
+            self._host.clock.set(self._night_ns)
             Capture(self._host, self._settings)
 
             # Without an end mark, only the trading hours show that an evening is over.
-            now_ns = clock.now_ns()
+            now_ns = self._host.clock.now_ns()
             question = STORE, "--time", f"{now_ns}..{now_ns}"
             wait("the store knows its hours", lambda: b"Closed" in self._host.run(*question, codes=(0, 1, 3)).stdout)
 
@@ -181,10 +179,10 @@ class Site:
     def _import_kept(self) -> None:
         # A capture on two cores leaves an empty store with parts, and its channels are divided among them.
         if self._story.way == "parts":
-            program = self._host.program
-            MovedClock(self._host, self._sent[0].minute_ns - HOUR)
+            now_ns = self._host.clock.now_ns()
+            self._host.clock.set(self._sent[0].minute_ns - HOUR)
             Capture(self._host, replace(self._settings, cores=2)).end(signal.SIGTERM, (0,))
-            self._host.program = program
+            self._host.clock.set(now_ns)
 
         if self._story.loss == "crash":
             self._import(STORE, [packet for packet in self._kept if packet.minute_ns < self._outage.start])
@@ -276,7 +274,7 @@ def play_story(keep: Path | None, story: Story) -> Faults:
     """Give each reader that breaks the promise."""
     faults: Faults = {}
     with ExitStack() as cleanup:
-        host = Host(os.environ["SLUICE_PROGRAM"], cleanup, keep / str(story) if keep else None)
+        host = Host(str(story), cleanup, keep)
         is_of_tables = story.protocol == TABLES
         try:
             breaches = (

@@ -25,7 +25,7 @@ class _Repair:
         removed = {packet for packets in day.exchange.unwatched.values() for packet in packets}
         self._packets = sorted((packet for packet in day.sent if packet not in removed), key=lambda sent: sent.time_ns)
         sides = SIDES if day.exchange.shares_session else random.choice((SIDES, day.settings.sides[-1]))
-        name = f"disk/other-{time.time_ns()}"
+        name = f"disk/other-{day.now_ns()}"
         (day.host.folder / f"{name}.pcap").write_bytes(capture_file(self._packets + ahead, sides))
         source = [f"{name}.pcap", "--protocol", day.exchange.protocol.name, *SMALL_MEMORY]
         if random.random() < 0.4:
@@ -132,7 +132,7 @@ def killed_repair(day: Day, random: Random) -> None:
 
 def damaged_block(day: Day, random: Random) -> None:
     """Damage a sealed block, and let the nightly job find it: in the stopped store, or in the running one."""
-    burst_ns = time.time_ns()
+    burst_ns = day.now_ns()
     day.burst()
     day.stop()
     repair = _Repair(day, random, [])
@@ -142,7 +142,7 @@ def damaged_block(day: Day, random: Random) -> None:
     day.stop()
 
     first_ns = min(packet.time_ns for packet in day.sent)
-    times = range(burst_ns if Cause.PRUNED in day.exchange.harm else first_ns, time.time_ns())
+    times = range(burst_ns if Cause.PRUNED in day.exchange.harm else first_ns, day.now_ns())
     block = random.choice([own for own in blocks_within(day.host.folder / STORE, times) if own.path.suffix == ".tri"])
     random.choice((block.erase, lambda: block.flip_bit(0)))()
     # No repair brings the refused packets of that block.

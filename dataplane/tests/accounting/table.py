@@ -7,6 +7,7 @@ from pathlib import Path
 from random import Random
 from typing import NamedTuple
 
+from host import Host
 from judgement import COMPLETE, INCOMPLETE, NOT_PROVED, time_flag
 from recording import import_files
 from sandbox import Sandbox
@@ -53,7 +54,7 @@ def _codes(sandbox: Sandbox, week: Week, store: str) -> tuple[int, int]:
 def line(keep: Path | None, protocol: str) -> Line:
     """Ask for both days of a protocol."""
     with ExitStack() as cleanup:
-        sandbox = Sandbox(os.environ["SLUICE_PROGRAM"], cleanup, keep / protocol if keep else None)
+        sandbox = Host(protocol, cleanup, keep)
         week = Week(VENUES[protocol], Random(protocol), days=1)
         good = _codes(sandbox, week, "disk/good")
         week.lose(lambda packet: packet.channel == 1 and packet.planned_ns > NOON)

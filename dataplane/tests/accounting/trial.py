@@ -143,7 +143,7 @@ def play(seed: int, events: list[Event], keep: Path | None = None, plant: str | 
     settings = first_settings(seed, events)
     faults: Faults = {}
     with ExitStack() as cleanup:
-        host = Host(os.environ["SLUICE_PROGRAM"], cleanup, keep)
+        host = Host(str(seed), cleanup, keep)
         exchange = Exchange(PROTOCOLS[settings.protocol], Random(seed), settings.sides)
         day = Day(host, exchange, settings, os.environ.get("SLUICE_RELEASED_PROGRAM"))
         day.formats = cycle(_formats(seed, events))

@@ -1,7 +1,6 @@
 """A twin is a built-in description under another name. Only its capture gets the description, and all else works."""
 
 import json
-import os
 import signal
 from collections import Counter
 from collections.abc import Iterable, Sequence
@@ -167,7 +166,7 @@ def play_twin(keep: Path | None, feed_name: str) -> Faults:
     faults = play_nightly(keep, feed_name, as_twin=True)
     with ExitStack() as cleanup:
         try:
-            days = Days(Host(os.environ["SLUICE_PROGRAM"], cleanup, keep / feed_name if keep else None), feed_name)
+            days = Days(Host(feed_name, cleanup, keep), feed_name)
             _same_answers(days)
             _live(days)
         except FAILURES as error:

@@ -185,7 +185,7 @@ class Hosts:
             return scenario.reaches_a_host(packet) and not (is_small_loss and scenario.stays_with_victim(packet))
 
         def site(name: str, address: str, program: str, channels: list[int], arriving: Iterator[Packet]) -> Site:
-            host = Host(os.environ[program], cleanup, keep / f"{pair}-{name}".replace(":", "-") if keep else None)
+            host = Host(f"{pair}-{name}".replace(":", "-"), cleanup, keep, os.environ[program])
             return Site(name, address, Store(host, STORE, scenario, channels, []), list(arriving))
 
         # The hosts list their channels in opposite orders, so their stream keys differ.

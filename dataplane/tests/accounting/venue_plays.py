@@ -1,6 +1,5 @@
 """Plays the week of a venue: as files and their import, or live."""
 
-import os
 from contextlib import ExitStack
 from enum import Enum
 from itertools import groupby
@@ -174,7 +173,7 @@ def play_venue(keep: Path | None, play: Play) -> Result:
     hours = _hours(schedule, play.variant)
     result = Result(Score(), Score())
     with ExitStack() as cleanup:
-        host = Host(os.environ["SLUICE_PROGRAM"], cleanup, keep / str(play) if keep else None)
+        host = Host(str(play), cleanup, keep)
         try:
             if play.is_live:
                 _play_live(host, week, hours, result.afterwards, result.nightly)
