@@ -16,7 +16,7 @@ fn the_report_of_a_hanging_program_has_its_log_and_the_threads_of_its_children()
 
     until_ok("the report", || {
         let report = hanging.report();
-        let parts = ["still runs", "\"sh\": state S, wchan ", "\"cat\": state S, wchan ", "bytes):\nfirst words\n"];
+        let parts = ["still runs", "\"sh\": state S, wchan ", "\"cat\": state S, wchan ", "bytes):\n  first words\n"];
         if parts.iter().all(|part| report.contains(part)) { Ok(()) } else { Err(report) }
     });
 }

@@ -208,7 +208,9 @@ impl Process {
             let bytes = contents(file);
             if !bytes.is_empty() {
                 let shown = &bytes[bytes.len().saturating_sub(SHOWN_BYTES_MAX)..];
-                report += &format!("its {name} ({} bytes):\n{}\n", bytes.len(), text(shown).trim_end());
+                report += &format!("its {name} ({} bytes):\n", bytes.len());
+                // Indented, because `cargo xtask` would count the result line of a child that is a test program.
+                report.extend(text(shown).lines().map(|line| format!("  {line}\n")));
             }
         }
         report
@@ -216,9 +218,13 @@ impl Process {
 }
 
 impl Drop for Process {
-    /// Prints also without a failure, because the test can still fail. The harness shows only the output of failed tests.
+    /// Prints also without a failure, because the test can still fail. The harness then shows only the output of failed tests.
     fn drop(&mut self) {
-        eprint!("{}", self.report());
+        let shows_all = std::env::args().any(|word| word == "--nocapture");
+        if std::thread::panicking() || !shows_all {
+            eprint!("{}", self.report());
+        }
+
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

@@ -37,8 +37,7 @@ pub struct Ignored {
 const TIME_FLAGS: [&str; 2] = ["-Zunstable-options", "--report-time"];
 const UNSTABLE: &str = "RUSTC_BOOTSTRAP";
 
-/// Number of last output lines to show after a failure. This is enough for a panic with its backtrace and the list of failed
-/// tests.
+/// Number of last output lines to show after a test program has crashed. This is enough for a panic with its backtrace.
 const TAIL_LINES: usize = 200;
 
 /// Most skipped tests with the same reason that are listed by name. More are one line with their number.
@@ -84,8 +83,8 @@ pub fn count(tally: &mut Tally, tier: Tier, tests: &mut Command) -> Result<(), S
     success.then_some(()).ok_or_else(|| format!("\"{}\" failed", shell::shown(tests)))
 }
 
-/// Runs a command and reads the results of its tests. With `verbose`, shows all output. Otherwise shows only names and results of
-/// the test programs, and the last lines after a failure.
+/// Runs a command and reads the results of its tests. With `verbose`, shows all output. Otherwise shows only the results of the
+/// test programs, the whole output of each failed test, and the last lines after a crash.
 pub fn stream(cargo: &mut Command, verbose: bool) -> Result<Tally, String> {
     let line = shell::shown(cargo);
     eprintln!("$ {line}");
@@ -98,17 +97,17 @@ pub fn stream(cargo: &mut Command, verbose: bool) -> Result<Tally, String> {
         .map_err(|error| format!("cannot start \"{line}\": {error}"))?;
     let mut tally = Tally::default();
     let mut tail = std::collections::VecDeque::new();
+    let mut is_in_failures = false;
     for line in BufReader::new(child.stdout.take().expect("stdout is piped")).split(b'\n') {
         let line = line.map_err(|error| format!("reading a test's output: {error}"))?;
         let line = String::from_utf8_lossy(&line).into_owned();
         let result = tally.read(&line);
-        // The output of the next test program would push this failure out of the last lines.
-        if line.starts_with("test result: FAILED") {
-            tail.drain(..).for_each(|line| println!("{line}"));
-        } else if result {
+        // The test harness prints the output of the failed tests between this line and the result.
+        is_in_failures = !result && (is_in_failures || line == "failures:");
+        if result {
             tail.clear();
         }
-        match verbose || result {
+        match verbose || result || is_in_failures {
             true => println!("{line}"),
             false => {
                 tail.push_back(line);
