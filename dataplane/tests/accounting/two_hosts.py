@@ -67,7 +67,6 @@ DEFAULT_PAIRS = (
     Pair("cme-mdp3", "overnight"),
     Pair("moldudp64-night", "weekend"),
 )
-# The release has other trading days at a venue with a night session, so no such feed is here.
 RELEASE_PAIRS = (
     Pair("lseg-gtp", "lines-27-hours", has_release=True),
     Pair("nyse-pillar", "evening", has_release=True),
@@ -105,8 +104,6 @@ class Site:
         scenario = store.scenario
         settings = fast_settings(scenario.feed.venue.name, tuple(store.channels), scenario.hours())
         settings = replace(settings, nap=NAP, day_begins=self.DAY_BEGINS)
-        if store.host.program == os.environ.get(RELEASE):
-            settings = replace(settings, store_format=1)
         if scenario.incidents[0].has_retention:
             settings = replace(settings, retains_all=False, retain_seconds=RETAIN_HOURS * HOUR // SECOND)
         self._arriving = arriving
@@ -194,7 +191,6 @@ class Hosts:
         program = RELEASE if pair.has_release else "SLUICE_PROGRAM"
         self._victim = site("victim", "10.9.9.1", "SLUICE_PROGRAM", [0, 1], to_victim)
         self._healthy = site("healthy", "10.9.9.2", program, [1, 0], to_healthy)
-        self._release = self._healthy if pair.has_release else None
         self._source_of = {self._victim: self._healthy, self._healthy: self._victim}
         self._connect()
 
@@ -263,12 +259,10 @@ class Hosts:
         site.enter()
         outcome = site.store.repair(source.url)
 
-        # The release asks its source only for an incomplete day, and never repairs the days before.
         if source.is_up():
             yield from site.store.check_day(day, outcome)
-            if site is not self._release:
-                yield from site.store.check_earlier_days(day, outcome)
-        elif outcome.code != SOURCE_FAILED and site is not self._release:
+            yield from site.store.check_earlier_days(day, outcome)
+        elif outcome.code != SOURCE_FAILED:
             yield "the job does not report that its source is down", str(outcome)
 
     def _review(self, site: Site) -> Iterator[Breach]:
@@ -278,7 +272,7 @@ class Hosts:
         site.enter()
 
         is_complete = all(scenario.must_pass(0, day) for day in scenario.days[1:])
-        if is_complete and site is not self._release:
+        if is_complete:
             yield from store.check_complete_week(url)
 
         for day in scenario.days[:-1]:
