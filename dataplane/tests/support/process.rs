@@ -2,7 +2,7 @@
 //!
 //! Each wait ends at [`wait::BOUND`]. A failed test shows the log of each of its processes, and the state of each thread that still runs.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::Read;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -10,6 +10,7 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, ExitStatus, Output, 
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use tempfile::NamedTempFile;
 
 use super::command::{command_in, text};
 use super::wait;
@@ -22,9 +23,9 @@ pub struct Process {
     child: Child,
     /// The command line, for messages.
     line: String,
-    /// Files without a name. Unlike a pipe, they never block the program, and they have each line as soon as it is written.
-    printed: File,
-    log: File,
+    /// Unlike a pipe, a file never blocks the program, and has each line as soon as it is written.
+    printed: NamedTempFile,
+    log: NamedTempFile,
 }
 
 impl Process {
@@ -32,7 +33,7 @@ impl Process {
     #[track_caller]
     pub fn start(command: &mut Command) -> Process {
         let printed = memory_file();
-        command.stdout(printed.try_clone().expect("a second handle"));
+        command.stdout(printed.as_file().try_clone().expect("a second handle"));
         Process::spawn(command, printed)
     }
 
@@ -61,12 +62,12 @@ impl Process {
     }
 
     #[track_caller]
-    fn spawn(command: &mut Command, printed: File) -> Process {
+    fn spawn(command: &mut Command, printed: NamedTempFile) -> Process {
         let words = std::iter::once(command.get_program()).chain(command.get_args());
         let line = words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ");
         let log = memory_file();
 
-        let started = command.stderr(log.try_clone().expect("a second handle")).spawn();
+        let started = command.stderr(log.as_file().try_clone().expect("a second handle")).spawn();
         // The command would keep the writing end of a caller's pipe open.
         command.stdout(Stdio::null());
         match started {
@@ -230,12 +231,14 @@ impl Drop for Process {
     }
 }
 
-fn memory_file() -> File {
-    tempfile::tempfile_in(super::memory_folder()).expect("a file for an output")
+/// It has a name, because `sluice` refuses to move a cursor past what it has written to a deleted file.
+fn memory_file() -> NamedTempFile {
+    NamedTempFile::with_prefix_in("sluice-test-output-", super::memory_folder()).expect("a file for an output")
 }
 
 /// Reads without moving the position, which the program shares.
-fn contents(file: &File) -> Vec<u8> {
+fn contents(file: &NamedTempFile) -> Vec<u8> {
+    let file = file.as_file();
     let mut bytes = vec![0; file.metadata().expect("an open file").len() as usize];
     file.read_exact_at(&mut bytes, 0).expect("the file only grows");
     bytes
