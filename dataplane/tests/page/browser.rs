@@ -1,6 +1,5 @@
 //! The status page in Debian's Chromium, driven through playwright-core (`drive.cjs` has the assertions).
 
-use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -51,11 +50,26 @@ fn drive(chromium: PathBuf, part: &str, (url, process): (&str, u32), mut passed:
     let mut command = Command::new("node");
     command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/page/drive.cjs")).args([modules(), chromium]);
     command.args([part, url, &process.to_string(), NAME, env!("CARGO_TARGET_TMPDIR"), env!("CARGO_BIN_EXE_sluice")]);
-    let mut node = Process::start_to(command.stdin(Stdio::null()), Stdio::piped());
-    let lines = BufReader::new(node.output()).lines().map_while(Result::ok);
-    let steps = lines.filter(|line| line.strip_prefix("ok ").map(&mut passed).is_some()).count();
+    let mut node = Process::start(command.stdin(Stdio::null()));
+
+    let mut steps = 0;
+    while let Some(name) = next_step(&mut node, steps) {
+        passed(&name);
+        steps += 1;
+    }
     assert!(node.wait().success(), "the script failed after {steps} steps");
     steps
+}
+
+/// Waits for the name of the step that follows `done` others. `None` if the script ends first.
+fn next_step(node: &mut Process, done: usize) -> Option<String> {
+    until("the next step of the script", || {
+        let has_ended = node.ended().is_some();
+        let printed = node.printed();
+        let mut names = printed.split_inclusive('\n').filter_map(|line| line.strip_prefix("ok ")?.strip_suffix('\n'));
+        let name = names.nth(done).map(String::from);
+        (name.is_some() || has_ended).then_some(name)
+    })
 }
 
 #[test]

@@ -83,8 +83,7 @@ pub fn in_own_process(body: impl FnOnce()) {
         "--include-ignored",
         "--nocapture",
     ]);
-    let output = child.env(IS_CHILD, "1").output().expect("the test program starts");
-    eprint!("{}", command::text(&output.stderr));
+    let output = Process::run(child.env(IS_CHILD, "1"));
     assert!(output.status.success(), "the test's process: {}", output.status);
     assert!(command::text(&output.stdout).contains(" 1 passed;"), "the test's process found no test");
 }

@@ -18,7 +18,7 @@ use super::wait;
 /// A failed test shows this much of the end of each output: about 500 lines.
 const SHOWN_BYTES_MAX: usize = 64 << 10;
 
-/// A started program. Dropping it kills the program.
+/// A started program. Dropping it kills the program, and the processes that it has started.
 pub struct Process {
     child: Child,
     /// The command line, for messages.
@@ -226,8 +226,10 @@ impl Drop for Process {
             eprint!("{}", self.report());
         }
 
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        if let Ok(None) = self.child.try_wait() {
+            kill_with_descendants(self.id());
+            let _ = self.child.wait();
+        }
     }
 }
 
@@ -281,4 +283,11 @@ fn thread_table(process: u32) -> String {
         table.extend(children.into_iter().map(thread_table));
     }
     table
+}
+
+/// The parent comes first, so that it starts no successor of a child.
+fn kill_with_descendants(process: u32) {
+    let children: Vec<u32> = threads(process).into_iter().flat_map(|thread| thread.children).collect();
+    let _ = kill(Pid::from_raw(process as i32), Signal::SIGKILL);
+    children.into_iter().for_each(kill_with_descendants);
 }

@@ -17,6 +17,8 @@ use crate::shell;
 const CONFIG: &str = r#"
 [control]
 listen = "127.0.0.1:CONTROL"
+drain = "1h"
+stall = "1h"
 [process]
 lock_memory = false
 [report]

@@ -127,8 +127,9 @@ fn store(folder: &Path, seeds: &[u32], description: &str) -> Stored {
     };
     let cpus = sluice::sys::process::cpu::allowed();
     let cpu = cpus[(seeds[0] / BATCH) as usize % cpus.len()];
+    let control = crate::support::control("listen = \"127.0.0.1:0\"");
     let config = format!(
-        "[control]\nlisten = \"127.0.0.1:0\"\n[[core]]\nname = \"all\"\ncpu = {cpu}\n[[protocol]]\nname = \"own\"\n{description}\
+        "{control}[[core]]\nname = \"all\"\ncpu = {cpu}\n[[protocol]]\nname = \"own\"\n{description}\
          [[store]]\nname = \"main\"\npath = \"store\"\ncore = \"all\"\nsegment = \"16MiB\"\n\
          [[feed]]\nname = \"day\"\nprotocol = \"own\"\ncore = \"all\"\nstore = \"main\"\nfingerprints = 0\n{}{}",
         side(1),

@@ -19,18 +19,18 @@ fn ledgers_stay_when_other_files_fill_the_disk() {
         mkdir disk && mount -t tmpfs -o size=2m none disk || exit 99
         serve() {
             echo "$1" > node/tip
-            "$SLUICE" ledger serve --listen 127.0.0.1:0 --spin never --drain 500ms --data-dir disk --source pipe \
+            "$SLUICE" ledger serve --listen 127.0.0.1:0 --spin never --drain "$3" --data-dir disk --source pipe \
                 --pipe-cmd "$NODE" --network-passphrase "$NETWORK" 2> "$2" &
         }
-        await() { for _ in $(seq 2400); do eval "$1" && return; sleep 0.05; done; kill $!; exit 98; }
+        await() { until eval "$1"; do kill -0 $! || exit 98; sleep 0.05; done; }
         applied() { await "[ \"\$(cat node/lcl)\" = $1 ]"; }
-        serve 20 first; applied 20
+        serve 20 first 500ms; applied 20
         await '"$SLUICE" ledger export disk --start 20 --out - > /dev/null 2>&1'
         cat /dev/zero > disk/other 2> /dev/null
         echo 27 > node/tip; applied 27; await 'grep -q "No space" first'
         kill $!; wait $!; echo "first: exit $?"
         rm disk/other
-        serve 29 second; applied 29; kill $!; wait $!; echo "second: exit $?"
+        serve 29 second 1h; applied 29; kill $!; wait $!; echo "second: exit $?"
         mkdir data && cp -r disk/ledgers data"#;
     let mut command = Command::new("unshare");
     command.args(["--mount", "--propagation", "private", "sh", "-c", script]).current_dir(site.path(""));

@@ -60,7 +60,7 @@ fn shell(site: &Site, under: &[&str], script: &str) -> String {
     let tools = r#"
         sluice() { "$SLUICE" "$@"; }
         serve() { "$SLUICE" ledger serve --listen 127.0.0.1:0 --spin never "$@" > log 2>&1 & server=$!; await 'grep -qs "serving ledgers" log'; }
-        await() { for _ in $(seq 2400); do eval "$1" && return; kill -0 $server; sleep 0.05; done; exit 98; }
+        await() { until eval "$1"; do kill -0 $server; sleep 0.05; done; }
         follow() { sluice ledger follow "$(grep -o 'ws://[0-9.:]*' log | head -n 1)" --start $1 --end $2; }
         stop() { kill $server; wait $server; server=; }
         trap '[ -z "$server" ] || kill $server || :; [ ! -e log ] || cat log' EXIT
