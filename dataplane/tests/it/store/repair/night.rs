@@ -126,7 +126,6 @@ impl Proxy {
         }
         state.open += 1;
         state.most_open = state.most_open.max(state.open);
-        state.with_runs += usize::from(text(&request[..length]).contains("&run="));
         drop(state);
 
         let mut server = TcpStream::connect(address).unwrap();
@@ -136,6 +135,10 @@ impl Proxy {
         std::thread::sleep(Duration::from_millis(30));
 
         let mut state = proxy.lock().unwrap();
+        // The server itself refuses a request that has waited too long for its turn. The repair then repeats it.
+        if !answer.starts_with(b"HTTP/1.1 503") {
+            state.with_runs += usize::from(text(&request[..length]).contains("&run="));
+        }
         if state.is_earlier_release && request.starts_with(b"GET /coverage") {
             answer = text(&answer).replace("takes_runs", "other_name").into_bytes();
         }
