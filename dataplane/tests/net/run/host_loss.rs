@@ -282,14 +282,41 @@ fn a_side_that_moves_to_another_vlan_gets_the_cause_of_its_silence() {
     });
 }
 
-/// macvlan filters groups as a NIC does (`macvlan_broadcast`); veth does not.
+/// Adds the interface `nic` to `veth`, with a filter that drops [`GROUP`].
+///
+/// macvlan filters groups as a NIC does (`macvlan_broadcast`); veth does not. Its filter has 256 bits, and the hash depends on
+/// the device's address in memory (`mc_hash`). So some devices pass the group, because it has the bit of a group that each host joins.
+fn add_filtering_nic(veth: &Veth) {
+    let to_group = Udp::to(GROUP, PORT, b"probe").frame();
+    let to_all = [&[0xFF; 6], &to_group[6..]].concat();
+    let sender = Raw::sender(&veth.outside);
+
+    for number in 0..10 {
+        ip(&format!("link add link {} name nic type macvlan", veth.inside));
+        ip("link set nic addrgenmode none up");
+
+        // The broadcast passes each filter, and cannot overtake the first frame.
+        let listener = Raw::listening("nic");
+        sender.send(&to_group);
+        sender.send(&to_all);
+        if until("a probe", || listener.heard().filter(|frame| [&to_group, &to_all].contains(&frame))) == to_all {
+            return;
+        }
+
+        // It keeps its memory, so that the next device gets another address.
+        ip("link set nic down");
+        ip(&format!("link set nic name passing{number}"));
+    }
+    panic!("macvlan does not filter groups");
+}
+
 #[test]
 fn a_group_that_is_not_joined_is_named_as_filtered() {
     netns::run(|| {
         let folder = workspace();
         let directory = folder.path();
         let veth = Veth::new("v", 1, 1500);
-        ip(&format!("link add link {} name nic up type macvlan", veth.inside));
+        add_filtering_nic(&veth);
         let (sender, mut publisher) = (Raw::sender(&veth.outside), Publisher::new(7, 120));
         let filtered = Config { side: "join = \"off\"", ..config("nic") };
         let cause = "the NIC's filter drops the group 239.192.0.1, because join = \"off\"";
