@@ -230,7 +230,7 @@ fn ring_feed_tail_decodes_a_published_feed() {
     }
     assert_eq!(tail(&["--from", "oldest", "--count", "3"]).lines().count(), 3);
     assert!(tail(&["--from", "2", "--count", "1", "--hex"]).starts_with("2 "));
-    // Nobody turns the publisher here, so its last beat becomes too old for a living one.
+    // The test no longer runs the publisher, so its heartbeat stops and the ring reports a stalled producer.
     wait("the stall", || inspect(&ring).expect("a ring").producer == Producer::Stalled);
     let stat = json(&sluice(&["ring", "stat", ring.text(), "--json"]));
     assert_eq!((&stat["feed"], &stat["producer"], &stat["head"]), (&true.into(), &"stalled".into(), &501.into()));

@@ -65,8 +65,8 @@ fn flags_of_ringfire_are_accepted_and_wrong_ones_are_refused() {
     refused(&with(&["--key-file", "/nonexistent"]), "--key-file");
     refused(&["ring", "mirror", "127.0.0.1:1", "/dev/shm/none", "--from", "newest"], "--from");
     refused(&["ring", "mirror", "127.0.0.1", "/dev/shm/none"], "the source");
-    let mut nobody = Process::sluice(&["ring", "mirror", &tcp_address(), "/dev/shm/none", "--once"]);
-    assert_eq!(nobody.wait().code(), Some(4), "{}", nobody.log());
+    let mut without_server = Process::sluice(&["ring", "mirror", &tcp_address(), "/dev/shm/none", "--once"]);
+    assert_eq!(without_server.wait().code(), Some(4), "{}", without_server.log());
 }
 
 #[test]
