@@ -1,8 +1,10 @@
 //! Restarts, kill -9, full disks and clock steps.
 
+use nix::sys::signal::Signal;
+
 use super::*;
 use crate::support::Process;
-use crate::support::command::tied_program;
+use crate::support::command::{text, tied_program};
 use crate::support::wait::wait;
 
 #[test]
@@ -201,6 +203,12 @@ fn kill_nine_child() {
     }
 }
 
+/// The number in the child's last whole line, or 0.
+fn last_flushed(printed: &str) -> u64 {
+    let number = |line: &str| line.strip_suffix('\n')?.rsplit_once("flushed ")?.1.parse().ok();
+    printed.split_inclusive('\n').rev().find_map(number).unwrap_or(0)
+}
+
 #[test]
 fn kill_nine_loses_nothing_that_was_flushed() {
     let directory = tempfile::tempdir().unwrap();
@@ -209,23 +217,24 @@ fn kill_nine_loses_nothing_that_was_flushed() {
         let args = ["--ignored", "--nocapture", "--exact", "store::segments::recovery::kill_nine_child"];
         let mut command = tied_program(&std::env::current_exe().unwrap(), Path::new("."), &args);
         let mut child = Process::start(command.env("SLUICE_TEST_KILL_DIR", &store));
-        let flushed = child.until("enough is flushed", |child| {
-            let sequence: u64 = child.printed().rsplit_once("flushed ")?.1.trim().parse().ok()?;
-            (sequence >= 3000 * (round + 1)).then_some(sequence)
-        });
-        child.kill();
+        child.until("enough is flushed", |child| (last_flushed(&child.printed()) >= 3000 * (round + 1)).then_some(()));
+        let flushed = last_flushed(&text(&child.stop(Signal::SIGKILL).stdout));
+
         let mut reader = Reader::open_with(&store, ScanMode::Full).unwrap();
         assert!(!reader.is_live());
         let (found, damage) = read_all(&mut reader, Select::All);
-        assert_eq!(damage, 0);
-        assert!(found.len() as u64 >= flushed, "{} of {flushed} read", found.len());
-        assert!(
-            found
-                .iter()
-                .zip(1..)
-                .all(|(record, sequence)| record.sequence == sequence && record.body == u64::to_le_bytes(sequence))
-        );
+        assert!(found.iter().all(|record| record.body == record.sequence.to_le_bytes()));
+        assert!(found.is_sorted_by(|before, after| before.sequence < after.sequence));
+        let unbroken = found.iter().zip(1..).take_while(|(record, sequence)| record.sequence == *sequence).count();
+        assert!(unbroken as u64 >= flushed, "{unbroken} of {flushed} read");
+
+        // SIGKILL ends a write between two pages (`generic_perform_write` in mm/filemap.c), and writes can finish out of order.
+        // So an unsealed segment can have a torn block or a hole behind the last flush. The reader must report a hole.
+        let is_unsealed = |file: &Path| file.extension().is_some_and(|extension| extension == "partial");
+        assert!(reader.damage().iter().all(|damage| is_unsealed(&damage.file)), "{:?}", reader.damage());
+        assert!(damage > 0 || unbroken == found.len());
         drop(reader);
+
         // No user has to act: the next start seals the segment and continues.
         let mut again = SyncStore::create(&store, small()).unwrap();
         again.stream_begin(StreamId(0), &SESSION, 0);
