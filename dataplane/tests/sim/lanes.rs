@@ -304,7 +304,8 @@ fn compare(known: &mut Lines, found: Lines, run: &str) {
 fn lanes_store_publish_and_count_the_same_as_the_other_paths() {
     let mut frames = 0;
     let mut in_lanes = 0;
-    for seed in crate::seeds(10) {
+    // In world 53, a new session appears beside one that has gone on behind its end mark.
+    for seed in crate::seeds(10).chain([53]) {
         let world = world(seed);
         // One queue has all frames in the order of their times, so this run merges no queues.
         let (mut known, none) = capture(&world, seed, "aaa", WITHOUT_LANES);

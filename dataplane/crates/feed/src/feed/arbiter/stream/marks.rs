@@ -60,7 +60,8 @@ impl Stream {
 
     /// Whether it has an end mark, and no number after it.
     pub(in crate::feed::arbiter) fn has_ended(&self) -> bool {
-        self.marks.seen.end.is_some_and(|end| end.next >= self.counts.frontier)
+        // An open lane moves `next`, but the frontier only when it is counted.
+        self.marks.seen.end.is_some_and(|end| end.next >= self.counts.frontier.max(self.next))
     }
 
     /// The number after the end mark, if the sink does not know that mark yet.
