@@ -153,7 +153,12 @@ fn a_live_command_ends_by_itself_prints_rows_at_once_and_handles_a_closed_pipe()
         wait("the head and the row", || reader.is_finished());
         let lines = reader.join().expect("no panic");
         assert!(lines.get(1).is_some_and(|row| row.contains("body=616263")), "{lines:?}");
-        sender.send(&frame);
+
+        // A child that another test is just starting has a copy of the pipe until its exec. So one write can still succeed.
+        wait("the command notices the closed pipe", || {
+            sender.send(&frame);
+            look.ended().is_some()
+        });
         assert_eq!(look.wait().code(), Some(0));
         detached(&veth.inside);
     });

@@ -111,7 +111,6 @@ impl ArbiterWorker {
                 let arrival = Arrival { side, capture_ns: token.capture_ns, segment };
                 let frame = Frame { envelope: envelopes.next(whole, &segment), ..frame };
                 self.arbiter.on_packet(&arrival, frame, now, &mut self.outlet);
-                self.outlet.flush_packing();
             }
             if let Some(reason) = Reason::of_packet(self.protocol, payload, &parsed) {
                 self.arbiter.unplace(side, token.capture_ns, frame, reason);
@@ -120,6 +119,8 @@ impl ArbiterWorker {
             let Some(behind) = next else { break };
             payload = behind;
         }
+        // The packets of a datagram share a copy frame. At MIAX each message is a packet, so a frame for each would empty the pool.
+        self.outlet.flush_packing();
         self.outlet.more = false;
         self.outlet.bursts[side.index()].packet(token.capture_ns, messages, token.bytes);
         self.outlet.pass_staged(Some(token), side, &self.areas);
