@@ -19,6 +19,7 @@ use crate::offline::styled_bar;
 use crate::units::{NANOS_PER_SECOND, SIDES_MAX, Side};
 use crate::values;
 use crate::wire::framing::segment;
+use crate::wire::framing::write::key_of;
 use crate::wire::packet::LinkType;
 use crate::wire::pcap::{InterfaceName, PcapWriter, PcapngWriter};
 
@@ -341,6 +342,11 @@ fn report(args: &Args, written: &Written) {
         written.bytes,
         args.seed
     );
+    if let Spoken::Framing(protocol) = args.protocol
+        && !key_of(protocol, args.channel, args.session).has_end_mark()
+    {
+        eprintln!("{} has no end mark, so only trading hours can prove that a day of it is complete", protocol.name());
+    }
 }
 
 #[cfg(test)]

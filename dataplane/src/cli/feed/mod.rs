@@ -35,7 +35,7 @@ pub enum Command {
     Decode(decode::Args),
     /// Write a generated session of a protocol as pcapng. The same flags give the same file.
     ///
-    /// Only the sessions of IEX end with an end mark, so the verdict of any other whole session is not `Complete`.
+    /// The session ends with an end mark if the protocol has one. Without it, the verdict is not `Complete`.
     Generate(generate::Args),
     /// Send the frames of a capture on an interface.
     Play(play::Args),

@@ -27,6 +27,14 @@ const SILENCE_REPORTED_NS: i64 = 5 * NANOS_PER_SECOND;
 /// A frame has 16 bits for its lane.
 const LANES_MAX: usize = 1 << 16;
 
+/// The Ethernet types of IPv4, IPv6, and the inner and the outer VLAN tag.
+const IPV4: u16 = 0x0800;
+const IPV6: u16 = 0x86dd;
+const VLAN: u16 = 0x8100;
+const OUTER_VLAN: u16 = 0x88a8;
+const VLAN_TAG_BYTES: usize = 4;
+const IPV6_HEADER_BYTES: usize = 40;
+
 /// Arguments of `sluice feed play`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
@@ -65,6 +73,8 @@ struct LeftOut {
     not_ethernet: u64,
     cut: u64,
     unmapped: u64,
+    /// Frames that are sent without the bytes behind their IP packet.
+    shortened: u64,
     /// Link types of frames that are not Ethernet, by their number in capture files.
     links: BTreeMap<u16, u64>,
 }
@@ -123,7 +133,7 @@ pub fn run(args: Args) -> Outcome {
     let interfaces = args.interface.iter().map(|name| interface(name, args.force)).collect::<Result<Vec<_>, _>>()?;
     let open = |interface: &Interface| PacketSender::open(&interface.name, interface.index);
     let mut lanes = interfaces.iter().map(open).collect::<Result<Vec<_>, _>>().map_err(failure)?;
-    let (frames, left_out) = load(&args, &files)?;
+    let (frames, left_out) = load(&args, &files, &interfaces)?;
     if frames.is_empty() {
         let message = format!("feed play: {}: no frame that can be sent: {}", args.files.join(", "), left_out.reason());
         return Err(Failure { message, exit: Exit::NothingFound });
@@ -137,7 +147,7 @@ pub fn run(args: Args) -> Outcome {
     let before = dropped(&interfaces)?;
     let (played, finished) = send(&frames, &mut lanes, pace)?;
     let dropped = dropped(&interfaces)?.iter().zip(&before).map(|(after, before)| after - before).collect::<Vec<_>>();
-    report(&args, &frames, &played, &dropped, &left_out, finished);
+    report(&args, &interfaces, &frames, &played, &dropped, &left_out, finished);
     let whole = left_out.damage == 0 && left_out.cut == 0 && played.too_long == 0 && finished;
     Ok(if whole { Exit::Done } else { Exit::Damage })
 }
@@ -186,8 +196,8 @@ fn interfaces_of(files: &CaptureList, interfaces: usize) -> Result<Vec<Option<us
 }
 
 /// Loads all frames into memory first, so that reading does not delay them.
-fn load(args: &Args, files: &CaptureList) -> Result<(Frames, LeftOut), Failure> {
-    let interfaces = args.interface.len();
+fn load(args: &Args, files: &CaptureList, senders: &[Interface]) -> Result<(Frames, LeftOut), Failure> {
+    let interfaces = senders.len();
     let (mut frames, mut left_out) = (Frames::new(), LeftOut::default());
 
     // Each file has a lane for each of its interfaces until they are merged. This is the interface of each lane.
@@ -200,10 +210,11 @@ fn load(args: &Args, files: &CaptureList) -> Result<(Frames, LeftOut), Failure> 
         }
 
         let lane = |recorded: u32| if target.is_some() { first } else { first + recorded as usize };
+        let mtu = |lane: usize| targets.get(lane).map(|&target| senders[usize::from(target)].mtu as usize);
         match FileSource::open(file) {
             // A recorder leaves an empty file if no packet came.
             Err(error) if error.is_empty_file() && files.len() > 1 => {}
-            source => load_file(&mut source?, lane, targets.len(), &mut frames, &mut left_out)?,
+            source => load_file(&mut source?, lane, mtu, &mut frames, &mut left_out)?,
         }
     }
 
@@ -217,10 +228,11 @@ fn load(args: &Args, files: &CaptureList) -> Result<(Frames, LeftOut), Failure> 
     Ok((frames, left_out))
 }
 
+/// `mtu` is `None` for a lane without an interface.
 fn load_file(
     source: &mut FileSource,
     lane: impl Fn(u32) -> usize,
-    lanes: usize,
+    mtu: impl Fn(usize) -> Option<usize>,
     frames: &mut Frames,
     left_out: &mut LeftOut,
 ) -> Result<(), Failure> {
@@ -231,10 +243,12 @@ fn load_file(
             *left_out.links.entry(packet.link.value()).or_default() += 1;
         } else if packet.original_bytes as usize > packet.data.len() {
             left_out.cut += 1;
-        } else if lane >= lanes {
-            left_out.unmapped += 1;
+        } else if let Some(mtu) = mtu(lane) {
+            let shortened = without_trailer(packet.data, mtu);
+            left_out.shortened += u64::from(shortened.is_some());
+            frames.push(lane as u16, packet.capture_ns, shortened.unwrap_or(packet.data));
         } else {
-            frames.push(lane as u16, packet.capture_ns, packet.data);
+            left_out.unmapped += 1;
         }
         if frames.bytes() > FRAMES_BYTES_MAX {
             return Err(Failure::usage(format!(
@@ -249,6 +263,34 @@ fn load_file(
     }
     left_out.damage += source.damage_count();
     Ok(())
+}
+
+/// The frame up to the end of its IP packet, if only the bytes behind that make it too long for the MTU.
+///
+/// Many recorders keep the Ethernet checksum, or add a trailer. Other frames keep those bytes, which can have a timestamp.
+fn without_trailer(frame: &[u8], mtu: usize) -> Option<&[u8]> {
+    let number_at = |at: usize| Some(u16::from_be_bytes(*frame.get(at..)?.first_chunk()?));
+    let type_before = |at: usize| number_at(at - 2);
+
+    // The kernel allows one VLAN tag beyond the MTU.
+    let tag_bytes = if type_before(ETHERNET_BYTES)? == VLAN { VLAN_TAG_BYTES } else { 0 };
+    let bytes_max = ETHERNET_BYTES + tag_bytes + mtu;
+    if frame.len() <= bytes_max {
+        return None;
+    }
+
+    let mut ip_at = ETHERNET_BYTES;
+    while matches!(type_before(ip_at)?, VLAN | OUTER_VLAN) {
+        ip_at += VLAN_TAG_BYTES;
+    }
+    let ip_bytes = match type_before(ip_at)? {
+        IPV4 => usize::from(number_at(ip_at + 2)?),
+        IPV6 => usize::from(number_at(ip_at + 4)?) + IPV6_HEADER_BYTES,
+        _ => return None,
+    };
+    // A sender with segmentation offload records the length 0.
+    let end = ip_at + ip_bytes;
+    (ip_bytes > 0 && end <= bytes_max).then(|| &frame[..end])
 }
 
 /// Sends the frames. Returns whether all were sent before a signal came.
@@ -292,7 +334,15 @@ fn dropped(interfaces: &[Interface]) -> Result<Vec<u64>, Failure> {
     read.map_err(|error| Failure::host(format!("feed play: {error}")))
 }
 
-fn report(args: &Args, frames: &Frames, played: &Played, dropped: &[u64], left_out: &LeftOut, finished: bool) {
+fn report(
+    args: &Args,
+    interfaces: &[Interface],
+    frames: &Frames,
+    played: &Played,
+    dropped: &[u64],
+    left_out: &LeftOut,
+    finished: bool,
+) {
     let seconds = played.elapsed_ns as f64 / NANOS_PER_SECOND as f64;
     let (sent, bytes): (u64, u64) = (played.sent.iter().sum(), played.bytes.iter().sum());
     let rate = sent as f64 / seconds.max(1e-9);
@@ -321,9 +371,17 @@ fn report(args: &Args, frames: &Frames, played: &Played, dropped: &[u64], left_o
             println!("  {name}: {} frames, {} bytes", played.sent[lane], played.bytes[lane]);
         }
     }
+
+    let narrowest = interfaces.iter().min_by_key(|interface| interface.mtu).map_or("", |interface| &interface.name);
+    let too_long = format!(
+        "frames left out: too long for the interface. The longest has {} bytes: run \"ip link set {narrowest} mtu {}\"",
+        played.longest,
+        (played.longest as usize).saturating_sub(ETHERNET_BYTES)
+    );
     for (count, what) in [
         (dropped.iter().sum(), "frames that the interface dropped (its own counter)".to_string()),
-        (played.too_long, format!("frames that are too long for the interface (limit: {} bytes)", played.longest)),
+        (played.too_long, too_long),
+        (left_out.shortened, "frames sent without their recorded checksum or trailer, to fit the MTU".to_string()),
         (left_out.cut, "frames left out: the capture has only a part of them".to_string()),
         (left_out.not_ethernet, "frames left out: not Ethernet".to_string()),
         (left_out.unmapped, "frames left out: from other interfaces of the capture".to_string()),

@@ -8,12 +8,13 @@ use std::process::Output;
 
 use flate2::read::GzDecoder;
 use sluice::capture::source::file::FileSource;
+use sluice::config::capture::protocols::ABOUT;
 use sluice::feed::rows::{Decoder, RowFormat};
 use sluice::wire::framing::iextp::Header;
 use sluice::wire::framing::segment::Protocol;
 use sluice::wire::packet;
 
-use crate::support::command::sluice;
+use crate::support::command::{json, sluice, sluice_line, text};
 
 /// (protocol, messages) of each fixture; the other settings are the same.
 const FIXTURES: [(&str, &str); 2] = [("deep", "4059"), ("tops", "3986")];
@@ -36,6 +37,29 @@ fn unpacked(path: &Path) -> Vec<u8> {
 
 fn generate(args: &[&str]) -> Output {
     sluice(&[&["feed", "generate"], args].concat())
+}
+
+#[test]
+#[ignore = "slow"]
+fn each_protocol_gets_the_messages_asked_for_and_its_end_mark() {
+    // By their specifications, the others have no end mark.
+    let with_end = ["iex-tp", "moldudp64", "cboe-pitch", "cta", "opra", "miax-mach", "memoir"];
+    let folder = tempfile::tempdir().unwrap();
+    let run = |line: String| sluice_line(folder.path(), &line);
+
+    for name in ABOUT.iter().map(|about| about.name) {
+        let made = run(format!("feed generate --protocol {name} --messages 1000 --out day.pcap"));
+        let found = json(&run(format!("feed gaps --protocol {name} day.pcap --json")));
+        assert_eq!(found["streams"][0]["messages"], 1_000, "{name}: {found}");
+
+        let has_end = with_end.contains(&name);
+        assert_eq!(text(&made.stderr).contains("has no end mark"), !has_end, "{name}");
+        if has_end {
+            assert!(run(format!("feed arbitrate day.pcap --protocol {name} --out {name}")).status.success(), "{name}");
+            let verdict = run(format!("./{name} --check --day 2024-03-15"));
+            assert_eq!(verdict.status.code(), Some(0), "{name}: {}", text(&verdict.stdout));
+        }
+    }
 }
 
 #[test]

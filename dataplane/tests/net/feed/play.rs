@@ -1,13 +1,17 @@
 //! `sluice feed play` on veth pairs: the reported packets arrive, at the requested rate.
 
+use std::net::Ipv4Addr;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
 use sluice::sys::net::interface::Interface;
 use sluice::sys::net::packet_socket::{Frames, Pace, PacketSender, play};
+use sluice::wire::packet::LinkType;
+use sluice::wire::pcap::PcapWriter;
 
 use crate::support::Process;
-use crate::support::command::{command_in, sluice};
+use crate::support::command::{command_in, sluice, sluice_line, text};
+use crate::support::frames::Udp;
 use crate::support::netns::{self, Veth};
 
 /// Packets of a generated session whose pace is looked at: 0.2 s at 10,000 packets a second.
@@ -97,6 +101,30 @@ fn frames_beyond_the_mtu_are_counted_and_the_rest_is_sent() {
         let report: serde_json::Value = serde_json::from_slice(&done.stdout).unwrap();
         let (sent, too_long) = (report["sent"].as_u64().unwrap(), report["too_long"].as_u64().unwrap());
         assert!(too_long > 0 && sent + too_long == PACKETS, "{report}");
+    });
+}
+
+#[test]
+fn a_full_frame_is_sent_without_its_trailer() {
+    netns::run(|| {
+        let (veth, folder) = (Veth::new("fcs", 1, 1500), tempfile::tempdir().unwrap());
+        let with_checksum = |payload_bytes: usize| {
+            let frame = Udp::to(Ipv4Addr::new(239, 1, 1, 1), 30_001, &vec![7; payload_bytes]).frame();
+            [frame, vec![0xfc; 4]].concat()
+        };
+        let mut file = PcapWriter::new(Vec::new(), LinkType::Ethernet).unwrap();
+        for frame in [100, 1_472, 1_500].map(with_checksum) {
+            file.packet(0, frame.len() as u32, &frame).unwrap();
+        }
+        std::fs::write(folder.path().join("day.pcap"), file.finish().unwrap()).unwrap();
+
+        // The short frame keeps its last bytes, and the last one is too long without them too.
+        let before = received(&veth);
+        let done = sluice_line(folder.path(), &format!("feed play day.pcap --interface {}", veth.outside));
+        let after = received(&veth);
+        assert_eq!((after.0 - before.0, after.1 - before.1), (2, 146 + 1_514));
+        let advice = format!("1546 bytes: run \"ip link set {} mtu 1532\"", veth.outside);
+        assert!(done.status.code() == Some(3) && text(&done.stderr).contains(&advice), "{done:?}");
     });
 }
 

@@ -6,6 +6,9 @@ use super::plan::Plan;
 use super::segment::{Messages, Protocol, SegmentKind, SessionId, SessionKey};
 use super::write::Packet;
 
+/// The length of a generated end message whose form names none. It is that of OPRA's, which has only a message header.
+const END_MESSAGE_BYTES: usize = 12;
+
 impl Plan {
     /// Whether the framing has heartbeats, which use no number.
     pub fn has_heartbeats(&self) -> bool {
@@ -47,6 +50,16 @@ impl Plan {
             message[at] = types.find(|kind| !self.is_special(self.header + at, *kind)).unwrap_or(wanted);
         }
         message.extend_from_slice(body);
+        self.with_own_length(message)
+    }
+
+    /// A generated message that ends a session, if the form has one.
+    pub(super) fn generated_end_message(&self) -> Option<Vec<u8>> {
+        let bytes_min = self.messages.map_or(0, |length| length.room()).max(END_MESSAGE_BYTES);
+        Some(self.with_own_length(self.end_message.as_ref()?.example(bytes_min)?))
+    }
+
+    fn with_own_length(&self, message: Vec<u8>) -> Vec<u8> {
         if let (None, Some(length)) = (self.numbered, self.messages) {
             // Several messages share a number: each has its own length.
             let mut whole = Vec::with_capacity(message.len());

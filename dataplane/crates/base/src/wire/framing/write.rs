@@ -97,3 +97,12 @@ pub fn message_of(protocol: Protocol, body: &[u8]) -> Vec<u8> {
         _ => body.to_vec(),
     }
 }
+
+/// A generated message that ends a session. `None` if the protocol has no end mark, or marks its end with a packet.
+#[doc(hidden)]
+pub fn end_message_of(protocol: Protocol) -> Option<Vec<u8>> {
+    match protocol {
+        Protocol::Described(plan) => plan.get().generated_end_message(),
+        _ => None,
+    }
+}

@@ -1,10 +1,12 @@
 //! A generated session in another protocol: the same events at the same times, with the numbers and packets of that protocol.
+//!
+//! Each message uses one sequence number, and each run ends with the protocol's end mark, if it has one.
 
 use std::collections::VecDeque;
 
-use super::Generator;
+use super::{Generator, Step};
 use crate::units::Side;
-use crate::wire::framing::segment::{Protocol, SegmentKind, SessionKey};
+use crate::wire::framing::segment::{Protocol, Segment, SegmentKind, SessionKey};
 use crate::wire::framing::write;
 use crate::wire::packet::{self, LinkType};
 
@@ -14,8 +16,12 @@ pub struct Framed {
     protocol: Protocol,
     /// Packets of the current segment, which every side carries.
     payloads: Vec<Vec<u8>>,
+    /// The last packet that was written. It gives an end packet the rest of its header.
+    last: Vec<u8>,
     ready: VecDeque<FramedPacket>,
     run: u32,
+    /// Where a session has a name, each run has a new one.
+    session: u32,
     next: u64,
     identification: u16,
 }
@@ -29,7 +35,7 @@ pub struct FramedPacket {
     pub capture_ns: i64,
     /// Run, from 0.
     pub run: u32,
-    /// Numbers that it takes; 0 for a heartbeat.
+    /// Numbers that it takes; 0 for a heartbeat or an end packet.
     pub count: u32,
     /// The whole Ethernet frame, without FCS.
     pub frame: Vec<u8>,
@@ -39,9 +45,11 @@ impl Framed {
     /// The session of `generator` in the framing of `protocol`.
     pub fn new(generator: Generator, protocol: Protocol) -> Framed {
         Framed {
+            session: usable_session(protocol, generator.settings.session),
             generator,
             protocol,
             payloads: Vec::new(),
+            last: Vec::new(),
             ready: VecDeque::new(),
             run: 0,
             next: protocol.first_number(),
@@ -51,26 +59,33 @@ impl Framed {
 
     /// Takes the messages of the generator's next segment and packs them into another framing. False at the session's end.
     fn refill(&mut self) -> bool {
-        let settings = &self.generator.settings;
-        let (channel, session) = (settings.channel, settings.session);
+        let channel = self.generator.settings.channel;
         let Some(packet) = self.generator.next_packet() else { return false };
         let (side, capture_ns, run) = (packet.side, packet.capture_ns, packet.run);
         let Ok(view) = packet::udp(packet.frame, LinkType::Ethernet) else { return true };
         let Ok(segment) = Protocol::IexTp.parse(view.payload) else { return true };
         if run != self.run {
             (self.run, self.next) = (run, self.protocol.first_number());
+            self.session = usable_session(self.protocol, self.session.wrapping_add(1));
         }
         if side == Side::A {
-            // Where a session has a name, a new numbering has a new one.
-            let key = write::key_of(self.protocol, channel, session.wrapping_add(run));
+            let key = write::key_of(self.protocol, channel, self.session);
+            self.last = self.payloads.pop().unwrap_or(std::mem::take(&mut self.last));
             self.payloads.clear();
-            let send_ns = segment.send_ns;
-            match segment.kind {
+
+            let Segment { kind, send_ns, .. } = segment;
+            let mut bodies = Vec::from_iter(segment.messages().map(|body| write::message_of(self.protocol, body)));
+            match kind {
                 SegmentKind::Data => {
-                    let bodies: Vec<Vec<u8>> =
-                        segment.messages().map(|body| write::message_of(self.protocol, body)).collect();
+                    // An end message uses a number, so it replaces the run's last message. OPRA sends it in a packet of its own.
+                    let is_last = self.generator.left == 0;
+                    let end = is_last.then(|| write::end_message_of(self.protocol)).flatten();
+                    bodies.truncate(bodies.len() - usize::from(end.is_some()));
                     self.pack(&key, &bodies, send_ns);
+                    self.pack(&key, end.as_slice(), send_ns);
                 }
+                // An end packet replaces the run's last heartbeat.
+                _ if self.generator.step == Step::Quiet(0) && self.put_end_packet(&key) => {}
                 _ if write::has_heartbeats(self.protocol) => {
                     let heartbeat = write::Packet { first: self.next, count: 0, send_ns, messages: &[] };
                     self.put(&key, &heartbeat);
@@ -91,15 +106,15 @@ impl Framed {
         true
     }
 
-    /// Packs messages into as few packets as fit the network.
+    /// Packs messages into as few packets as fit the network. If the protocol numbers packets, each has one message.
     fn pack(&mut self, key: &SessionKey, bodies: &[Vec<u8>], send_ns: Option<i64>) {
         let per_message = write::numbers_messages(self.protocol);
         let mut rest = bodies;
         while !rest.is_empty() {
-            let mut take = rest.len();
+            let mut take = if per_message { rest.len() } else { 1 };
             loop {
                 let messages: Vec<&[u8]> = rest[..take].iter().map(Vec::as_slice).collect();
-                let count = if per_message { take as u32 } else { 1 };
+                let count = take as u32;
                 let written = self.put(key, &write::Packet { first: self.next, count, send_ns, messages: &messages });
                 if written {
                     self.next += u64::from(count);
@@ -114,6 +129,11 @@ impl Framed {
         }
     }
 
+    /// Returns whether the protocol has such a packet.
+    fn put_end_packet(&mut self, key: &SessionKey) -> bool {
+        key.end_packet(&self.last, self.next).map(|packet| self.payloads.push(packet)).is_some()
+    }
+
     fn put(&mut self, key: &SessionKey, packet: &write::Packet<'_>) -> bool {
         let mut payload = Vec::new();
         let fits =
@@ -123,6 +143,14 @@ impl Framed {
         }
         fits
     }
+}
+
+/// The wanted session id, or the next one if the protocol reserves it. At MIAX, 0 means that no session runs, so it has no marks.
+fn usable_session(protocol: Protocol, wanted: u32) -> u32 {
+    let heartbeat = write::Packet { first: protocol.first_number(), count: 0, send_ns: None, messages: &[] };
+    let has_heartbeat =
+        |&session: &u32| write::write(&write::key_of(protocol, 0, session), &heartbeat, &mut Vec::new());
+    [wanted, wanted.wrapping_add(1)].into_iter().find(has_heartbeat).unwrap_or(wanted)
 }
 
 impl Iterator for Framed {

@@ -43,6 +43,12 @@ impl EndMessage {
         Ok(Some(EndMessage { test, messages, fixed }))
     }
 
+    /// Such a message, with zeros in its other bytes. One without a fixed length gets at least `bytes_min`.
+    pub(crate) fn example(&self, bytes_min: usize) -> Option<Vec<u8>> {
+        let mut message = vec![0; self.fixed.map_or(self.test.end().max(bytes_min), |fixed| fixed.bytes)];
+        self.test.field().write(&mut message, self.test.example()).then_some(message)
+    }
+
     /// Whether it is the last message of a packet that uses `count` numbers.
     #[inline(always)]
     pub(crate) fn is_last_of(&self, block: &[u8], count: u32) -> bool {
