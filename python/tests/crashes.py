@@ -22,7 +22,7 @@ from typing import Any
 
 import sluice
 
-MANUAL = (Path(__file__).parents[2] / "docs/python.md").read_text()
+MANUAL = (Path(__file__).parents[2] / "docs/reference/python.md").read_text()
 RECIPE = next(code for code in re.findall(r"```python\n(.*?)```", MANUAL, re.DOTALL) if "sqlite3" in code)
 KILLS_PER_CURSOR = 5
 

@@ -14,7 +14,20 @@ import duckdb
 import pandas as pd
 import polars as pl
 import pyarrow as pa
-from support import ALL, IN_SEGMENT, Case, caught, duckdb_1, lossy_query, python, run, segmented, segments, store_of
+from support import (
+    ALL,
+    IN_SEGMENT,
+    Case,
+    caught,
+    duckdb_1,
+    lossy_query,
+    python,
+    run,
+    segmented,
+    segments,
+    store_of,
+    whole,
+)
 
 import sluice
 
@@ -147,6 +160,19 @@ class DamageTests(Case):
         for way, request in WAYS.items():
             with self.subTest(way=way):
                 self.assert_reported(way, request(store))
+
+    def test_a_deleted_end_is_read_after_its_repair(self) -> None:
+        """An earlier repair follows the deleted segment, and no gap record announces its messages."""
+        store = self.copy(store_of("1..100", "111..200", f"201..{ALL[-1]}"))
+        end = segments(store)[-1]
+        run("store", "repair", store, whole())
+        end.unlink()
+        run("store", "repair", store, whole(), "--check")
+
+        for request in feed_loop, feed_batches:
+            with self.subTest(request.__name__), caught() as found:
+                self.assertEqual(request(store)(), ALL)
+                self.assertNotIn(sluice.LossWarning, [each.category for each in found])
 
     def test_a_complete_store_is_a_success(self) -> None:
         for way, request in WAYS.items():

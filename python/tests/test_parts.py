@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
+import os
 import shutil
 from collections.abc import Iterable
 from pathlib import Path
@@ -34,6 +35,13 @@ def by_stream(messages: Iterable[sluice.Message]) -> list[list[int]]:
     return list(streams.values())
 
 
+def is_ready(ring: Path) -> bool:
+    """Tell whether a ring is complete: its first word is written last."""
+    with contextlib.suppress(FileNotFoundError), ring.open("rb") as file:
+        return any(file.read(8))
+    return False
+
+
 BOTH = [list(range(1, MESSAGES + 1))] * 2
 
 
@@ -48,13 +56,22 @@ class Parts(Case):
         for number, file in zip(channels, files, strict=True):
             self.start("ring", "play", channel(number), file, "--arena", "1MiB", "--flat-out")
 
-        def is_ready(path: Path) -> bool:
-            with contextlib.suppress(FileNotFoundError), path.open("rb") as file:
-                return any(file.read(8))
-            return False
-
         wait_until(lambda: all(map(is_ready, files)))
         return rings
+
+    def capture_into(self, ring: Path) -> None:
+        """Capture a channel from a file. The ring's server keeps the process running after the file's end."""
+        capture, config = self.folder / "channel.pcap", self.folder / "run.toml"
+        run("feed", "generate", "--protocol", "moldudp64", "--messages", str(MESSAGES), "--out", capture)
+        config.write_text(
+            '[control]\nlisten = "127.0.0.1:0"\ndrain = "1h"\nstall = "1h"\n[[core]]\nname = "all"\n'
+            f'[[feed]]\nname = "feed"\nprotocol = "moldudp64"\ncore = "all"\npublish = "{ring}"\n'
+            'publish_arena = "1MiB"\n'
+            f'[[feed.side]]\nname = "A"\nsource = "file"\nfile = "{capture}"\ncore = "all"\n'
+            f'[[ring.serve]]\nname = "serve"\ncore = "all"\nring = "{ring}"\nbind = "127.0.0.1:0"\n'
+        )
+        self.start("run", config)
+        wait_until(lambda: is_ready(ring))
 
     def store(self) -> Path:
         """Return a store with two parts."""
@@ -83,6 +100,17 @@ class Parts(Case):
         with caught() as found, sluice.feed(self.play_parts(0, 0)) as feed:
             self.assertEqual(len(list(feed)), 2 * MESSAGES)
         self.assertIn("can come twice", str(found[0].message))
+
+    def test_a_host_that_lacks_a_part_is_a_warning(self) -> None:
+        """A mirror host still has the name of a feed with one part. Only a capture states its number of parts."""
+        ring, copies = self.folder / "part-0-of-2", self.folder / "copies"
+        self.capture_into(ring)
+        copies.mkdir()
+        os.link(ring, copies / "part-0-of-1")
+
+        with caught() as found, sluice.feed(copies) as feed:
+            self.assertEqual(by_stream(next(feed) for _ in range(MESSAGES)), BOTH[:1])
+        self.assertEqual(["a part is missing" in str(warning.message) for warning in found], [True])
 
     def test_a_time_that_only_some_parts_have_is_reported(self) -> None:
         """A start in that time is an error. Without a start it is a warning."""

@@ -22,6 +22,8 @@ from trial import FAILURES, Faults
 
 # The exit code of an incomplete answer.
 INCOMPLETE = 3
+# The repair of this loss is killed before it has renamed its segment.
+UNSEALED = "unsealed-morning"
 
 
 class Reading(NamedTuple):
@@ -52,6 +54,7 @@ class Backtest:
         return {
             "first-morning": lambda packet: packet.minute_ns < self._feed.at(MONDAY, "12:00"),
             "morning": lambda packet: packet.day == TUESDAY and packet.minute_ns < noon,
+            UNSEALED: lambda packet: packet.day == TUESDAY and packet.minute_ns < noon,
             "noon": lambda packet: ten < packet.minute_ns < noon,
             "evening": lambda packet: packet.day == TUESDAY and packet.minute_ns > noon,
             "day": lambda packet: packet.day == TUESDAY,
@@ -63,6 +66,9 @@ class Backtest:
         cursor = "--cursor", f"{store}.cursor"
         before = self._read(store, *cursor)
         self._sandbox.run("store", "repair", store, "./whole", codes=CODES)
+        if store == UNSEALED:
+            newest = max((self._sandbox.folder / store).glob("*.tri"))
+            newest.rename(f"{newest}.partial")
 
         sent = [label for packet in self._sent for label in packet.labels]
         fresh = self._read(store)

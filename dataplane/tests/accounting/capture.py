@@ -21,6 +21,7 @@ STORE, UPLOAD = "disk/store", "upload"
 # Frames that can wait for the capture on each side.
 RING_FRAMES = 256
 RETAIN_SECONDS = 86_400
+SMALL_SIZES = {"window": 1024, "link": 1024, "fingerprints": 65536, "copy_frames": 64}
 # A program that lacks one of these keys must still show its other faults.
 NEW_KEYS = ("upload_manifest", "group_timeout")
 
@@ -47,7 +48,9 @@ class Settings:
     nap: str = "5ms"
     zstd: int = 0
     store_format: int = 2
-    copy_frames: int = 64
+    # The feed gets the program's own sizes, and not small ones.
+    has_default_sizes: bool = False
+    side_timeout: str = "10s"
     record: str = "merged"
     # The section [[protocol]] of a protocol that is not built in.
     description: str = ""
@@ -85,12 +88,9 @@ class Settings:
             protocol=self.protocol,
             store="main",
             record=self.record,
-            window=1024,
-            link=1024,
-            fingerprints=65536,
-            copy_frames=self.copy_frames,
+            **({} if self.has_default_sizes else SMALL_SIZES),
             streams_max=max(16, 4 * len(self.channels)),
-            side_timeout="10s",
+            side_timeout=self.side_timeout,
             **({"group_timeout": self.group_timeout} if self.group_timeout else {}),
             **(one_core or {"cores": list(cores)}),
         )

@@ -4,6 +4,7 @@ import re
 import shutil
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack, suppress
+from dataclasses import replace
 from functools import partial
 from http.client import HTTPException
 from pathlib import Path
@@ -18,6 +19,7 @@ from schedules import MONDAY, TUESDAY, WEDNESDAY
 from trial import FAILURES, Faults
 from twins import Days, GroupReader, import_as
 from venues import SECOND
+from week import DAY
 from wire import frame, write_pcap
 
 # 2026-10-20T10:00 UTC.
@@ -135,11 +137,12 @@ def _two_stores(host: Host) -> None:
     _says(host, "differs from", "feed", "arbitrate", STORE, "./plain")
     _says(host, "differs from", "store", "repair", STORE, "./plain", "--protocol", TWIN_FILE, does=False)
 
-    # The copy in the spans goes with the segment that follows the import.
-    for protocol in "cboe-pitch", "cme-mdp3":
+    # The copy in the spans goes with the segment that follows the import. The groups have one protocol at a time.
+    for weeks, protocol in enumerate(("cboe-pitch", "cme-mdp3"), 1):
         for segment in (host.folder / STORE).glob("*.tri"):
             host.clock.date_file(segment, SECOND)
-        import_as(host, protocol, STORE, Days(host, protocol).sent)
+        later = [replace(own, minute_ns=own.minute_ns + weeks * 7 * DAY) for own in Days(host, protocol).sent]
+        import_as(host, protocol, STORE, later)
     host.run("store", "prune", STORE, "--max-age", "1h")
     host.run("store", "repair", STORE)
     require(b"[[protocol]]" not in (host.folder / STORE / "segments.spans").read_bytes(), "the spans are not pruned")

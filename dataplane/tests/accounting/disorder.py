@@ -2,9 +2,11 @@
 
 import csv
 import signal
+import time
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
+from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
@@ -24,6 +26,10 @@ BEGIN_NS = TUESDAY_NS + NOON
 STEP_NS = 5_000
 # So many messages fill a datagram of the protocol with the longest headers.
 FULL = 32
+# Both sides of a burst are down after half of this silence.
+SILENCE_NS = 200_000_000
+# The datagrams of a burst.
+BURST = 24
 # Three of the feeds without send times, where only numbers and contents show a restart. They are also captured live.
 WITHOUT_TIMES = "cboe-pitch", "miax-mach", "tmx-xmt"
 
@@ -35,7 +41,7 @@ class Datagram(NamedTuple):
     labels: range
 
 
-def _datagrams(venue: Venue, first: int, count: int, size: int, added: int = 0) -> list[Datagram]:
+def _datagrams(venue: Venue, first: int, count: int, size: int, added: int = 0, ns: int = BEGIN_NS) -> list[Datagram]:
     """Make datagrams of `size` messages from the number `first` on. Another value of `added` gives other contents."""
     datagrams = []
     for at in range(count):
@@ -43,7 +49,7 @@ def _datagrams(venue: Venue, first: int, count: int, size: int, added: int = 0) 
         texts = [b"<message %06d>" % label for label in labels]
         number = first + at * (1 if venue.numbers_packets else size)
         offset = at * sum(2 + len(text) for text in texts)
-        fields = Fields(DATA, 1, 1, number, texts, BEGIN_NS + at * STEP_NS, offset)
+        fields = Fields(DATA, 1, 1, number, texts, ns + at * STEP_NS, offset)
         datagrams.append(Datagram(venue.payload(fields), labels))
     return datagrams
 
@@ -70,13 +76,15 @@ def _import(host: Host, venue: Venue, store: str, *lines: Sequence[Datagram]) ->
     host.run("feed", "arbitrate", *files.values(), "--protocol", venue.name, "--out", store, codes=CODES)
 
 
+def _settings(venue: Venue, store: str) -> Settings:
+    return Settings(venue.name, 1, rotates=False, uploads=False, channels=(0,), store=store, has_default_sizes=True)
+
+
 def _capture(host: Host, venue: Venue, store: str, *lines: Sequence[Datagram]) -> None:
     assert all(len(line) < RING_FRAMES for line in lines)
     arrivals = _arrivals(lines)
 
-    # Each packet inside a datagram can need a frame of its own.
-    settings = Settings(venue.name, cores=1, rotates=False, uploads=False, channels=(0,), store=store, copy_frames=1024)
-    capture = Capture(host, settings)
+    capture = Capture(host, _settings(venue, store))
     for _, side, data in arrivals:
         capture.send(side, data)
 
@@ -105,6 +113,30 @@ def _disorders(host: Host, venue: Venue) -> Iterator[Breach]:
                 record(host, venue, store, line, sent)
                 if (runs := _runs(host, store)) != [_labels(sent)]:
                     yield store, f"runs of {[len(run) for run in runs]} messages, not one of {size * len(sent)}"
+
+
+def _burst(host: Host, venue: Venue) -> Iterator[Breach]:
+    """Send full datagrams on both lines after a silence. They have more messages than the feed has copy frames."""
+    store = "disk/burst"
+    before = _datagrams(venue, 5_000, BURST, FULL)
+    following = 5_000 + BURST * (1 if venue.numbers_packets else FULL)
+    burst = _datagrams(venue, following, BURST, FULL, added=BURST * FULL, ns=BEGIN_NS + SILENCE_NS)
+    capture = Capture(host, replace(_settings(venue, store), side_timeout="100ms"))
+
+    def send(datagrams: Sequence[Datagram]) -> None:
+        with capture.paused():
+            for datagram in datagrams:
+                for side in SIDES:
+                    capture.send(side, frame(group(0, side), datagram.payload))
+        wait("the capture has taken all", capture.has_taken_all)
+
+    send(before)
+    time.sleep(SILENCE_NS / 1e9)
+    send(burst)
+    capture.end(signal.SIGTERM, (0,))
+
+    if (runs := _runs(host, store)) != [sent := _labels(before + burst)]:
+        yield store, f"runs of {[len(run) for run in runs]} messages, not one of {len(sent)}"
 
 
 def _restarts(host: Host, venue: Venue) -> Iterator[Breach]:
@@ -136,6 +168,7 @@ def play_disorder(keep: Path | None, protocol: str) -> Faults:
         host = Host(f"disorder-{protocol}", cleanup, keep)
         try:
             faults = {"a disordered line does harm": dict(_disorders(host, venue))}
+            faults["a burst is not stored"] = dict(_burst(host, venue))
             if protocol in WITHOUT_TIMES:
                 faults["a restart is missed"] = dict(_restarts(host, venue))
         except FAILURES as error:

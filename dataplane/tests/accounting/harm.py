@@ -5,10 +5,13 @@ import shlex
 import struct
 import subprocess
 from collections.abc import Iterator
+from enum import Enum, auto
 from pathlib import Path
+from random import Random
 from typing import NamedTuple
 
-from blocks import SECTOR_BYTES
+from blocks import SECTOR_BYTES, decompressed
+from exchange import LABEL
 from sandbox import Sandbox
 
 # docs/formats/tri.md: magic, kind, the bytes of the records and of the index, and the earliest and the latest time.
@@ -58,6 +61,49 @@ def blocks_within(store: Path, times: range) -> list[Block]:
     paths = sorted((*store.rglob("*.tri"), *store.rglob("*.tri.partial")))
     blocks = (block for path in paths for block in blocks_of(path))
     return [block for block in blocks if block.times.start < times.stop and times.start < block.times.stop]
+
+
+class Harm(Enum):
+    """What can happen to a sealed segment."""
+
+    SECTOR = auto()
+    BIT = auto()
+    FIRST_BLOCK = auto()
+    LAST_BLOCK = auto()
+    HEADER = auto()
+    FOOTER = auto()
+    CUT = auto()
+    EMPTIED = auto()
+    DELETED = auto()
+
+    def hit(self, path: Path, random: Random) -> None:
+        """Damage a segment."""
+        sectors = range(0, path.stat().st_size, SECTOR_BYTES)
+        blocks = list(blocks_of(path))
+        match self:
+            case Harm.SECTOR:
+                overwrite(path, random.choice(sectors), bytes(SECTOR_BYTES))
+            case Harm.BIT:
+                random.choice(blocks).flip_bit(random.random())
+            case Harm.FIRST_BLOCK:
+                blocks[0].erase()
+            case Harm.LAST_BLOCK:
+                # Behind its last messages, a capture writes blocks that have only marks.
+                data = path.read_bytes()
+                ends = (block.offset + HEADER.size + block.records_bytes for block in blocks)
+                pieces = (data[block.offset : end + 1] for block, end in zip(blocks, ends, strict=True))
+                filled = [own for own, piece in zip(blocks, pieces, strict=True) if LABEL.search(decompressed(piece))]
+                filled[-1].flip_bit(0.9)
+            case Harm.HEADER:
+                overwrite(path, sectors[0], bytes(SECTOR_BYTES))
+            case Harm.FOOTER:
+                overwrite(path, sectors[-1], bytes(SECTOR_BYTES))
+            case Harm.CUT:
+                os.truncate(path, random.choice(sectors))
+            case Harm.EMPTIED:
+                os.truncate(path, 0)
+            case Harm.DELETED:
+                path.unlink()
 
 
 class BadSector:

@@ -1,12 +1,14 @@
 """The promise of a repair: afterwards each reader gets the same as from a store that never lacked anything.
 
 A story names a protocol, a loss, the way in which the store gets its messages back, and the number of days.
+In place of a loss it can name a plot of plots.py, which has several faults.
 """
 
-import datetime as dt
 import json
+import re
 import shutil
 import signal
+import sys
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
@@ -15,25 +17,29 @@ from pathlib import Path
 from random import Random
 from typing import NamedTuple
 
+import exchange
 import same_tables
 from answer import Breach
+from blocks import decompressed
 from capture import STORE, UPLOAD, Capture, section
 from deliveries import LABEL
 from exchange import group
 from fast_capture import FastCapture, fast_settings
 from feeds import FEEDS
-from harm import blocks_within
+from harm import Harm, blocks_within
 from host import Host
+from plots import SEEDS, Mishap, Night, Plot, plot_of
 from readers import CODES
-from same_answers import Asker
-from sandbox import wait
+from repairs import SMALL_MEMORY
+from same_answers import INCOMPLETE, Asker, Moment
+from sandbox import exit_code, require, wait
 from schedules import MONDAY, TUESDAY, WEDNESDAY
-from traffic import Packet, capture_file, traffic
+from traffic import STEP_NS, Packet, capture_file, traffic
 from trial import FAILURES, Faults
-from venues import SECOND, VENUES
-from week import HOUR
+from venues import END, SECOND, VENUES
+from week import HOUR, MINUTE
 
-WHOLE = "disk/whole"
+WHOLE, RESTORED = "disk/whole", "disk/restored"
 CHANNELS = 0, 1, 2
 # This channel stays whole, unless the capture crashes.
 HEALTHY = 1
@@ -63,6 +69,14 @@ WAYS = "stopped", "imported", "running", "parts", "live"
 KINDS_OF_NUMBERING = "moldudp64", "cboe-pitch", "opra", "cme-mdp3"
 # These stand in for a protocol: MoldUDP64 with the same session name on each day, and the test of tables.
 SAME_NAME, TABLES = "same-name", "tables"
+# The days of a story, by their number.
+DAYS = {1: (TUESDAY,), 2: (MONDAY, TUESDAY), 3: (MONDAY, TUESDAY, WEDNESDAY)}
+# These need no strace.
+DEFAULT_SEEDS = 6, 69, 90, 368, 380
+METADATA = "segments.manifest", "segments.spans", "segments.index"
+# A reader of second copies names the file to remove. After lost metadata and lost records, it names what it lacks.
+NAMES_A_FILE = re.compile(r"\.tri\b")
+NAMES_A_LOSS = re.compile(r"missing|damage|not a segment|not proved|lost on|lost all")
 
 
 class Story(NamedTuple):
@@ -75,6 +89,27 @@ class Story(NamedTuple):
 
     def __str__(self) -> str:
         return ":".join(map(str, self))
+
+
+NAMED_STORIES = (
+    Story("moldudp64", "last-segment", "stopped", 3),
+    Story("moldudp64", "late-start", "stopped", 1),
+    Story("moldudp64", "backup", "stopped", 1),
+    Story("moldudp64", "emptied", "live", 1),
+    Story("moldudp64", "one-bit", "live", 1),
+    Story("moldudp64", "uploaded", "live", 1),
+)
+
+
+def seeded_story(seed: int) -> Story:
+    """Choose the store for the plot of a seed."""
+    random = Random(seed)
+    protocol = random.choice(random.choice((KINDS_OF_NUMBERING, list(VENUES))))
+    way = random.choice(("stopped", "stopped", "stopped", "parts", "live"))
+    # Without an end mark, only the next day proves that Tuesday is over.
+    venue = VENUES[protocol]
+    days = random.choice((2, 3)) if END in venue.controls and not venue.continues else 3
+    return Story(protocol, f"seed-{seed}", way, days)
 
 
 def default_stories(protocols: Sequence[str]) -> list[Story]:
@@ -95,11 +130,13 @@ def default_stories(protocols: Sequence[str]) -> list[Story]:
         stories += Story("cboe-pitch", "morning", "live", 1), Story("cboe-pitch", "crash", "live", 1)
     if "iex-tp" in protocols:
         stories += Story(TABLES, "morning", "stopped", 2), Story(TABLES, "day", "imported", 2)
-    return stories
+
+    with_plots = *NAMED_STORIES, *map(seeded_story, DEFAULT_SEEDS)
+    return stories + [story for story in with_plots if story.protocol in protocols]
 
 
 def all_stories() -> list[Story]:
-    """Give the default stories, and each combination for each kind of numbering."""
+    """Give the default stories, each combination for each kind of numbering, and all seeds."""
     stories = default_stories(list(VENUES))
     stories += (Story(*own) for own in product(KINDS_OF_NUMBERING, LOSSES, WAYS, (1, 3)))
     stories += (Story(*own, 3) for own in product(KINDS_OF_NUMBERING, DAMAGE, WAYS) if "imported" not in own)
@@ -107,6 +144,7 @@ def all_stories() -> list[Story]:
     stories += (Story(protocol, "noon", "whole", days) for protocol in KINDS_OF_NUMBERING for days in (1, 3))
     stories += (Story(SAME_NAME, loss, way, 3) for loss in LOSSES for way in ("running", "live"))
     stories += (Story(TABLES, loss, way, 2) for loss in same_tables.LOSSES for way in WAYS[:3])
+    stories += map(seeded_story, SEEDS)
     # A repair adds no channel to a store.
     return [story for story in dict.fromkeys(stories) if (story.loss, story.days) != ("day", 1)]
 
@@ -114,27 +152,64 @@ def all_stories() -> list[Story]:
 class Site:
     """The two stores of a story."""
 
-    def __init__(self, host: Host, story: Story) -> None:
+    def __init__(self, host: Host, story: Story, step_ns: int = STEP_NS) -> None:
         self._host = host
         self._story = story
         self._feed = feed = FEEDS["moldudp64" if story.protocol == SAME_NAME else story.protocol]
-        self._days = (MONDAY, TUESDAY, WEDNESDAY) if story.days == 3 else (TUESDAY,)
+        self._days = DAYS[story.days]
         self._night_ns = feed.at(self._days[-1], "23:00")
         # The capture and each import take the next format.
         self._formats = cycle(Random(str(story)).choice(([1], [2], [1, 2], [2, 1])))
         settings = fast_settings(feed.venue.name, CHANNELS, feed.hours())
         self._settings = replace(settings, store_format=next(self._formats))
 
-        self._sent = traffic(feed, self._days, [0] * len(CHANNELS))
+        self._sent = traffic(feed, self._days, [0] * len(CHANNELS), step_ns)
         if story.protocol == SAME_NAME:
             self._sent = [replace(own, payload=b"%010d" % own.channel + own.payload[10:]) for own in self._sent]
+        self._tuesday = "--day", str(feed.date(TUESDAY)), "--hours", "hours.toml"
+        (host.folder / "hours.toml").write_text(section("[feed.hours]", **feed.hours()._asdict()))
+
+    def _import(self, store: str, packets: Sequence[Packet], *more: object) -> None:
+        (self._host.folder / "in.pcap").write_bytes(capture_file(packets))
+        pairs = (f"--pair={group(channel, 'A')},{group(channel, 'B')}" for channel in CHANNELS)
+        flags = "--protocol", self._feed.venue.name, *pairs, "--store-format", next(self._formats)
+        self._host.run("feed", "arbitrate", "in.pcap", *flags, *more, "--out", store, codes=CODES)
+
+    def _make_parts(self) -> None:
+        """Let a capture on two cores leave an empty store with parts. Its channels are divided among them."""
+        now_ns = self._host.clock.now_ns()
+        self._host.clock.set(self._sent[0].minute_ns - HOUR)
+        Capture(self._host, replace(self._settings, cores=2)).end(signal.SIGTERM, (0,))
+        self._host.clock.set(now_ns)
+
+    def _start_capture(self, packets: Sequence[Packet]) -> FastCapture:
+        return FastCapture(self._host, replace(self._settings, uploads=True), packets, self._sent[0].minute_ns - HOUR)
+
+    def _upload_all(self, capture: FastCapture) -> None:
+        """Stop the capture, once it has delivered each segment. Only the next start delivers the last one."""
+        capture.stop()
+        sealed = {file.name for file in (self._host.folder / STORE).glob("*.tri")}
+        capture.start()
+        wait("the upload", lambda: sealed <= {file.name for file in (self._host.folder / UPLOAD).rglob("*.tri")})
+        capture.stop()
+
+    def _restore(self, capture: FastCapture) -> None:
+        self._upload_all(capture)
+        self._host.run("store", "restore", f"file://{self._host.folder / UPLOAD}", "--out", RESTORED)
+
+
+class SiteWithLoss(Site):
+    """Plays a story with one loss."""
+
+    def __init__(self, host: Host, story: Story) -> None:
+        super().__init__(host, story)
+        feed = self._feed
         begin_ns, end_ns, self._inside_ns = (feed.at(TUESDAY, clock) for clock in (LOSSES | DAMAGE)[story.loss])
         self._outage = range(begin_ns, end_ns)
         self._kept = [packet for packet in self._sent if not self._is_lost(packet)]
 
     def play(self) -> Iterator[Breach]:
         """Make both stores, repair, and ask."""
-        (self._host.folder / "hours.toml").write_text(section("[feed.hours]", **self._feed.hours()._asdict()))
         self._import(WHOLE, self._sent)
         if self._story.way == "live":
             yield from self._play_live()
@@ -163,26 +238,15 @@ class Site:
 
         for block in blocks_within(self._host.folder / STORE, self._outage):
             block.erase()
-        flags = "--day", self._feed.date(TUESDAY), "--hours", "hours.toml", "--check"
-        self._host.run("store", "repair", STORE, WHOLE, *flags)
+        self._host.run("store", "repair", STORE, WHOLE, *self._tuesday, "--check")
 
     def _is_lost(self, packet: Packet) -> bool:
         is_hit = packet.channel != HEALTHY or self._story.loss == "crash"
         return is_hit and packet.minute_ns in self._outage and self._story.way != "whole" and self._story.loss in LOSSES
 
-    def _import(self, store: str, packets: Sequence[Packet]) -> None:
-        (self._host.folder / "in.pcap").write_bytes(capture_file(packets))
-        pairs = (f"--pair={group(channel, 'A')},{group(channel, 'B')}" for channel in CHANNELS)
-        flags = "--protocol", self._feed.venue.name, *pairs, "--store-format", next(self._formats)
-        self._host.run("feed", "arbitrate", "in.pcap", *flags, "--out", store, codes=CODES)
-
     def _import_kept(self) -> None:
-        # A capture on two cores leaves an empty store with parts, and its channels are divided among them.
         if self._story.way == "parts":
-            now_ns = self._host.clock.now_ns()
-            self._host.clock.set(self._sent[0].minute_ns - HOUR)
-            Capture(self._host, replace(self._settings, cores=2)).end(signal.SIGTERM, (0,))
-            self._host.clock.set(now_ns)
+            self._make_parts()
 
         if self._story.loss == "crash":
             self._import(STORE, [packet for packet in self._kept if packet.minute_ns < self._outage.start])
@@ -194,8 +258,7 @@ class Site:
             self._import(STORE, self._kept)
 
     def _play_live(self) -> Iterator[Breach]:
-        host = self._host
-        capture = FastCapture(host, replace(self._settings, uploads=True), self._kept, self._sent[0].minute_ns - HOUR)
+        capture = self._start_capture(self._kept)
         if self._story.loss == "crash":
             capture.play_until(self._outage.start)
             capture.stop(signal.SIGKILL)
@@ -209,14 +272,8 @@ class Site:
         if self._story.loss == "crash":
             yield from self._asker(STORE).cursor_ahead("ahead.cursor", seen)
 
-        # The next start delivers the last segment.
-        capture.stop()
-        sealed = {file.name for file in (host.folder / STORE).glob("*.tri")}
-        capture.start()
-        wait("the upload", lambda: sealed <= {file.name for file in (host.folder / UPLOAD).rglob("*.tri")})
-        capture.stop()
-        host.run("store", "restore", f"file://{host.folder / UPLOAD}", "--out", "disk/restored")
-        restored = self._asker("disk/restored")
+        self._restore(capture)
+        restored = self._asker(RESTORED)
         yield from ((f"restored: {name}", example) for name, example in restored.everything(STORE))
 
     def _read_ahead(self, cursor: str) -> list[int]:
@@ -259,9 +316,9 @@ class Site:
         yield from asker.by_time("into the loss", range(inside_ns - 30 * HOUR, inside_ns))
         yield from asker.by_time("out of the loss", range(inside_ns, inside_ns + 30 * HOUR))
         for ns in inside_ns, self._feed.at(self._days[-1], "14:00"):
-            yield from asker.from_time(ns, dt.datetime.fromtimestamp(ns // SECOND, dt.UTC).isoformat())
+            yield from asker.from_time(ns)
 
-        yield from asker.by_day(TUESDAY, "--day", str(self._feed.date(TUESDAY)), "--hours", "hours.toml")
+        yield from asker.by_day(TUESDAY, *self._tuesday)
 
         if self._story.days == 1 or self._feed.venue.continues:
             yield from asker.by_number(range(inside_ns, inside_ns + 3 * HOUR))
@@ -270,17 +327,240 @@ class Site:
             yield from asker.requests(self._days[-1] if self._story.protocol == SAME_NAME else TUESDAY)
 
 
+class SiteWithPlot(Site):
+    """Plays a story with several faults. After each run of the job, the store must be whole."""
+
+    def __init__(self, host: Host, story: Story, plot: Plot) -> None:
+        # A live capture takes some ms for each minute with packets.
+        super().__init__(host, story, STEP_NS if story.way == "live" else plot.step_minutes * MINUTE)
+        self._plot = plot
+        self._random = Random(str(story))
+        self._settings = replace(self._settings, zstd=self._random.randrange(2))
+        self._store = host.folder / STORE
+        self._capture: FastCapture | None = None
+        self._captured_ns = 0
+        self._has_lost_metadata = self._has_lost_records = self._counts_as_pruned = False
+
+        outages = [range(*(self._feed.at(TUESDAY, clock) for clock in outage)) for outage in plot.outages]
+        tuesday = [packet for packet in self._sent if packet.day == TUESDAY]
+        lost = {packet for packet in tuesday if any(packet.minute_ns in outage for outage in outages)}
+        lost.update(packet for packet in tuesday if self._random.random() < plot.drops)
+        self._kept = [packet for packet in self._sent if packet not in lost]
+        self._never_stored = {label for packet in lost for label in packet.labels}
+        self._labels_of_tuesday = {label for packet in tuesday for label in packet.labels}
+
+    def play(self) -> Iterator[Breach]:
+        """Capture, let each night happen, and ask. The report of a failed story has its plot."""
+        plot = self._plot
+        print(plot._replace(nights=()), *plot.nights, sep="\n  then: ", file=sys.stderr)
+        self._import(WHOLE, [replace(own, minute_ns=own.minute_ns + plot.source_ahead_ns) for own in self._sent])
+        self._capture_tuesday()
+        if plot.is_noticed_late or END not in self._feed.venue.controls or self._feed.venue.continues:
+            self._capture_until(self._night_ns)
+
+        for at, night in enumerate(plot.nights, 1):
+            yield from ((f"night {at}: {name}", example) for name, example in self._play_night(night))
+            if self._counts_as_pruned:
+                return
+
+        self._capture_until(self._night_ns)
+
+        asker, inside_ns = self._asker(STORE), self._random.choice(self._hours_to_begin())
+        yield from asker.everything(STORE)
+        yield from asker.by_time("by time", range(inside_ns, inside_ns + self._random.choice((1, 30)) * HOUR))
+        yield from asker.from_time(inside_ns)
+
+        if self._capture:
+            self._restore(self._capture)
+            yield from ((f"restored: {name}", example) for name, example in self._asker(RESTORED).everything(RESTORED))
+
+    def _hours_to_begin(self) -> list[int]:
+        """Give the full hours at which a reader gets no earlier packet."""
+        # The first packet after a start or an outage waits for the second one. A reader between them gets both.
+        waits: list[range] = []
+        starts = "00:00", *self._plot.stops, *(end for _, end in self._plot.outages)
+        for start, channel in product(starts, CHANNELS):
+            start_ns = self._feed.at(TUESDAY, start)
+            times = [own.minute_ns for own in self._kept if own.channel == channel and own.minute_ns >= start_ns]
+            waits += [range(times[0] + 1, times[1] + 1)] if len(times) > 1 else []
+
+        hours = (self._feed.at(TUESDAY, f"{hour:02}:00") for hour in range(4, 16))
+        return [ns for ns in hours if not any(ns in times for times in waits)]
+
+    def _capture_tuesday(self) -> None:
+        if self._story.way == "live":
+            self._capture = self._start_capture(self._kept)
+        elif self._story.way == "parts":
+            self._make_parts()
+
+        self._capture_until(self._feed.at(TUESDAY, "00:00"))
+        for clock in self._plot.stops:
+            self._capture_until(self._feed.at(TUESDAY, clock))
+            if self._capture:
+                self._capture.stop(signal.SIGKILL if self._plot.is_killed else signal.SIGTERM)
+                self._capture.start()
+            self._copy("morning")
+        self._capture_until(self._feed.at(TUESDAY, "23:00"))
+
+    def _capture_until(self, end_ns: int) -> None:
+        times = range(self._captured_ns, end_ns)
+        self._captured_ns = end_ns
+        if self._capture and times:
+            self._capture.play_until(end_ns)
+        elif packets := [packet for packet in self._kept if packet.minute_ns in times]:
+            self._import(STORE, packets, "--zstd", self._random.randrange(2), *SMALL_MEMORY)
+
+    def _copy(self, name: str) -> Path:
+        """Copy the store, without the segment that a capture is writing."""
+        copy = self._host.disk / name
+        shutil.rmtree(copy, ignore_errors=True)
+        copy.mkdir()
+        of_killed_job = () if self._capture else self._store.rglob("*.tri.partial")
+        for file in (*self._store.rglob("*.tri"), *of_killed_job, *self._metadata(self._store)):
+            target = copy / file.relative_to(self._store)
+            target.parent.mkdir(exist_ok=True)
+            shutil.copy2(file, target)
+        return copy
+
+    @staticmethod
+    def _metadata(store: Path) -> list[Path]:
+        return sorted(file for name in METADATA for file in store.rglob(name))
+
+    def _asker(self, store: str) -> Asker:
+        asker = Asker(self._host, store, [own for own in self._sent if own.minute_ns < self._captured_ns], range(0))
+        asker.never_stored = self._never_stored
+        if self._may_stay_incomplete():
+            asker.excuse = NAMES_A_LOSS
+        return asker
+
+    def _may_stay_incomplete(self) -> bool:
+        return self._has_lost_metadata and self._has_lost_records
+
+    def _play_night(self, night: Night) -> Iterator[Breach]:
+        if Mishap.PRUNED in night.mishaps:
+            self._prune_monday()
+        asker = self._asker(STORE)
+        checks = asker.begin(Moment.BEFORE_DAMAGE) if night.harms else []
+
+        # A running capture would write its metadata again.
+        hits_metadata = bool({Mishap.NO_METADATA, Mishap.OLD_METADATA}.intersection(night.mishaps))
+        down = self._capture if self._plot.is_down_at_night or hits_metadata else None
+        if down:
+            self._upload_all(down)
+        evening = self._copy("evening")
+        self._damage(night)
+        if down:
+            down.start()
+
+        asker.excuse = self._asker(STORE).excuse
+        checks += asker.begin(Moment.BEFORE_JOB) if night.harms else []
+        if Mishap.KILLED_JOB in night.mishaps:
+            self._kill_job()
+        yield from self._run_job()
+        if self._counts_as_pruned:
+            return
+        for check in checks:
+            yield from check()
+        self._never_stored = set()
+
+        if {Mishap.BACKUP, Mishap.SEGMENTS_BACK}.intersection(night.mishaps):
+            breaches = self._copy_back(evening, is_whole=Mishap.BACKUP in night.mishaps)
+            yield from ((f"copied back: {name}", example) for name, example in breaches)
+
+    def _prune_monday(self) -> None:
+        """Delete the oldest segment, if it has exactly the runs of Monday."""
+        if self._story.way == "stopped" and self._sent[0].day == MONDAY and not self._feed.venue.continues:
+            segments = sorted((*self._store.glob("*.tri"), *self._store.glob("*.tri.partial")))
+            sizes = [file.stat().st_blocks * 512 for file in segments]
+            self._host.run("store", "prune", STORE, "--max-bytes", sum(sizes) - sizes[0] // 2, "--undelivered")
+            self._sent = [packet for packet in self._sent if packet.day != MONDAY]
+
+    def _damage(self, night: Night) -> None:
+        segments = sorted(self._store.rglob("*.tri"), key=lambda file: (file.name.partition("-")[0], file.parent))
+        of_tuesday = [file for file in segments if self._labels_of_tuesday.intersection(self._labels_in(file))]
+        # Of two faults in one segment, the later one counts.
+        harms = {of_tuesday[place % len(of_tuesday)]: harm for harm, place in night.harms if of_tuesday}
+        for file, harm in harms.items():
+            # Without an older segment, a deleted one counts as retention.
+            if harm is not Harm.DELETED or file != min(file.parent.glob("*.tri")):
+                print(f"{harm.name}: {file.relative_to(self._store)}", file=sys.stderr)
+                harm.hit(file, self._random)
+                self._has_lost_records = True
+
+        morning = self._host.disk / "morning"
+        if Mishap.OLD_METADATA in night.mishaps and (files := self._metadata(morning)):
+            for file in self._random.sample(files, self._random.randint(1, len(files))):
+                print(f"old: {file.relative_to(morning)}", file=sys.stderr)
+                shutil.copy2(file, self._store / file.relative_to(morning))
+            self._has_lost_metadata = True
+        if Mishap.NO_METADATA in night.mishaps and (files := self._metadata(self._store)):
+            file = self._random.choice(files)
+            print(f"deleted: {file.relative_to(self._store)}", file=sys.stderr)
+            file.unlink()
+            self._has_lost_metadata = True
+
+    @staticmethod
+    def _labels_in(segment: Path) -> Iterator[int]:
+        return map(int, exchange.LABEL.findall(decompressed(segment.read_bytes())))
+
+    def _job(self, store: str) -> tuple[str, ...]:
+        return "store", "repair", store, WHOLE, *self._tuesday, "--check"
+
+    def _kill_job(self) -> None:
+        require(shutil.which("strace"), "this story needs strace")
+        calls = self._random.choice(("/^rename", "fsync", "fdatasync"))
+        kill = f"inject={calls}:signal=KILL:when={self._random.randint(1, 5)}"
+        strace = "strace", "-f", "-o", "/dev/null", "-e", f"trace={calls}", "-e", kill
+        exit_code(self._host.spawn([*strace, self._host.program, *self._job(STORE)], "killed.log"))
+
+    def _run_job(self) -> Iterator[Breach]:
+        done = self._host.run(*self._job(STORE), codes=(0, 1, INCOMPLETE))
+        said = (done.stderr + done.stdout).decode()
+        # Without its manifest, a store cannot tell lost oldest segments from retention. The job says so, and gives 1.
+        self._counts_as_pruned = (
+            done.returncode == 1 and self._may_stay_incomplete() and "retention has deleted" in said
+        )
+        if done.returncode and not (self._may_stay_incomplete() and NAMES_A_LOSS.search(said)):
+            yield "the job", f"exit code {done.returncode}: {said[-900:]!r}"
+
+    def _copy_back(self, evening: Path, *, is_whole: bool) -> Iterator[Breach]:
+        """Put old files into a copy of the repaired store. If that doubles messages, each command must say so."""
+        mixed, name = self._copy("mixed"), "disk/mixed"
+        for file in (file for file in evening.rglob("*") if file.is_file()):
+            target = mixed / file.relative_to(evening)
+            if is_whole or not target.exists():
+                shutil.copy2(file, target)
+
+        asker = self._asker(name)
+        asker.excuse = re.compile(f"{NAMES_A_FILE.pattern}|{NAMES_A_LOSS.pattern}")
+        yield from asker.everything(name)
+
+        labels = LABEL.findall(self._host.run("store", "query", name, codes=CODES).stdout.decode())
+        if len(labels) > len(set(labels)):
+            export = "store", "export", name, "--format", "pcap", "--out", "-"
+            for words in ("store", "query", name), export, ("store", "verify", name), self._job(name):
+                done = self._host.run(*words, codes=(0, 1, INCOMPLETE))
+                said = (done.stderr + done.stdout).decode(errors="replace")
+                is_loud = done.returncode == INCOMPLETE or (done.returncode and self._may_stay_incomplete())
+                if not is_loud or not NAMES_A_FILE.search(said):
+                    yield f"second copies in {words[1]}", f"exit code {done.returncode}: {done.stderr[-600:]!r}"
+
+
+def _breaches(host: Host, story: Story) -> Iterator[Breach]:
+    if story.protocol == TABLES:
+        return same_tables.compare_tables(host, story.loss, story.way)
+    if plot := plot_of(story.loss):
+        return SiteWithPlot(host, story, plot).play()
+    return SiteWithLoss(host, story).play()
+
+
 def play_story(keep: Path | None, story: Story) -> Faults:
     """Give each reader that breaks the promise."""
     faults: Faults = {}
     with ExitStack() as cleanup:
         host = Host(str(story), cleanup, keep)
-        is_of_tables = story.protocol == TABLES
         try:
-            breaches = (
-                same_tables.compare_tables(host, story.loss, story.way) if is_of_tables else Site(host, story).play()
-            )
-            for reader, example in breaches:
+            for reader, example in _breaches(host, story):
                 faults[reader] = {"repaired": example}
         except FAILURES as error:
             faults["the program fails"] = {"host": str(error)}

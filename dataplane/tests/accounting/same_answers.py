@@ -1,27 +1,44 @@
-"""Asks each reader of a store. It must give what was sent, whether the store was always whole or has been repaired."""
+"""Asks each reader of a store. It must give what was sent, whether the store was always whole or has been repaired.
 
+`READERS` lists them all. A new reader gets a row there, and each story then asks it.
+"""
+
+import datetime as dt
+import fcntl
 import json
 import os
+import re
+import shutil
 import socket
 import struct
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
-from enum import Enum, auto
+from enum import Enum, Flag, auto
 from functools import partial
+from http.client import IncompleteRead
+from itertools import pairwise
 from pathlib import Path
+from select import select
+from typing import NamedTuple
 
 import notes
-from answer import Breach
+from answer import Breach, Check
 from deliveries import LABEL
 from exchange import group
 from host import Host
 from readers import CODES
-from sandbox import WAIT_SECONDS_MAX, ProgramError, exit_code, wait
+from sandbox import WAIT_SECONDS_MAX, ProgramError, exit_code, require, wait
 from traffic import Packet
+from venues import SECOND
 from week import MINUTE
 
 ANSWER_SERVER = "127.0.0.1", 17_000
 MOLD_SESSION_BYTES = 10
+INCOMPLETE = 3
+# The smallest pipe. A reader that has filled it waits in the middle of the store.
+PIPE_BYTES = 4096
+MISSED = re.compile(r"has missed messages .* such as (\d+) to (\d+) of (\S+):")
 
 
 class Order(Enum):
@@ -33,12 +50,65 @@ class Order(Enum):
     BY_TIME = auto()
 
 
+class Kind(Flag):
+    """The kinds of questions."""
+
+    ALL = auto()
+    GROUP = auto()
+    TIMES = auto()
+    DAY = auto()
+    NUMBERS = auto()
+    FROM_TIME = auto()
+    FROM_NUMBER = auto()
+    REQUESTS = auto()
+
+
+class Question(NamedTuple):
+    """A selection, in the words of each reader that knows its kind, and the packets of the right answer."""
+
+    kind: Kind
+    name: str
+    packets: Sequence[Packet]
+    flags: tuple[str, ...] = ()
+    parameters: str = ""
+    # Where the history reader begins.
+    begin: str = "oldest"
+
+
+class Moment(Enum):
+    """When a reader begins that ends after the job."""
+
+    BEFORE_DAMAGE = auto()
+    BEFORE_JOB = auto()
+
+
+class Reader(NamedTuple):
+    """Reads a store after its repair, and gives the labels of the messages."""
+
+    name: str
+    read: Callable[["Asker", Question], list[int]]
+    order: Order
+    kinds: Kind
+
+
+class EarlyReader(NamedTuple):
+    """Begins before the repair, and gives the check that lets it finish."""
+
+    name: str
+    begin: Callable[["Asker", str], Check]
+    moment: Moment
+
+
 def _labels(text: str) -> list[int]:
     return [int(bytes.fromhex(digits)) for digits in LABEL.findall(text)]
 
 
-def _time_flag(times: range) -> tuple[str, str]:
-    return "--time", f"{times.start}..{times.stop - 1}"
+def _doubled(labels: Iterable[int]) -> list[int]:
+    return [label for label, count in Counter(labels).items() if count > 1]
+
+
+def _history(store: str, begin: str = "oldest") -> tuple[str, ...]:
+    return "ring", "tail", "no-ring", "--store", store, "--from", begin, "--json"
 
 
 class Asker:
@@ -48,41 +118,38 @@ class Asker:
         self._outage = outage
         self._host = host
         self._store = store
+        self._other = store
         self._sent = sent
         self._packets = {label: packet for packet in sent for label in packet.labels}
+        # What a reader must say if it ends with 3. Without this, it must end with 0.
+        self.excuse: re.Pattern[str] | None = None
+        # The messages that no host has given to the store so far. An early reader can pass their place.
+        self.never_stored: Collection[int] = ()
+        self._is_excused = False
 
     def everything(self, other: str) -> Iterator[Breach]:
         """Read without a selection. `other` is the second store of a merge."""
-        yield from self._check("export", self._export, self._sent, Order.BY_TIME)
-        yield from self._check("merge", partial(self._merge, other), self._sent)
-        yield from self._check("query", self._query, self._sent, Order.ANY)
-        yield from self._check("ring play", self._play, self._sent)
-        yield from self._check("history", partial(self._tail, "--from", "oldest"), self._sent)
-        yield from self._check("cursor", partial(self._in_steps, len(self._packets) // 4, "oldest"), self._sent)
+        self._other = other
+        yield from self._ask(Question(Kind.ALL, "", self._sent))
 
         own = [packet for packet in self._sent if packet.channel == 0]
-        yield from self._check("export of a group", partial(self._export, "--stream", group(0, "A")), own)
+        yield from self._ask(Question(Kind.GROUP, "of a group", own, ("--stream", group(0, "A"))))
 
     def by_time(self, name: str, times: range) -> Iterator[Breach]:
         """Select some full minutes."""
         inside = [packet for packet in self._sent if packet.minute_ns in times]
-        flag = _time_flag(times)
-        yield from self._check(f"export {name}", partial(self._export, *flag), inside, Order.BY_TIME)
-        yield from self._check(f"query {name}", partial(self._query, *flag), inside, Order.ANY)
-        yield from self._check(f"ring play {name}", partial(self._play, *flag), inside)
+        yield from self._ask(Question(Kind.TIMES, name, inside, ("--time", f"{times.start}..{times.stop - 1}")))
 
-    def from_time(self, begin_ns: int, text: str) -> Iterator[Breach]:
-        """Begin at a full minute, which a user writes as `text`."""
+    def from_time(self, begin_ns: int) -> Iterator[Breach]:
+        """Begin at a full minute."""
         later = [packet for packet in self._sent if packet.minute_ns >= begin_ns]
-        yield from self._check("history from a time", partial(self._tail, "--from", text), later)
-        yield from self._check("cursor from a time", partial(self._in_steps, 2, text), later)
-        yield from self._check("/records by time", partial(self._records, f"&time={begin_ns}.."), later, Order.ANY)
+        text = dt.datetime.fromtimestamp(begin_ns // SECOND, dt.UTC).isoformat()
+        yield from self._ask(Question(Kind.FROM_TIME, "from a time", later, (), f"&time={begin_ns}..", text))
 
     def by_day(self, day: int, *flags: str) -> Iterator[Breach]:
         """Select a trading day."""
         own = [packet for packet in self._sent if packet.day == day]
-        yield from self._check("export of a day", partial(self._export, *flags), own, Order.BY_TIME)
-        yield from self._check("query of a day", partial(self._query, *flags), own, Order.ANY)
+        yield from self._ask(Question(Kind.DAY, "of a day", own, flags))
 
     def by_number(self, times: range) -> Iterator[Breach]:
         """Select the numbers that the first channel has sent in some time. The store must have only one numbering."""
@@ -92,31 +159,42 @@ class Asker:
         numbers = f"{first}..{inside[-1].numbers[-1]}"
 
         flags = "--stream", stream, "--sequence", numbers
-        parameters = f"&stream={stream}&sequence={numbers}"
-        yield from self._check("export by number", partial(self._export, *flags), inside)
-        yield from self._check("query by number", partial(self._query, *flags), inside, Order.ANY)
-        yield from self._check("/records by number", partial(self._records, parameters), inside, Order.ANY)
-        yield from self._check("ring play by number", partial(self._play, *flags), inside)
-        yield from self._check("cursor from a number", partial(self._in_steps, 2, first, "--stream", stream), later)
+        yield from self._ask(Question(Kind.NUMBERS, "by number", inside, flags, f"&stream={stream}&sequence={numbers}"))
+        yield from self._ask(Question(Kind.FROM_NUMBER, "from a number", later, ("--stream", stream), begin=str(first)))
 
     def requests(self, day: int) -> Iterator[Breach]:
-        """Ask `feed answer` for each packet of a day of MoldUDP64."""
+        """Ask for each packet of a day of MoldUDP64."""
         own = [packet for packet in self._sent if packet.day == day and packet.labels]
-        yield from self._check("feed answer", partial(self._request, own), own)
+        yield from self._ask(Question(Kind.REQUESTS, "", own))
 
     def cursor_ahead(self, cursor: str, seen: Iterable[int]) -> Iterator[Breach]:
         """Continue a reader whose last messages a crash has taken from the store."""
-        yield from self._check("cursor ahead", lambda: [*seen, *self._tail("--cursor", cursor)], self._sent)
+        words = *_history(self._store), "--cursor", cursor
+        yield from self._check("cursor ahead", lambda: [*seen, *self._read_ring(*words)], self._sent, Order.IN_CHANNEL)
+
+    def begin(self, moment: Moment) -> list[Check]:
+        """Start the readers of this moment. Call the results after the job."""
+        early = (reader for reader in READERS if isinstance(reader, EarlyReader))
+        return [reader.begin(self, reader.name) for reader in early if reader.moment is moment]
+
+    def _ask(self, question: Question) -> Iterator[Breach]:
+        for reader in READERS:
+            if isinstance(reader, Reader) and question.kind in reader.kinds:
+                name = f"{reader.name} {question.name}".strip()
+                yield from self._check(name, partial(reader.read, self, question), question.packets, reader.order)
 
     def _check(
-        self, name: str, read: Callable[[], list[int]], packets: Sequence[Packet], order: Order = Order.IN_CHANNEL
+        self, name: str, read: Callable[[], list[int]], packets: Sequence[Packet], order: Order
     ) -> Iterator[Breach]:
         expected = [label for packet in packets for label in packet.labels]
         assert expected, f"{name} asks for nothing"
+        self._is_excused = False
         try:
             got = read()
         except ProgramError as error:
             yield name, str(error)
+            return
+        if self._is_excused:
             return
 
         def channel(label: int) -> int:
@@ -126,72 +204,113 @@ class Asker:
             missing, others = sorted({*expected} - {*got}), sorted({*got} - {*expected})
             yield name, f"{len(got)} of {len(expected)} messages; missing: {missing[:9]}; others: {others[:9]}"
         elif order is not Order.ANY and sorted(got, key=channel) != sorted(expected, key=channel):
-            yield name, f"a channel is out of order: {got}"
+            steps_back = [pair for pair in pairwise(sorted(got, key=channel)) if pair[0] > pair[1]]
+            yield name, f"a channel is out of order: {steps_back[:9]}"
         elif order is Order.BY_TIME:
             times = [ns for label in got if (ns := self._packets[label].minute_ns) in self._outage]
             if times != sorted(times):
                 yield name, f"the time steps back: minutes {[(ns - times[0]) // MINUTE for ns in times]}"
 
-    def _export(self, *flags: str, store: str | None = None) -> list[int]:
-        words = "store", "export", store or self._store, "--format", "pcap", "--out", "-"
-        return _labels(self._host.run(*words, *flags).stdout.hex())
+    def _judge_ending(self, code: int, errors: str) -> None:
+        if code:
+            has_excuse = code == INCOMPLETE and self.excuse and self.excuse.search(errors)
+            require(has_excuse, f"exit code {code}: {errors[-600:]!r}")
+            self._is_excused = True
 
-    def _merge(self, other: str) -> list[int]:
+    def _run(self, *words: object) -> bytes:
+        done = self._host.run(*words, codes=CODES)
+        self._judge_ending(done.returncode, done.stderr.decode())
+        return done.stdout
+
+    def export(self, question: Question, store: str | None = None) -> list[int]:
+        """Read `store export`."""
+        words = "store", "export", store or self._store, "--format", "pcap", "--out", "-"
+        return _labels(self._run(*words, *question.flags).hex())
+
+    def merge(self, question: Question) -> list[int]:
+        """Merge two stores with `feed arbitrate`, and export the result."""
         # A new store reserves a large segment, which takes long on a disk in memory.
         both = f"./{Path(self._store).name}-both"
-        self._host.run("feed", "arbitrate", self._store, other, "--out", both)
-        return self._export(store=both)
+        shutil.rmtree(self._host.folder / both, ignore_errors=True)
+        self._run("feed", "arbitrate", self._store, self._other, "--out", both)
+        return [] if self._is_excused else self.export(question, both)
 
-    def _query(self, *flags: str) -> list[int]:
-        return _labels(self._host.run("store", "query", self._store, *flags).stdout.decode())
+    def query(self, question: Question) -> list[int]:
+        """Read `store query`."""
+        return _labels(self._run("store", "query", self._store, *question.flags).decode())
 
-    def _records(self, parameters: str) -> list[int]:
+    def records(self, question: Question) -> list[int]:
+        """Read `/records` of `store serve`."""
         with notes.served(self._host, self._store):
-            status, _, body = notes.records(parameters)
+            try:
+                status, _, body = notes.records(question.parameters)
+            except (IncompleteRead, ConnectionError) as error:
+                # A server that finds the damage after its status line can only break off.
+                require(self.excuse, f"the answer breaks off: {error!r}")
+                self._is_excused = True
+                return []
         if status != 200:
-            raise ProgramError(f"status {status}: {body[:300]!r}")
+            self._judge_ending(INCOMPLETE if status == 500 else status, body.decode())
         return _labels(body.decode())
 
-    def _tail(self, *flags: object) -> list[int]:
-        return self._read_ring("no-ring", "--store", self._store, *flags)
+    def tail(self, question: Question, *flags: object) -> list[int]:
+        """Read the history with `ring tail --store`."""
+        return self._read_ring(*_history(self._store, question.begin), *question.flags, *flags)
 
     def _read_ring(self, *words: object) -> list[int]:
-        lines = self._host.run("ring", "tail", *words, "--json").stdout.decode()
-        if gaps := [line for line in lines.splitlines() if json.loads(line).get("kind") == "gap"]:
+        return self._without_gaps(self._run(*words).decode())
+
+    def _without_gaps(self, lines: str) -> list[int]:
+        gaps = [line for line in lines.splitlines() if json.loads(line).get("kind") == "gap"]
+        if gaps and not self._is_excused:
             raise ProgramError(f"a false gap: {gaps[0]}")
         return _labels(lines)
 
-    def _in_steps(self, records: int, begin: object, *flags: str) -> list[int]:
-        """Let three readers take so many records each with one cursor, and a fourth one the rest."""
-        words = "--from", begin, "--cursor", f"{self._store}-{begin}.cursor", *flags
-        return [label for _ in range(3) for label in self._tail(*words, "--count", records)] + self._tail(*words)
+    def _new_cursor(self, name: str) -> tuple[str, str]:
+        cursor = f"{self._store}-{name}.cursor"
+        (self._host.folder / cursor).unlink(missing_ok=True)
+        return "--cursor", cursor
 
-    def _play(self, *flags: str) -> list[int]:
+    def in_steps(self, question: Question) -> list[int]:
+        """Let three readers take some records each with one cursor, and a fourth one the rest."""
+        cursor = self._new_cursor("steps")
+        records = len(self._packets) // 4 if question.kind is Kind.ALL else 2
+        labels = [label for _ in range(3) for label in self.tail(question, *cursor, "--count", records)]
+        labels += self.tail(question, *cursor)
+
+        # No excuse covers this.
+        require(not _doubled(labels), f"it repeats messages: {_doubled(labels)[:9]}")
+        return labels
+
+    def play(self, question: Question) -> list[int]:
+        """Read the ring of `ring play`."""
         ring = Path(f"/dev/shm/sluice-same-answers-{os.getpid()}")
         self._host.cleanup.callback(ring.unlink, missing_ok=True)
         sizes = "--capacity", 4096, "--arena", "1MiB"
-        player = self._host.start("ring", "play", self._store, ring, "--flat-out", *sizes, *flags)
+        log = self._host.folder / "log"
+        logged_bytes = log.stat().st_size if log.exists() else 0
+        player = self._host.start("ring", "play", self._store, ring, "--flat-out", *sizes, *question.flags)
 
         def is_there() -> bool:
             return ring.exists() and self._host.run("ring", "stat", ring, codes=(*CODES, 1, 2, 4)).returncode == 0
 
         wait("the ring is there", lambda: player.poll() is not None or is_there())
         try:
-            labels = self._read_ring(ring, "--from", "oldest") if player.poll() is None else []
+            lines = self._run("ring", "tail", ring, "--from", "oldest", "--json") if player.poll() is None else b""
         finally:
             code = exit_code(player)
-        if code:
-            raise self._host.ended(player)
-        return labels
+        self._judge_ending(code, log.read_bytes()[logged_bytes:].decode())
+        return self._without_gaps(lines.decode())
 
-    def _request(self, packets: Sequence[Packet]) -> list[int]:
+    def request(self, question: Question) -> list[int]:
+        """Request each packet from `feed answer`."""
         server = self._host.start("feed", "answer", self._store)
         wait("the server listens", lambda: f":{ANSWER_SERVER[1]:04X} " in Path("/proc/thread-self/net/udp").read_text())
 
         labels = []
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as client, suppress(TimeoutError):
             client.settimeout(WAIT_SECONDS_MAX)
-            for packet in packets:
+            for packet in question.packets:
                 numbers = struct.pack(">QH", packet.numbers.start, len(packet.numbers))
                 client.sendto(packet.payload[:MOLD_SESSION_BYTES] + numbers, ANSWER_SERVER)
                 labels += _labels(client.recv(1 << 16).hex())
@@ -199,3 +318,99 @@ class Asker:
         server.kill()
         server.wait()
         return labels
+
+    def begin_cursor(self, name: str, share: float | None = None) -> Check:
+        """Read all that the store has, or this share of all messages."""
+        words = *_history(self._store), *self._new_cursor(name)
+        limit = ("--count", int(len(self._packets) * share)) if share else ()
+        before = self._host.run(*words, *limit, codes=CODES)
+
+        def finish() -> Iterator[Breach]:
+            after = self._host.run(*words, codes=CODES)
+            lines, errors = (before.stdout + after.stdout).decode(), after.stderr.decode()
+            if fault := self._fault_of_cursor(lines, after.returncode, errors):
+                yield name, f"{fault}; exit code {after.returncode}: {errors[-600:]!r}"
+
+        return finish
+
+    def _fault_of_cursor(self, lines: str, code: int, errors: str) -> str | None:
+        """Judge all that a cursor has returned, and the end of its last reader."""
+        # A store without its metadata does not know what it had. The reader must then only be loud.
+        if self.excuse and code == INCOMPLETE and MISSED.search(errors):
+            return None
+
+        # Its repair can store lost messages as another run. The reader then gives them again, but not silently.
+        labels = _labels(lines)
+        may_repeat = self.excuse and (code == INCOMPLETE or "come after newer ones" in errors)
+        if (doubled := _doubled(labels)) and not may_repeat:
+            return f"it repeats {len(doubled)} messages: {doubled[:9]}"
+
+        records = [json.loads(line) for line in lines.splitlines()]
+        returned = {(own["stream"], own["sequence"]) for own in records if own.get("kind") == "message"}
+        missing = self._packets.keys() - labels
+        if warning := MISSED.search(errors):
+            numbers = range(int(warning[1]), int(warning[2]) + 1)
+            if not missing or any((warning[3], number) in returned for number in numbers):
+                return "it warns of messages that it has returned"
+            return None if code == INCOMPLETE else "it warns, and ends as if it were complete"
+
+        if code:
+            return None if self.excuse and self.excuse.search(errors) else "it fails on a whole store"
+
+        # A gap that it has returned before the repair stays a gap.
+        gaps = [range(own["sequence"], own["last"] + 1) for own in records if own.get("kind") == "gap"]
+        in_gaps = {label for label in missing if any(self._packets[label].numbers[-1] in gap for gap in gaps)}
+        silent = sorted(missing - in_gaps.intersection(self.never_stored))
+        return f"it omits {len(silent)} messages: {silent[:9]}" if silent else None
+
+    def open_history(self, name: str) -> Check:
+        """Keep a history reader open."""
+        return self._keep_open(name, *_history(self._store))
+
+    def open_query(self, name: str) -> Check:
+        """Keep a query open."""
+        return self._keep_open(name, "store", "query", self._store)
+
+    def _keep_open(self, name: str, *words: str) -> Check:
+        """Start a reader whose output nobody takes. It has opened a damaged store, so it may end with 3."""
+        log = self._host.folder / f"{name}.log"
+        log.unlink(missing_ok=True)
+        output, its_end = os.pipe()
+        pipe = self._host.cleanup.enter_context(os.fdopen(output, "rb"))
+        fcntl.fcntl(pipe, fcntl.F_SETPIPE_SZ, PIPE_BYTES)
+        process = self._host.spawn([self._host.program, *words], log.name, its_end)
+        os.close(its_end)
+        wait(f"the {name} prints", lambda: select([pipe], [], [], 0)[0])
+
+        def finish() -> Iterator[Breach]:
+            printed = bytearray()
+            while select([pipe], [], [], WAIT_SECONDS_MAX)[0] and (piece := os.read(output, 1 << 16)):
+                printed += piece
+            labels, code = _labels(printed.decode()), exit_code(process)
+            missing = sorted(self._packets.keys() - labels - {*self.never_stored})
+
+            if doubled := _doubled(labels):
+                yield name, f"exit code {code}, and it repeats {len(doubled)} messages: {doubled[:9]}"
+            elif code not in (0, INCOMPLETE) or (code and not log.read_text()):
+                yield name, f"exit code {code}: {log.read_text()[-600:]!r}"
+            elif missing and not code:
+                yield name, f"exit code 0, and it omits {len(missing)} messages: {missing[:9]}"
+
+        return finish
+
+
+SELECTIONS = Kind.ALL | Kind.TIMES | Kind.NUMBERS
+READERS = (
+    Reader("export", Asker.export, Order.BY_TIME, SELECTIONS | Kind.DAY | Kind.GROUP),
+    Reader("merge", Asker.merge, Order.IN_CHANNEL, Kind.ALL),
+    Reader("query", Asker.query, Order.ANY, SELECTIONS | Kind.DAY),
+    Reader("/records", Asker.records, Order.ANY, Kind.FROM_TIME | Kind.NUMBERS),
+    Reader("ring play", Asker.play, Order.IN_CHANNEL, SELECTIONS),
+    Reader("history", Asker.tail, Order.IN_CHANNEL, Kind.ALL | Kind.FROM_TIME),
+    Reader("cursor", Asker.in_steps, Order.IN_CHANNEL, Kind.ALL | Kind.FROM_TIME | Kind.FROM_NUMBER),
+    Reader("feed answer", Asker.request, Order.IN_CHANNEL, Kind.REQUESTS),
+    EarlyReader("old cursor at the end", Asker.begin_cursor, Moment.BEFORE_DAMAGE),
+    EarlyReader("old cursor inside", partial(Asker.begin_cursor, share=0.6), Moment.BEFORE_DAMAGE),
+    EarlyReader("open history", Asker.open_history, Moment.BEFORE_JOB),
+    EarlyReader("open query", Asker.open_query, Moment.BEFORE_JOB),
+)

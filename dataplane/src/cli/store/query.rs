@@ -151,6 +151,8 @@ fn print_records(args: &Args, source: &Source, schemas: &Schemas, opened_at: i64
     let keys: Vec<String> = answer.streams().iter().map(|stream| stream.key.clone()).collect();
     let begun_at = clock::monotonic_ns();
     let (mut records, mut first_at) = (0, None);
+    let is_plain_csv = args.format == Format::Csv && !args.header && !args.fields;
+    let takes_chunks = is_plain_csv && args.limit.is_none() && kept.is_all();
     let interrupt = Interrupt::watch()?;
     while args.limit.is_none_or(|limit| records < limit) && !interrupt.came() {
         // The rows before an error are written too.
@@ -175,6 +177,9 @@ fn print_records(args: &Args, source: &Source, schemas: &Schemas, opened_at: i64
                 records += 1;
             }
             QueryResult::Damage(found) => damage.push(source.shown(*found)),
+        }
+        if takes_chunks && first_at.is_some() {
+            records += csv::rest_of_chunk(&mut rows, &keys, &mut answer);
         }
         if rows.len() >= OUTPUT_BYTES && !write(&mut out, &mut rows)? {
             return Ok(judge(&answer, &damage, args.partial, true));

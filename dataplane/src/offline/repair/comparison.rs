@@ -90,7 +90,7 @@ impl<'a> Comparison<'a> {
             let why = "the store has another protocol for these groups: check the source, or repair from its pcap export without --protocol";
             findings.push(Finding::fault(format!("left out {}: {why}", names(misread))));
         } else if pairs.is_empty() {
-            let remedy = "\"sluice feed arbitrate SOURCE --out STORE\" adds new channels";
+            let remedy = "\"sluice feed arbitrate SOURCE --out STORE\" adds new channels. With a changed description, use a new store";
             findings.push(Finding::fault(format!(
                 "the source has none of this store's channels: check that it is of the same feed. {remedy}"
             )));

@@ -16,6 +16,8 @@ use crate::store::parse_key;
 use crate::store::read::catalog::Catalog;
 use crate::store::repair::difference::runs::{Numbers, Times, count, head, hull, tail};
 use crate::store::repair::difference::window::Window;
+use crate::store::streams::descriptions;
+use crate::wire::framing::segment::Protocol;
 
 /// So many numbers contain a whole packet: one of 1,500 bytes has at most 250 messages in each built-in protocol.
 pub(super) const PACKET_NUMBERS: u64 = 256;
@@ -136,8 +138,10 @@ impl Checker<'_> {
             }
             if differs {
                 findings.push(Finding::fault(format!(
-                    "left out {} from message {} on: its messages there differ from the stored ones: check that both are of the same feed",
-                    window.run.key, window.numbers.0
+                    "left out {} from message {} on: its messages there differ from the stored ones: {}",
+                    window.run.key,
+                    window.numbers.0,
+                    remedy_for_difference(fetch.session.protocol)
                 )));
                 self.differing.insert(fetch.runs[0].key.clone());
 
@@ -171,6 +175,16 @@ impl Checker<'_> {
         proved_runs.dedup();
         Ok(Checked { fetch, sampled, rest, clocks, proved_runs })
     }
+}
+
+fn remedy_for_difference(protocol: Protocol) -> String {
+    if !descriptions::has_other(protocol) {
+        return "check that both are of the same feed".into();
+    }
+    format!(
+        "the description of {:?} has changed. Repair from a capture, and give the description of that day with --protocol FILE.toml",
+        protocol.name()
+    )
 }
 
 /// The time of a window's messages in the source. Unless the samples have both its ends, it is that of the run.

@@ -11,7 +11,7 @@ use crate::store::read::catalog::Catalog;
 use crate::store::repair::difference::runs::count;
 use crate::store::repair::difference::window::Overlap;
 use crate::store::{Answer, QueryResult, RecordKind, Selection};
-use crate::units::NANOS_PER_SECOND;
+use crate::units::{NANOS_PER_MILLI, NANOS_PER_SECOND};
 use crate::wire::framing::envelope::Envelope;
 use crate::wire::framing::marks::Point;
 
@@ -21,8 +21,10 @@ pub(super) const SAMPLED_MAX: u64 = 1 << 19;
 pub(super) const SHORT_MAX: u64 = 4096;
 /// The most bytes of all samples. That is room for messages of 4 KiB; a packet has at most 1.5 KiB without jumbo frames.
 const SAMPLED_BYTES_MAX: usize = 2 << 30;
-/// Capture times that differ by no more than this count as those of one clock.
-const SAME_CLOCK_NS: u64 = NANOS_PER_SECOND as u64;
+/// A smaller offset is no clock's fault: the paths to two hosts differ by microseconds.
+const OFFSET_NS_MIN: u64 = NANOS_PER_MILLI as u64;
+/// Messages whose offsets differ by no more than this agree on one.
+const SPREAD_NS_MAX: u64 = NANOS_PER_SECOND as u64;
 
 /// A message that owns its bytes.
 pub(super) struct OwnedMessage {
@@ -146,9 +148,9 @@ impl Agreement {
     pub fn clock(mut self) -> Clock {
         self.offsets_ns.sort_unstable();
         let Some(&median_ns) = self.offsets_ns.get(self.equal() / 2) else { return Clock::Same };
-        if self.offsets_ns[0].abs_diff(self.offsets_ns[self.equal() - 1]) > SAME_CLOCK_NS {
+        if self.offsets_ns[0].abs_diff(self.offsets_ns[self.equal() - 1]) > SPREAD_NS_MAX {
             return Clock::Varies;
         }
-        if median_ns.unsigned_abs() > SAME_CLOCK_NS { Clock::Offset(median_ns) } else { Clock::Same }
+        if median_ns.unsigned_abs() >= OFFSET_NS_MIN { Clock::Offset(median_ns) } else { Clock::Same }
     }
 }

@@ -109,7 +109,7 @@ fn damage_ends_with_three_and_names_file_and_offset() {
     let output = sluice(&["store", "verify", text_path, "--json"]);
     assert_eq!(output.status.code(), Some(3), "{output:?}");
     let found = json(&output);
-    assert_eq!(found["damage"][0]["offset"], 4096);
+    assert_eq!(found["damage"][0]["offset"], 4096 + 128, "the first chunk lies behind the header of its block");
     assert_eq!(found["damage"][0]["lost"][0]["first"], 1);
     let output = sluice(&["store", "query", text_path]);
     assert_eq!(output.status.code(), Some(3));

@@ -18,5 +18,6 @@ mod repair;
 pub mod restore;
 mod ring_records;
 pub mod segments;
+mod sent_datagrams;
 pub mod serve;
 pub mod streams;

@@ -50,18 +50,34 @@ impl Bench {
                 }
             }
         }
+
+        // The repair of the third segment follows the last one, so no gap record announces the repair of that.
+        let store = folder.join("repaired");
+        shell::run(shell::command("cp").arg("-a").arg(folder.join("own")).arg(&store))?;
+        let names = segments(&store)?;
+        for name in [&names[2], &names[names.len() - 1]] {
+            fs::remove_file(store.join(name)).map_err(|error| format!("{name}: {error}"))?;
+            sluice(&["store", "repair", "./repaired", "./own"])?;
+        }
+
+        let got = self.start(&reader, &["history", &store.display().to_string()])?.unwrap_or_default();
+        if got.trim() != format!("complete {MESSAGES}") {
+            return Err(format!("history.h, a repaired last segment: expected {MESSAGES} messages, but got {got}"));
+        }
         Ok(())
     }
 }
 
+/// The names of the segments, oldest first.
+fn segments(store: &Path) -> Result<Vec<String>, String> {
+    let mut names = shell::file_names(store)?;
+    names.retain(|name| name.ends_with(".tri"));
+    names.sort_unstable();
+    Ok(names)
+}
+
 /// Harms the third segment. Returns the segments that the reader must delete itself.
 fn harmed(store: &Path, harm: &str, other: &Path) -> Result<Vec<PathBuf>, String> {
-    let segments = |store: &Path| -> Result<Vec<String>, String> {
-        let mut names = shell::file_names(store)?;
-        names.retain(|name| name.ends_with(".tri"));
-        names.sort_unstable();
-        Ok(names)
-    };
     let (own, foreign) = (segments(store)?, &segments(other)?[2]);
     let third = store.join(&own[2]);
     let done = match harm {

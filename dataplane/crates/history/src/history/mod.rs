@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use crate::ring::RingError;
 use crate::store::segments::summary::StreamTotals;
-use crate::store::{FLAG_LAPPED, RING_PREFIX, StoreError, is_unplaced, reported_name, some_keys, split_run};
+use crate::store::{FLAG_LAPPED, StoreError, is_of_feed, reported_name, some_keys};
 use crate::units::NANOS_PER_SECOND;
 use crate::wire::feed_record::{FeedMeta, FeedRecord, StampOrigin};
 use crate::wire::tri::{
@@ -122,9 +122,7 @@ pub struct Taken {
 /// The name of a stream in a published ring, from its key in the store; `None` for raw frames.
 pub fn ring_key(key: &str) -> Option<String> {
     // The description of a user's own protocol can be unknown here. The keys of such a feed are the same in both places.
-    let is_feed =
-        || split_run(key).is_some() && !key.starts_with("raw/") && !key.starts_with(RING_PREFIX) && !is_unplaced(key);
-    reported_name(key).or_else(|| is_feed().then(|| key.into()))
+    reported_name(key).or_else(|| is_of_feed(key).then(|| key.into()))
 }
 
 /// The last sequence of a stream in a segment, if it has data.

@@ -20,7 +20,7 @@ const VERSION: u32 = 1;
 const VERSION_PARTS: u32 = 2;
 /// The version for a [`Beginning`]. It has no last message, which readers of the other versions need.
 const VERSION_BEGINNING: u32 = 3;
-/// Most ended streams in a position. They matter only while a part's place is before their end, which is about a second.
+/// Most ended streams in a position. They matter while a part's place is before their end, and if a repair stores them again.
 pub(super) const ENDED_MAX: usize = 1_024;
 
 /// The position of a reader.
@@ -45,9 +45,9 @@ pub struct Position {
     /// The place in each part of the store. Records after it can have been returned too: the streams show that.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) parts: Vec<PartPosition>,
-    /// With parts: the streams that ended last, oldest first.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(super) ended: Vec<StreamPosition>,
+    /// The streams that ended last, oldest first. Up to 0.7.0, only a position with parts had them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) ended: Option<Vec<StreamPosition>>,
     /// The streams whose repaired records come before the reader reaches them in the store, also those that have ended.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) repaired: Vec<StreamPosition>,
@@ -138,7 +138,15 @@ pub struct StreamPosition {
 
 impl Position {
     pub(super) fn new(stream: String, sequence: u64, capture_ns: i64, streams: Vec<StreamPosition>) -> Position {
-        Position { version: VERSION, stream, sequence, capture_ns, streams, ..Position::default() }
+        Position {
+            version: VERSION,
+            stream,
+            sequence,
+            capture_ns,
+            streams,
+            ended: Some(Vec::new()),
+            ..Position::default()
+        }
     }
 
     pub(super) fn into_beginning(self, beginning: Beginning) -> Position {
@@ -155,9 +163,9 @@ impl Position {
     }
 
     /// The same position in a feed with parts.
-    pub(super) fn in_parts(mut self, checkpoint: Checkpoint, ended: Vec<StreamPosition>) -> Position {
+    pub(super) fn in_parts(mut self, checkpoint: Checkpoint) -> Position {
         self.set_checkpoint(checkpoint);
-        Position { ended, ..self }
+        self
     }
 
     pub(super) fn set_checkpoint(&mut self, Checkpoint { parts, from_ns }: Checkpoint) {
@@ -181,11 +189,12 @@ impl Position {
         }
 
         let open = self.streams.iter().rposition(|stream| stream.key == **key);
-        if self.has_parts() && (open.is_none() || matches!(moved, Moved::Ended)) {
-            self.ended.retain(|stream| stream.key != **key);
+        if open.is_none() || matches!(moved, Moved::Ended) {
+            let ended = self.ended.get_or_insert_default();
+            ended.retain(|stream| stream.key != **key);
             if matches!(moved, Moved::Ended) {
-                self.ended.drain(..self.ended.len().saturating_sub(ENDED_MAX - 1));
-                self.ended.push(StreamPosition { key: key.to_string(), next: *next });
+                ended.drain(..ended.len().saturating_sub(ENDED_MAX - 1));
+                ended.push(StreamPosition { key: key.to_string(), next: *next });
             }
         }
         match (open, moved) {

@@ -7,6 +7,7 @@
 //! the totals of each part with its streams, and so moves its place without reading. Without parts, `order` uses the common order.
 
 mod ahead;
+mod audit;
 mod begin;
 mod first_position;
 mod head;
@@ -20,6 +21,7 @@ mod order;
 mod outages;
 mod part;
 mod past;
+mod refills;
 mod repaired;
 mod survey;
 
@@ -27,6 +29,7 @@ use std::collections::{HashSet, VecDeque};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use self::audit::Audit;
 use self::head::Head;
 pub use self::host::Host;
 use self::identity::Check;
@@ -127,6 +130,9 @@ pub struct Reader<H: Host> {
     first_gaps: VecDeque<Head>,
     outages: outages::Outages,
     later_repairs: LaterRepairs,
+    audit: Audit,
+    /// It has met damage, or retention has passed its place.
+    has_lost_records: bool,
     has_warned_of_order: bool,
     /// It has reached the newest record of the ring since it was in the store.
     has_caught_up: bool,
@@ -291,6 +297,7 @@ impl<H: Host> Reader<H> {
         assert!(self.ready.is_empty(), "ready records come before all others");
         if self.live.is_empty() && self.detours.is_empty() && self.streams.forget_old() {
             self.live.forget_names();
+            self.forget_audited();
             (self.searched, self.early) = (None, HashSet::new());
         }
     }
@@ -311,6 +318,7 @@ impl<H: Host> Reader<H> {
     }
 
     fn note_loss(&mut self, store: PathBuf, text: String) {
+        self.has_lost_records = true;
         self.faults.push_back(HistoryError::loss(&store, text));
     }
 
@@ -354,7 +362,7 @@ impl<H: Host> Reader<H> {
     /// The position after the last returned record. Without parts it has version 1, which all releases read.
     pub fn position(&self) -> Option<Position> {
         let position = self.with_repairs(self.streams.position()?);
-        Some(if self.has_parts() { position.in_parts(self.checkpoint(), self.streams.ended(false)) } else { position })
+        Some(if self.has_parts() { position.in_parts(self.checkpoint()) } else { position })
     }
 
     /// The caller has processed all returned records.
@@ -373,7 +381,7 @@ impl<H: Host> Reader<H> {
             Some(position) => position.clone()?,
             None if !self.has_parts() => self.streams.confirmed()?,
             None if self.is_confirmed => self.position()?,
-            None => self.streams.confirmed()?.in_parts(self.saved_checkpoint(), self.streams.ended(true)),
+            None => self.streams.confirmed()?.in_parts(self.saved_checkpoint()),
         };
         Some(self.with_repairs(position))
     }

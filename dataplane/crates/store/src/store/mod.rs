@@ -55,6 +55,8 @@ pub use block::block_writer::StoreWriter;
 pub use block::block_writer::settings::{
     BlockBuffer, Counters, DiskError, Op, SegmentGrant, SyncPolicy, WriterSettings,
 };
+#[doc(hidden)]
+pub use coverage::verdict::lost_segments::LostStream;
 pub use error::StoreError;
 #[doc(hidden)]
 pub use error::some_keys;
@@ -66,13 +68,15 @@ pub use old_paths::*;
 #[doc(hidden)]
 pub use parts::has_parts;
 #[doc(hidden)]
+pub use parts::later_format::refuse_later_format;
+#[doc(hidden)]
 pub use parts::list as parts_of;
 #[doc(hidden)]
 pub use parts::newest_format;
 #[doc(inline)]
 pub use read::answer::{Answer, Selection};
 #[doc(hidden)]
-pub use read::answer::{LateWatch, RepairedRuns, UsualRecord};
+pub use read::answer::{LateWatch, RepairedRuns, Tally, UsualRecord};
 #[cfg(feature = "capture")]
 #[doc(inline)]
 pub use read::export;
@@ -106,7 +110,9 @@ use streams::keys::RAW_PREFIX;
 #[doc(hidden)]
 pub use streams::keys::RING_PREFIX;
 #[doc(hidden)]
-pub use streams::keys::{UNNAMED_PREFIX, UNPLACED_PREFIX, is_unplaced, reported_name, selects, split_run, without_run};
+pub use streams::keys::{
+    UNNAMED_PREFIX, UNPLACED_PREFIX, is_of_feed, is_unplaced, reported_name, selects, split_run, without_run,
+};
 #[doc(inline)]
 pub use streams::keys::{parse_key, raw_key, session_key, stream_key};
 #[cfg(feature = "cli")]

@@ -1,5 +1,7 @@
 //! The parts of a store. Each is an ordinary store with its own writer: the directory itself, and `part-0`, `part-1`, … in it.
 
+pub(crate) mod later_format;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 

@@ -134,7 +134,15 @@ pub fn run(mut args: Args) -> Outcome {
         Some(_) => Box::new(BufWriter::with_capacity(1 << 16, stdout)),
         None => Box::new(stdout),
     };
-    let mut out = Out { out, json: args.json, was_first: false, missed: 0, faults: 0, missing: Vec::new() };
+    let mut out = Out {
+        out,
+        json: args.json,
+        has_store: args.store.is_some(),
+        was_first: false,
+        missed: 0,
+        faults: 0,
+        missing: Vec::new(),
+    };
     let began = clock::monotonic_ns();
     let result = loop {
         if let Some(store) = &args.store {
@@ -208,6 +216,8 @@ impl From<std::io::Error> for Ended {
 struct Out<'a> {
     pub out: Box<dyn Write + 'a>,
     json: bool,
+    /// The command reads a store too.
+    has_store: bool,
     /// The command has waited for the producer, so records before the first printed one count as missed too.
     was_first: bool,
     /// Records that the ring had overwritten or never had, after the first printed one.
@@ -366,7 +376,8 @@ fn print_feed(out: &mut Out<'_>, record: &Followed<'_>) -> std::io::Result<()> {
     }
     let range = match (record.record, record.gap_last) {
         (Some(FeedRecord::Gap), Some(last)) if meta.flags & FeedMeta::FLAG_NOT_HELD != 0 => {
-            format!("{} .. {last} (neither in the ring nor in the store)", meta.sequence)
+            let place = if out.has_store { "neither in the ring nor in the store" } else { "not in this ring" };
+            format!("{} .. {last} ({place})", meta.sequence)
         }
         (Some(FeedRecord::Gap), Some(last)) => format!("{} .. {last}", meta.sequence),
         (Some(FeedRecord::StreamBegin), _) if meta.flags & FeedMeta::FLAG_END_MARK != 0 => {

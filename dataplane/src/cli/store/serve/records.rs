@@ -16,7 +16,7 @@ use crate::access::clients::Permit;
 use crate::cli::store::export::{FormatName, Shared};
 use crate::cli::store::jsonl::{self, Numbers};
 use crate::cli::store::messages::{Kept, Stopped, add_fields, write_table};
-use crate::store::export::{Export, csv};
+use crate::store::export::{Export, ExportError, csv};
 use crate::store::read::catalog::Catalog;
 use crate::store::scan::Damage;
 use crate::store::{Answer, FoundRecord, QueryResult, RecordKind, StoreError};
@@ -47,6 +47,15 @@ fn unwritten(error: StoreError) -> Stop {
     match error {
         StoreError::Io { source, .. } => Stop::Output(source),
         error => Stop::Refused(refusal(error)),
+    }
+}
+
+impl From<ExportError> for Stop {
+    fn from(error: ExportError) -> Stop {
+        match error {
+            ExportError::Read(error) => Stop::Refused(refusal(error)),
+            ExportError::Write(error) => unwritten(error),
+        }
     }
 }
 
@@ -256,9 +265,16 @@ impl Opened<'_> {
 
     fn export(&mut self, format: FormatName, out: Box<dyn Write + Send>) -> Result<(), Stop> {
         let mut export = Export::of(self.selected.answer(), format.of().0, out, self.store).map_err(unwritten)?;
-        self.each_record(format.of().0.is_capture(), |found, envelope| {
-            export.put(QueryResult::Record(*found), envelope, |_| ()).map_err(unwritten)
-        })?;
+        if self.takes_all_records() {
+            while let Some(damage) = export.put_until_damage(self.selected.answer(), &mut |_| ())? {
+                self.damage += accepted(self.asked, &damage, self.damage)?;
+            }
+        } else {
+            self.each_record(format.of().0.is_capture(), |found, envelope| {
+                export.put(QueryResult::Record(*found), envelope, |_| ()).map_err(unwritten)
+            })?;
+        }
+
         let (mut exported, messages) = export.finish().map_err(unwritten)?;
         for damage in &exported.damage {
             self.damage += accepted(self.asked, damage, self.damage)?;
@@ -286,6 +302,12 @@ impl Opened<'_> {
             }
             out.write_all(&line).map_err(Stop::Output)
         })
+    }
+
+    /// Whether [`Opened::each_record`] would leave out no record of the answer.
+    fn takes_all_records(&self) -> bool {
+        let keeps_all = matches!(&self.selected, Selected::Records(_, kept) if kept.is_all());
+        keeps_all && self.asked.limit.is_none() && !self.asked.gaps
     }
 
     /// Calls `write` with the selected records, up to the limit.

@@ -6,6 +6,7 @@ mod identity;
 mod numberings;
 mod order;
 mod parts;
+mod promise;
 mod repaired;
 mod ringless;
 mod signals;

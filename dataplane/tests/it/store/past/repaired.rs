@@ -73,14 +73,20 @@ impl Site {
 }
 
 fn replayed(site: &Site) -> String {
+    let (code, ranges) = replay(site, &[]);
+    assert_eq!(code, Some(0));
+    ranges
+}
+
+/// The exit code of the player, and what a reader of its ring gets.
+pub(super) fn replay(site: &Site, selection: &[&str]) -> (Option<i32>, String) {
     let ring = Shm::new("past-replay");
     let play = ["ring", "play", site.path(), ring.text(), "--flat-out", "--arena", "1MiB"];
-    let mut player = Process::start(&mut tied_in(site.folder.path(), &play));
+    let mut player = Process::start(&mut tied_in(site.folder.path(), &[&play, selection].concat()));
     crate::support::wait::wait("the ring is there", || sluice::ring::inspect::inspect(ring.path()).is_ok());
 
     let printed = sluice(&["ring", "tail", ring.text(), "--json", "--from", "oldest"]);
-    assert!(player.wait().success());
-    Ranges::of_lines(&text(&printed.stdout))
+    (player.wait().code(), Ranges::of_lines(&text(&printed.stdout)))
 }
 
 #[test]

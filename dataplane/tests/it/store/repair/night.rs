@@ -52,7 +52,7 @@ fn writer(path: &Path) -> SyncStore {
 }
 
 /// Appends messages of CME, one each millisecond from Monday on.
-fn append(store: &mut SyncStore, numbers: impl Iterator<Item = u64>) {
+pub(super) fn append(store: &mut SyncStore, numbers: impl Iterator<Item = u64>) {
     store.stream_begin_key(StreamId(0), "cme-mdp3/r0");
     for number in numbers {
         let at_ns = (i64::from(MONDAY_S) * 1_000 + number as i64) * 1_000_000;
@@ -61,7 +61,7 @@ fn append(store: &mut SyncStore, numbers: impl Iterator<Item = u64>) {
     store.flush().unwrap();
 }
 
-fn write(path: &Path, numbers: impl Iterator<Item = u64>) {
+pub(super) fn write(path: &Path, numbers: impl Iterator<Item = u64>) {
     let mut store = writer(path);
     append(&mut store, numbers);
     store.close().unwrap();

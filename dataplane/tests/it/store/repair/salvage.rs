@@ -1,16 +1,23 @@
 //! The nightly job finds a damaged segment, and swaps it for a copy while readers and retention go on.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::fs;
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
+use serde_json::Value;
+use sluice::store::repair::inbox::Inbox;
 use sluice::store::salvage::{Salvage, salvage};
-use sluice::store::{QueryResult, Reader, Select};
+use sluice::store::{QueryResult, Reader, RecordKind, RecordMeta, Select, SyncSettings, SyncStore};
+use sluice::units::{Side, StreamId};
 
-use super::night::{segments, shell};
+use super::night::{append, segments, shell, write};
 use super::sources::{exported, mitch};
-use super::{HOUR_MS, Server, bodies, expect, import_payloads, messages};
+use super::{HOUR_MS, MONDAY_S, Server, bodies, expect, import_cboe, import_payloads, messages};
+use crate::support::wait::wait;
 
 const TIME: &str = "--time 2024-01-08T01:00:01..01:02:29 --check";
 /// A byte of the second chunk.
@@ -19,14 +26,7 @@ const INSIDE: u64 = 25_000;
 /// `own` and `other` have the same three segments. Returns the middle one of `own` too.
 fn stores(flags: &str) -> (tempfile::TempDir, PathBuf) {
     let folder = tempfile::tempdir().unwrap();
-    for packets in [0..100, 100..1_400, 1_400..1_500] {
-        import_payloads(
-            folder.path(),
-            "own",
-            format!("mitch {flags}").trim_end(),
-            packets.map(|nth| (1, HOUR_MS + nth * 100, mitch(nth, 1))),
-        );
-    }
+    import_segments(folder.path(), "own", flags, &[0..100, 100..1_400, 1_400..1_500]);
     shell(folder.path(), "cp -a own other");
     let middle = segments(&folder.path().join("own")).remove(1);
     (folder, middle)
@@ -95,6 +95,91 @@ fn damage_costs_one_chunk_also_for_open_readers_and_without_the_other_host() {
     }
 }
 
+/// Imports each range of packets into a segment of its own.
+fn import_segments(folder: &Path, store: &str, flags: &str, segments: &[Range<u64>]) {
+    for packets in segments {
+        let timed = packets.clone().map(|nth| (1, HOUR_MS + nth * 100, mitch(nth, 1)));
+        import_payloads(folder, store, format!("mitch {flags}").trim_end(), timed);
+    }
+}
+
+#[test]
+fn one_job_mends_a_late_start_whose_first_block_is_damaged() {
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path();
+    import_segments(folder, "other", "", &[0..700, 700..1_500]);
+    import_segments(folder, "own", "--zstd 1", &[300..400, 400..1_500]);
+    flip_bit(&segments(&folder.join("own"))[0], 4_300);
+
+    expect(folder, "store repair own other --time 2024-01-08T01:00:00..01:02:29 --check", 0);
+    assert_whole(folder);
+}
+
+#[test]
+fn a_run_that_began_with_a_gap_gets_its_lost_beginning_back() {
+    let folder = tempfile::tempdir().unwrap();
+    let (folder, store) = (folder.path(), folder.path().join("own"));
+    write(&folder.join("other"), 1..3_000);
+
+    let mut writer = SyncStore::create(&store, SyncSettings::default()).unwrap();
+    writer.stream_begin_key(StreamId(0), "cme-mdp3/r0");
+    let first = RecordMeta::message(StreamId(0), Side::A, 1, i64::from(MONDAY_S) * 1_000_000_000);
+    writer.append(&RecordMeta { kind: RecordKind::Gap, ..first }, &39_u64.to_le_bytes()).unwrap();
+    append(&mut writer, 40..1_000);
+    writer.close().unwrap();
+    write(&store, 1_000..3_000);
+    fs::write(&segments(&store)[0], b"").unwrap();
+
+    expect(folder, "store repair own other --time 2024-01-08T00:00:00.001..00:00:02 --check", 0);
+    assert!(messages(folder, "own --stream cme-mdp3/r0") == messages(folder, "other"));
+}
+
+#[test]
+fn one_job_mends_the_damaged_segment_of_a_crash_that_its_repair_seals() {
+    let folder = tempfile::tempdir().unwrap();
+    let (folder, store) = (folder.path(), folder.path().join("own"));
+    write(&folder.join("other"), 1..6_000);
+
+    // The lost packet makes the repair write. Dropping a writer is like a kill.
+    let mut writer = SyncStore::create(&store, SyncSettings { block_bytes: 8_192, ..SyncSettings::default() }).unwrap();
+    append(&mut writer, (1..100).chain(110..6_000));
+    drop(writer);
+    let open = segments(&store).remove(0);
+    assert_eq!(open.extension().unwrap(), "partial");
+    flip_bit(&open, INSIDE);
+
+    let printed = expect(folder, "store repair own other --time 2024-01-08T00:00:00.050..00:00:05 --check", 0);
+    assert!(printed.contains("salvaged"), "{printed}");
+    assert!(messages(folder, "own") == messages(folder, "other"));
+    expect(folder, "store verify own", 0);
+}
+
+#[test]
+fn one_repair_gives_a_running_store_the_end_of_a_run_that_has_lost_each_record() {
+    let folder = tempfile::tempdir().unwrap();
+    let (folder, store) = (folder.path(), folder.path().join("own"));
+    import_cboe(folder, "other", &[]);
+    import_cboe(folder, "own", &[(24.0, 48.0)]);
+    import_cboe(folder, "own", &[(0.0, 24.0), (36.0, 48.0)]);
+    fs::remove_file(segments(&store).remove(1)).unwrap();
+
+    let mut writer = SyncStore::create(&store, SyncSettings::default()).unwrap();
+    let mut inbox = Inbox::of(&mut writer, 1).unwrap().unwrap();
+    std::thread::scope(|scope| {
+        let repair = scope.spawn(|| expect(folder, "store repair own other --time 2024-01-09", 0));
+        wait("the repair ends", || {
+            while inbox.serve(&mut writer).unwrap() {
+                sluice::sys::clock::sleep(Duration::from_millis(1));
+            }
+            repair.is_finished()
+        });
+    });
+    drop(inbox);
+    writer.close().unwrap();
+
+    assert!(messages(folder, "own") == messages(folder, "other"));
+}
+
 #[test]
 fn a_segment_that_returns_after_a_repair_is_reported() {
     // The messages of the middle segment come back as late fills, and those of the last one continue the run.
@@ -117,6 +202,144 @@ fn a_segment_that_returns_after_a_repair_is_reported() {
         expect(folder, "store repair own away.tri", 0);
         assert_whole(folder);
     }
+}
+
+#[test]
+fn a_backup_that_is_copied_over_a_repaired_store_is_reported_and_the_advice_loses_nothing() {
+    for (part, place) in [("own", 1), ("own/part-0", 0), ("own/part-0", 2)] {
+        let folder = tempfile::tempdir().unwrap();
+        let folder = folder.path();
+        import_segments(folder, "own", "", &[0..500, 500..1_000, 1_000..1_500]);
+        if part != "own" {
+            import_payloads(
+                folder,
+                "second",
+                "cboe-pitch",
+                (0..1_500).map(|nth| (2, HOUR_MS + nth * 100 + 50, pitch(nth))),
+            );
+            shell(folder, "mv own first; mkdir own; mv first own/part-0; mv second own/part-1; echo 2 > own/parts");
+        }
+        shell(folder, "cp -a own other; cp -a own backup");
+
+        let segment = segments(&folder.join(part)).remove(place);
+        let job = format!("store repair own other {TIME}");
+        flip_bit(&segment, INSIDE);
+        expect(folder, &job, 0);
+        shell(folder, "cp -a backup/. own");
+
+        let name = segment.file_name().unwrap().to_str().unwrap();
+        let verdict = format!("store coverage own {TIME}");
+        for command in ["store query own", "store export own --out doubled.pcap", "store verify own", &verdict, &job] {
+            let printed = expect(folder, command, 3);
+            assert!(printed.contains("can come twice") && printed.contains(name), "{command}: {printed}");
+            assert!(printed.contains("leave an empty file"), "{command}: {printed}");
+        }
+
+        fs::rename(&segment, folder.join("away.tri")).unwrap();
+        fs::write(&segment, b"").unwrap();
+        expect(folder, "store repair own away.tri", 0);
+        assert_whole(folder);
+        for command in ["store query own", &verdict, &job] {
+            expect(folder, command, 0);
+        }
+    }
+}
+
+#[test]
+fn two_empty_oldest_segments_are_repaired_and_do_not_count_as_pruned() {
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path();
+    import_segments(folder, "own", "", &[0..500, 500..1_000, 1_000..1_500]);
+    shell(folder, "cp -a own other");
+    segments(&folder.join("own"))[..2].iter().for_each(|segment| fs::write(segment, b"").unwrap());
+
+    for _ in 0..2 {
+        expect(folder, &format!("store repair own other {TIME}"), 0);
+        assert_whole(folder);
+    }
+}
+
+#[test]
+fn two_backups_that_were_both_repaired_are_reported_in_one_folder() {
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path();
+    import_segments(folder, "own", "", &[0..500, 1_000..1_500]);
+    import_segments(folder, "other", "", &[0..700, 700..1_500]);
+    shell(folder, "cp -a own backup");
+
+    let job = format!("store repair own other {TIME}");
+    expect(folder, &job, 0);
+    expect(folder, "store repair backup other", 0);
+    shell(folder, "cp -a backup/. own");
+
+    for command in
+        ["store query own", "store export own --out doubled.csv", &format!("store coverage own {TIME}"), &job]
+    {
+        let printed = expect(folder, command, 3);
+        assert!(printed.contains("0000000003-") && printed.contains("move away"), "{command}: {printed}");
+    }
+}
+
+/// A packet of Cboe Multicast PITCH, "Sequenced Unit Header", with one Delete Order.
+fn pitch(nth: u64) -> Vec<u8> {
+    let head = [22, 0, 1, 1].into_iter().chain((nth as u32 + 1).to_le_bytes());
+    head.chain([14, 0x29, 0, 0, 0, 0]).chain(nth.to_le_bytes()).collect()
+}
+
+#[test]
+fn verify_names_and_counts_only_the_messages_of_damaged_chunks() {
+    let (folder, segment) = stores("");
+    let folder = folder.path();
+    flip_bit(&segment, INSIDE);
+    flip_bit(&segment, 4 * INSIDE);
+
+    // The last eight bytes of a message are its number.
+    let number = |body: &String| u64::from_str_radix(&body[body.len() - 16..], 16).unwrap().swap_bytes();
+    let readable = BTreeSet::from_iter(messages(folder, "own").iter().map(number));
+    let unreadable = Vec::from_iter((1..=7_500).filter(|sent| !readable.contains(sent)));
+
+    let verified: Value = serde_json::from_str(&expect(folder, "store verify own --json", 3)).unwrap();
+    let damage = verified["damage"].as_array().unwrap();
+    let named =
+        |damage: &Value| damage["lost"][0]["first"].as_u64().unwrap()..=damage["lost"][0]["last"].as_u64().unwrap();
+    assert_eq!(damage.len(), 2);
+    assert_eq!(Vec::from_iter(damage.iter().flat_map(named)), unreadable);
+    assert_eq!(verified["data_records"], readable.len());
+}
+
+#[test]
+fn the_job_deletes_an_empty_file_only_when_its_messages_are_stored_again() {
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path();
+    import_segments(folder, "own", "", &[0..100, 100..200, 200..300, 300..1_500]);
+    import_segments(folder, "short", "", &[0..150, 200..1_500]);
+    shell(folder, "cp -a own other");
+
+    // Empty one segment, and delete the next one. Readers report the two as one loss.
+    // The repair renames the empty file to `.tri.empty`.
+    let lost = segments(&folder.join("own"));
+    let empty = lost[1].with_extension("tri.empty");
+    fs::write(&lost[1], b"").unwrap();
+    fs::remove_file(&lost[2]).unwrap();
+    expect(folder, "store repair own short", 0);
+    expect(folder, &format!("store repair own short {TIME}"), 1);
+    assert!(empty.exists());
+
+    expect(folder, &format!("store repair own other {TIME}"), 0);
+    expect(folder, "store query own", 0);
+    assert!(!empty.exists());
+    assert_whole(folder);
+}
+
+#[test]
+fn a_day_that_has_lost_a_segment_and_its_spans_stays_incomplete_and_says_why() {
+    let (folder, segment) = stores("");
+    let folder = folder.path();
+    fs::remove_file(segment).unwrap();
+    fs::remove_file(folder.join("own/segments.spans")).unwrap();
+
+    assert!(expect(folder, &format!("store repair own other {TIME}"), 1).contains("no repair can prove"));
+    assert!(messages(folder, "own") == messages(folder, "other"));
 }
 
 #[test]

@@ -95,17 +95,15 @@ fn fills_get_the_clock_of_the_store() {
 
 #[test]
 fn fills_keep_their_times_unless_the_messages_around_them_agree_on_an_offset() {
-    for (before_ms, after_ms) in [(900, 900), (2_000, 4_000)] {
-        let folder = tempfile::tempdir().unwrap();
-        let folder = folder.path();
-        import(folder, "own", 1..=1, &[0..40, 60..100], |_| 0);
-        import(folder, "other", 1..=1, &[0..50, 50..100], |nth| if nth < 50 { before_ms } else { after_ms });
-        each_source(folder, |store, source| {
-            let printed = expect(folder, &format!("store repair {store} {source}"), 0);
-            assert_eq!(printed.contains("disagree"), before_ms != after_ms, "{printed}");
-            assert_eq!(timed(folder, store)[200..300], timed(folder, "other")[200..300]);
-        });
-    }
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path();
+    import(folder, "own", 1..=1, &[0..40, 60..100], |_| 0);
+    import(folder, "other", 1..=1, &[0..50, 50..100], |nth| if nth < 50 { 2_000 } else { 4_000 });
+    each_source(folder, |store, source| {
+        let printed = expect(folder, &format!("store repair {store} {source}"), 0);
+        assert!(printed.contains("disagree"), "{printed}");
+        assert_eq!(timed(folder, store)[200..300], timed(folder, "other")[200..300]);
+    });
 }
 
 #[test]

@@ -2,9 +2,11 @@
 
 mod contents;
 mod imports;
+mod later_format;
 mod many;
 mod repairs;
 mod restarts;
+mod rivals;
 mod time;
 
 use std::net::Ipv4Addr;

@@ -1,6 +1,9 @@
 //! The versions of a segment.
 
-use super::{BlockError, CHECKED_FROM, HEADER_BYTES, MAGIC};
+use super::{BlockError, BlockHeader, CHECKED_FROM, HEADER_BYTES, MAGIC};
+
+/// The offset of the size of the index area in a block's header.
+const INDEX_BYTES_AT: usize = 80;
 
 /// The version of a segment. Each of its blocks names it, so an earlier release misreads none of them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -33,5 +36,15 @@ impl Format {
 
         let version = u16::from_le_bytes([bytes[CHECKED_FROM], bytes[CHECKED_FROM + 1]]);
         Format::from_version(version).ok_or(BlockError::Version(version))
+    }
+
+    /// The unknown version in the first sector of a segment. Only a right checksum tells it from a damaged version field.
+    pub fn unknown_version(sector: &[u8]) -> Option<u16> {
+        let Err(BlockError::Version(version)) = Format::of_block(sector) else { return None };
+
+        // A segment's header has no records, so its index area follows at once.
+        let (header, rest) = sector.split_at(HEADER_BYTES);
+        let index_bytes = u32::from_le_bytes(*header[INDEX_BYTES_AT..].first_chunk()?);
+        BlockHeader::check(header, rest.get(..index_bytes as usize)?).is_ok().then_some(version)
     }
 }

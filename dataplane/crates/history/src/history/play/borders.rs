@@ -1,4 +1,4 @@
-//! Plays the late fills of a selection by time. Their gap's record has one time, which can lie outside the selection.
+//! Plays the late fills at the borders of a selection. Their gap's record can lie outside it, or damage can have taken that record.
 
 use super::{Player, made_up};
 use crate::history::HistoryError;
@@ -49,6 +49,20 @@ impl Player<'_> {
             Some(begin) => self.fill_until(filled, begin.fills_end),
             None => Ok(()),
         }
+    }
+
+    /// Plays the late fills below `end` with which a selection by number begins or ends.
+    pub(super) fn fill_edge(&mut self, filled: Filled<'_>, end: u64) -> Result<(), HistoryError> {
+        let Some(first) = self.unplayed[filled.stream].first.filter(|first| *first < end) else { return Ok(()) };
+        let Some((lowest, fill)) = self.fills.lowest(filled.stored_key, first, end - 1)?.pop_first() else {
+            return Ok(());
+        };
+
+        // The numbers before the stream's first played message can be those of another run.
+        let has_begun = self.tally.has_given(filled.stream);
+        let first = if has_begun { first } else { lowest };
+        let gap = made_up(RecordKind::Gap, filled.stream, first, fill.header.capture_ns);
+        self.fill_gap(&gap, filled.key, filled.stored_key, (first, end - 1))
     }
 
     /// Plays the selected late fills below `end` that no gap record has brought.

@@ -6,6 +6,8 @@ use crate::wire::tri::{RecordHeader, RecordKind};
 struct Progress {
     /// The next sequence, if it is known.
     next: Option<u64>,
+    /// The sequence of its first message or gap.
+    first: Option<u64>,
     has_ended: bool,
     /// Damage came after its last record, and may reach this sequence.
     lost_to: Option<u64>,
@@ -48,6 +50,12 @@ impl Holes {
         !self.streams[stream].has_ended && Some(sequence) < self.streams[stream].next
     }
 
+    /// Whether the replay has passed these sequences in order, so it has played each one or a gap for it.
+    pub(super) fn has_passed(&self, stream: usize, (first, last): (u64, u64)) -> bool {
+        let progress = self.streams[stream];
+        !self.is_by_time && progress.first.is_some_and(|own| own <= first) && Some(last) < progress.next
+    }
+
     /// Passes a record that is no late fill. Returns the missing sequences before it.
     pub(super) fn pass(&mut self, stream: usize, header: &RecordHeader, body: &[u8]) -> Option<(u64, u64)> {
         match header.kind {
@@ -62,11 +70,16 @@ impl Holes {
             }
             _ => return None,
         }
-        let Progress { next, lost_to, .. } = self.streams[stream];
+        let Progress { next, first: begun, lost_to, .. } = self.streams[stream];
         let is_after_damage = lost_to.is_some() || (next.is_none() && self.has_unknown);
         let first = next.or(is_after_damage.then_some(self.range.0.max(1)));
         let after = header.sequence_last(body).saturating_add(1);
-        self.streams[stream] = Progress { next: next.max(Some(after)), has_ended: false, lost_to: None };
+        self.streams[stream] = Progress {
+            next: next.max(Some(after)),
+            first: begun.or(Some(header.sequence)),
+            has_ended: false,
+            lost_to: None,
+        };
         let first = first.filter(|first| *first < header.sequence && (is_after_damage || !self.is_by_time))?;
         Some((first, header.sequence - 1))
     }

@@ -109,6 +109,17 @@ impl LaterRepairs {
         !self.pending.is_empty()
     }
 
+    fn take_pending(&mut self, is_taken: impl Fn(&mut Pending) -> bool) -> Vec<Pending> {
+        let mut taken = Vec::new();
+        self.pending.retain(|_, pending| {
+            taken.extend(pending.extract_if(.., &is_taken));
+            !pending.is_empty()
+        });
+
+        self.settle();
+        taken
+    }
+
     fn settle(&mut self) {
         if !self.has_pending() {
             let parts = self.search.parts.iter();
@@ -158,7 +169,13 @@ impl<H: Host> Reader<H> {
                 }
                 _ => records.end(),
             };
-            search.parts.insert(part.saved.part, RepairScan::new(&part.path, records.reader().segments(), arrival));
+            let mut scan = RepairScan::new(&part.path, records.reader().segments(), arrival);
+            if let Begin::After(position) = given
+                && records.lost(&position.stream).is_some()
+            {
+                scan.note_time(position.capture_ns);
+            }
+            search.parts.insert(part.saved.part, scan);
         }
         self.later_repairs.settle();
 
@@ -184,6 +201,16 @@ impl<H: Host> Reader<H> {
 
     /// The last check of a reader that has no ring, at the end of the store.
     pub(super) fn check_repairs_at_end(&mut self, now_ns: i64) {
+        // Without its ended streams, a position does not show which of them the earlier reader has had.
+        if !self.streams.lacks_ended {
+            let is_passed = |Pending { range, .. }: &mut Pending| {
+                let stored = self.store.sequences(&range.key);
+                stored.is_some_and(|(lowest, highest)| lowest <= range.first && range.last <= highest)
+            };
+            let passed = self.later_repairs.take_pending(is_passed);
+            passed.iter().for_each(|pending| self.warn_of_missed(&pending.range));
+        }
+
         self.later_repairs.due_ns = now_ns;
         self.search_repairs(true, now_ns);
     }
@@ -213,7 +240,19 @@ impl<H: Host> Reader<H> {
 
     fn note_repair(&mut self, mut range: RepairedRange) {
         let (first_returned, next) = self.streams.progress(&range.key);
-        let first_stored = self.first_stored(&range.key);
+        let first_lost = self.first_lost(&range.key);
+        let first_stored = self.first_stored(&range.key).into_iter().chain(first_lost).min();
+
+        // A run that was lost as a whole is stored in order again. The source can have begun earlier than this host.
+        if !range.are_late_fills
+            && let Some(lost) = first_lost
+            && let begin = lost.min(first_returned.unwrap_or(lost))
+            && range.first < begin
+            && range.first_ns >= self.later_repairs.from_ns
+            && next >= Some(begin)
+        {
+            self.warn_of_missed(&RepairedRange { last: range.last.min(begin - 1), ..range.clone() });
+        }
 
         // The reader has reported the gap of other late fills, or has returned them in its place.
         if range.are_late_fills
@@ -245,7 +284,17 @@ impl<H: Host> Reader<H> {
         of_parts.map(|(first, _)| first).min()
     }
 
-    /// Whether a repaired beginning or gap lies below messages that an earlier reader has had. A position lacks ended streams.
+    /// The lowest message of a stream that the reader has had in its place, before damage took it from the store.
+    fn first_lost(&self, key: &str) -> Option<u64> {
+        let of_parts = self.store.parts.iter().filter_map(|part| {
+            let lost = part.records.as_ref()?.lost(key)?;
+            let searched = self.later_repairs.settled.iter().find(|searched| searched.part == part.saved.part);
+            lost.first(searched.map_or(0, |searched| searched.arrival))
+        });
+        of_parts.min()
+    }
+
+    /// Whether a repaired beginning or gap lies below messages that an earlier reader has had. A position can lack ended streams.
     #[cold]
     pub(super) fn is_before_position(&mut self, record: &Extent) -> Result<bool, StoreError> {
         let resumed_at = self.order.as_ref().and_then(|order| order.resumed_at);
@@ -288,14 +337,8 @@ impl<H: Host> Reader<H> {
             pending.range.first_ns <= reached_ns && now_ns - *pending.passed_ns.get_or_insert(now_ns) >= patience_ns
         };
 
-        let mut missed = Vec::new();
-        self.later_repairs.pending.retain(|_, pending| {
-            missed.extend(pending.extract_if(.., is_missed));
-            !pending.is_empty()
-        });
-
+        let missed = self.later_repairs.take_pending(is_missed);
         missed.iter().for_each(|pending| self.warn_of_missed(&pending.range));
-        self.later_repairs.settle();
     }
 
     fn warn_of_missed(&mut self, RepairedRange { key, first, last, .. }: &RepairedRange) {

@@ -127,6 +127,14 @@ impl<H: Host> Reader<H> {
 
     /// Notes damage at the reader's place in a part.
     pub(super) fn note_damage(&mut self, index: usize, damage: &Damage, now_ns: i64) -> Result<(), HistoryError> {
+        self.has_lost_records = true;
+
+        // Nothing is missing, but the second copies can disturb the order of the runs.
+        if damage.is_of_second_copies() {
+            self.note_loss(self.store.path.clone(), damage.to_string());
+            return Ok(());
+        }
+
         // The ring may still have the messages.
         self.copy_all(now_ns)?;
         let part = &mut self.store.parts[index];
@@ -181,7 +189,7 @@ impl<H: Host> Reader<H> {
         if self.has_parts() && self.has_unread_before(key, next, lost.first)? {
             return Ok(is_stored);
         }
-        // A position omits an ended stream. If its gap waited for its next message, the next reader would not see it.
+        // A position can omit an ended stream. If its gap waited for its next message, the next reader would not see it.
         if next.is_none() || self.streams.has_ended(stream) {
             // In a common order the gap comes at once. A later run can still bring a beginning of the stream.
             let in_ring = self.live.with_sequence().find(|extent| extent.stream == stream);
@@ -248,6 +256,7 @@ impl<H: Host> Reader<H> {
     #[cold]
     pub(super) fn note_deleted(&mut self, index: usize, was_unread: bool) {
         self.before_store = None;
+        self.has_lost_records = true;
         let part = &self.store.parts[index];
         let is_empty = part.segments().next().is_none();
         let is_own = |key| is_empty || part.records.as_ref().is_some_and(|records| records.stream(key).is_some());

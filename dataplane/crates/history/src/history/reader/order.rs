@@ -25,7 +25,7 @@ pub(super) struct Order {
     pub idle_ns: Option<i64>,
     /// For a reader that began at the head of the ring: the capture time there.
     pub head_ns: Option<i64>,
-    /// The arrival index after the position that the reader began at. That position lacks ended streams, but the ring can have them.
+    /// The arrival index after the position that the reader began at. That position can lack ended streams, but the ring can have them.
     pub resumed_at: Option<u64>,
     /// See [`Reader::read_to`], for a reader in the ring.
     pub read_to: Option<u64>,
@@ -110,6 +110,7 @@ impl<H: Host> Reader<H> {
             assert!(self.store.parts.len() == 1 && self.detours.is_empty(), "only one part has the order of the ring");
             order.may_miss = std::mem::take(&mut order.needs_store);
             self.in_store = false;
+            self.end_audit();
             self.close_files();
         }
         Ok(Step::Again)

@@ -25,9 +25,12 @@ pub use manifest::notes::{FileProgress, Notes};
 #[doc(hidden)]
 pub use manifest::{maintenance::describe, stored_descriptions::stored_descriptions};
 #[doc(hidden)]
-pub use report::{CAN_DIFFER, CHECKSUM_DAMAGE};
+pub use report::{CAN_DIFFER, CHECKSUM_DAMAGE, STORED_TWICE};
 pub use report::{Cause, Channel, DayRange, Report, Span, State};
 pub use time_range::ALL_TIMES;
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub use verdict::empty_files::remove_refilled;
 pub use verdict::query_warnings::{Warnings, pruned_start, verdict_command, warnings};
 pub(super) use verdict::query_warnings::{losses_among, not_restored, warnings_of};
 #[cfg(feature = "cli")]

@@ -11,6 +11,8 @@ pub(super) const LAP_DETAIL: &str = "the recorder missed records of its ring";
 /// The words around the number of packets in the details of a doubt. Repairs of other hosts read them.
 pub const CHECKSUM_DAMAGE: &str = "a checksum shows damage in";
 pub const CAN_DIFFER: &str = "can differ from the stored messages";
+/// What the verdict and the readers say of a segment that came back after a repair.
+pub const STORED_TWICE: &str = "a repair has stored messages of this segment again, so they can come twice";
 
 /// What a store has and what it lacks.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]

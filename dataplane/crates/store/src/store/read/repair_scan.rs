@@ -1,7 +1,8 @@
 //! Finds the messages that repairs add to a store's directory, for a reader that has it open.
 //!
 //! A repair ends with a seal, and its blocks have the clock of a capture file (docs/formats/tri.md). So the footers of the new
-//! segments show it. Never does: read a segment that is still being written, or a record of one without a repair.
+//! segments show it. A repair that was killed leaves its segment unsealed, and the blocks show it then.
+//! Never does: read a segment that is still being written, or a record of one without a repair.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -10,6 +11,7 @@ use crate::store::segments::file_list::{SEALED_SUFFIX, segment_paths};
 use crate::store::segments::scan::{ScanMode, read_footer, read_info, scan};
 use crate::store::segments::segment::{Segment, open};
 use crate::store::{QueryResult, Reader, Select, StoreError};
+use crate::sys::file;
 use crate::wire::tri::{RangeClass, SegmentIndex, StampSource};
 
 /// The messages of one stream that repairs have put into one segment: either late fills, or usual ones.
@@ -32,6 +34,8 @@ pub struct RepairScan {
     arrival: u64,
     /// The last segment that was searched to its end. The names of segments rise with their numbers.
     last_segment: Option<PathBuf>,
+    /// The searched segments that a writer has left unsealed. The next writer can give their numbers to other segments.
+    abandoned: Vec<PathBuf>,
     /// The latest capture time of the searched records.
     latest_ns: i64,
     /// A live capture has written to the directory. Otherwise imports that follow each other in time are no repair.
@@ -47,6 +51,7 @@ impl RepairScan {
             directory: directory.into(),
             arrival,
             last_segment: searched.clone().filter(|segment| segment.sealed).last().map(|segment| segment.path.clone()),
+            abandoned: Vec::new(),
             latest_ns: searched
                 .clone()
                 .filter_map(|segment| segment.summary.times())
@@ -55,12 +60,17 @@ impl RepairScan {
         }
     }
 
+    /// The directory has had a record with this capture time. Damage can have taken it since.
+    pub fn note_time(&mut self, capture_ns: i64) {
+        self.latest_ns = self.latest_ns.max(capture_ns);
+    }
+
     /// The records before this arrival index were searched.
     pub fn arrival(&self) -> u64 {
         self.arrival
     }
 
-    /// Searches the segments that were sealed since the last call.
+    /// Searches the segments that were sealed or abandoned since the last call.
     ///
     /// # Errors
     /// The directory or a segment cannot be read. The next call tries that segment again only after a shortage of the host.
@@ -72,9 +82,13 @@ impl RepairScan {
         }
 
         let new = paths.partition_point(|path| Some(path) <= self.last_segment.as_ref());
-        let is_sealed = |path: &&PathBuf| path.to_str().is_some_and(|path| path.ends_with(SEALED_SUFFIX));
+        let is_sealed = |path: &Path| path.to_str().is_some_and(|path| path.ends_with(SEALED_SUFFIX));
         let mut result = Ok(());
-        for path in paths[new..].iter().filter(is_sealed) {
+        for path in &paths[new..] {
+            if !is_sealed(path) {
+                self.search_if_abandoned(path, found);
+                continue;
+            }
             match read_index(path) {
                 Ok(index) => found.extend(with_exact_times(path, self.search_segment(&index))),
                 Err(error) if error.is_shortage() => return result.and(Err(error)),
@@ -85,6 +99,21 @@ impl RepairScan {
             self.last_segment = Some(path.clone());
         }
         result
+    }
+
+    /// An unreadable segment is no error here: its seal leaves out what is damaged, and is searched later.
+    fn search_if_abandoned(&mut self, path: &Path, found: &mut Vec<RepairedRange>) {
+        // The listing came first, so a writer that starts now has other files.
+        if self.abandoned.iter().any(|known| known == path) || file::is_locked(&self.directory).unwrap_or(true) {
+            return;
+        }
+
+        match read_index(path) {
+            Ok(index) => found.extend(with_exact_times(path, self.search_segment(&index))),
+            Err(error) if error.is_shortage() => return,
+            Err(_) => {}
+        }
+        self.abandoned.push(path.into());
     }
 
     /// The ranges have the times of their blocks.

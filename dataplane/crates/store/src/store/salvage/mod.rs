@@ -27,7 +27,6 @@ use crate::store::segments::originals::{original_paths, originals, temporary_pat
 use crate::store::segments::seal::sync_parent;
 use crate::sys::durable::{AtomicFile, Durability};
 use crate::sys::{clock, file};
-use crate::units::NANOS_PER_SECOND;
 
 /// In each part. The upload and a repair can meet the same damage.
 const LOCK_NAME: &str = ".sluice.salvage";
@@ -104,12 +103,6 @@ pub fn salvage(segment: &Path, must_stop: MustStop<'_>) -> Result<Salvage, Store
     let original = keep_original(segment)?;
     new.commit(segment, Durability::DataAndName).map_err(failed)?;
     Ok(Salvage::Done(original))
-}
-
-/// Whether a salvage has replaced the segment since this time. Writing and renaming the copy sets its ctime (inode(7)).
-pub fn is_salvaged_since(segment: &Path, utc_ns: i64) -> bool {
-    let changed_ns = |own: Metadata| own.ctime().saturating_mul(NANOS_PER_SECOND).saturating_add(own.ctime_nsec());
-    is_salvaged(segment) && segment.metadata().is_ok_and(|own| changed_ns(own) >= utc_ns)
 }
 
 /// Whether the store has sealed a segment of this name.

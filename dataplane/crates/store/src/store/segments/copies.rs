@@ -4,7 +4,8 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::store::segments::holes::{Extent, Hole, sequences_of, whole_file};
+use crate::store::segments::holes::{Extent, Hole, whole_file};
+use crate::store::segments::scan::LostSequences;
 use crate::store::segments::summary::{SegmentSummary, StreamTotals};
 use crate::wire::tri::RangeClass;
 
@@ -51,15 +52,32 @@ pub(crate) struct Overlaps {
     /// Number and next arrival index of the last segment.
     last: Option<(u64, u64)>,
     is_mixed: bool,
-    streams: HashMap<Arc<str>, Covered>,
+    streams: HashMap<Arc<str>, SeenStream>,
     found: Vec<Hole>,
 }
 
 /// The sequences of a stream in the segments so far.
 #[derive(Debug, Default)]
+struct SeenStream {
+    in_order: Covered,
+    fills: Covered,
+}
+
+#[derive(Debug, Default)]
 struct Covered {
     spans: Vec<(u64, u64)>,
     highest: u64,
+}
+
+impl Covered {
+    fn meets(&self, (min, max): (u64, u64)) -> bool {
+        min <= self.highest && self.spans.iter().rev().any(|span| span.0 <= max && span.1 >= min)
+    }
+
+    fn add(&mut self, span: Option<(u64, u64)>) {
+        self.spans.extend(span);
+        self.highest = self.highest.max(span.map_or(0, |(_, max)| max));
+    }
 }
 
 impl Overlaps {
@@ -73,13 +91,16 @@ impl Overlaps {
         let is_out_of_order = |(before, next): (u64, u64)| number == before || (number > before) != (first >= next);
         self.is_mixed |= self.last.is_some_and(is_out_of_order);
         self.last = Some((number, last.saturating_add(1)));
-        let spans =
-            || summary.streams.iter().filter_map(|totals| Some((totals, totals.class(RangeClass::Data).span()?)));
-        let is_known = |(totals, (min, max)): &(&StreamTotals, (u64, u64))| {
-            let covered = self.streams.get(&totals.key).filter(|covered| *min <= covered.highest);
-            covered.is_some_and(|covered| covered.spans.iter().rev().any(|span| span.0 <= *max && span.1 >= *min))
+
+        let repeated = |totals: &StreamTotals| {
+            let known = self.streams.get(&totals.key)?;
+            let in_order = totals.class(RangeClass::Data).span().filter(|span| known.in_order.meets(*span));
+            // Late fills lie between the messages in order, so only other fills count for them.
+            let (first, last) =
+                in_order.or(totals.class(RangeClass::Late).span().filter(|span| known.fills.meets(*span)))?;
+            Some(LostSequences { stream: totals.key.to_string(), first, last: Some(last) })
         };
-        let sequences: Vec<_> = spans().filter(is_known).filter_map(|(totals, _)| sequences_of(totals)).collect();
+        let sequences = Vec::from_iter(summary.streams.iter().filter_map(repeated));
         if let Some(doubled) = sequences.first() {
             let what = format!(
                 "another segment has messages of {} with the same sequence numbers: move away the segments of the other store",
@@ -88,10 +109,11 @@ impl Overlaps {
             let extent = Extent { arrivals: summary.arrivals, times: summary.time_span, sequences, has_others: false };
             self.found.push(Hole { at: (number, 0), extent, damage: vec![whole_file(path, 0, what)] });
         }
-        for (totals, span) in spans() {
-            let covered = self.streams.entry(totals.key.clone()).or_default();
-            covered.spans.push(span);
-            covered.highest = covered.highest.max(span.1);
+
+        for totals in &summary.streams {
+            let known = self.streams.entry(totals.key.clone()).or_default();
+            known.in_order.add(totals.class(RangeClass::Data).span());
+            known.fills.add(totals.class(RangeClass::Late).span());
         }
     }
 

@@ -113,9 +113,16 @@ pub(crate) fn remains(directory: &Path, oldest: u64) -> Result<Vec<(u64, PathBuf
         let segment = segment.filter(|name| name.ends_with(SEALED_SUFFIX) && has_writer_name(Path::new(name)));
         found.extend(segment.and_then(number_in).map(|number| (number, entry.path())));
     }
-    // Retention has deleted newer segments too.
-    found.retain(|(number, path)| number.saturating_add(1) >= oldest || !path.is_file());
     found.sort_unstable();
+
+    // An empty file no longer counts once retention has deleted a newer segment.
+    let mut first = oldest;
+    for (number, _) in found.iter().rev() {
+        if number.saturating_add(1) == first {
+            first = *number;
+        }
+    }
+    found.retain(|(number, path)| *number >= first || !path.is_file());
     Ok(found)
 }
 

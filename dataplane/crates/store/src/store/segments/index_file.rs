@@ -183,6 +183,12 @@ impl IndexedSegments {
         file::read_small(&directory.join(INDEX_NAME), BYTES_MAX).map(|bytes| parse(&bytes)).unwrap_or_default()
     }
 
+    /// Whether a file of this name has an entry.
+    #[cfg(feature = "capture")]
+    pub(crate) fn has(&self, path: &Path) -> bool {
+        path.file_name().and_then(|name| name.to_str()).is_some_and(|name| self.0.contains_key(name))
+    }
+
     /// Removes and returns the entry of a file, if the file has not changed since.
     pub(crate) fn take(&mut self, file: &SegmentFile) -> Option<IndexedSegment> {
         let entry = self.0.remove(file.path.file_name()?.to_str()?)?;

@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::io;
 
-use crate::sys::file::next_data;
+use crate::sys::file::{drop_cache, next_data};
 use crate::wire::tri::SECTOR_BYTES;
 
 /// The end of the written part of a file, on a sector boundary.
@@ -23,6 +23,13 @@ pub(crate) fn end_of_data(file: &File) -> io::Result<u64> {
         at = (begin + (end - begin) / 2) / sector * sector;
     }
     Ok(end)
+}
+
+/// Removes the zeros that earlier reads of the preallocated space have left in the page cache, so that [`end_of_data`] is exact.
+///
+/// One look for a footer is enough to leave some. Pages with unwritten data stay. If this fails, a search is only slower.
+pub(crate) fn forget_zeros(file: &File) {
+    _ = drop_cache(file);
 }
 
 /// Whether the last sector of a file was written. Does not read it either.

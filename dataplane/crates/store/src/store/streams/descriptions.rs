@@ -4,6 +4,7 @@
 //! A correction can change the form of the keys. So the other descriptions of a name still read the keys that this one cannot.
 
 use std::cmp::Reverse;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use serde::{Deserialize, Serialize};
@@ -19,6 +20,9 @@ const FOUND_MAX: usize = 180;
 
 /// In the order in which they apply. One that fails the check has no protocol.
 static FOUND: Mutex<Vec<(Description, Option<Protocol>)>> = Mutex::new(Vec::new());
+
+/// See [`keep_stored_order`].
+static KEEPS_ORDER: AtomicBool = AtomicBool::new(false);
 
 fn found() -> MutexGuard<'static, Vec<(Description, Option<Protocol>)>> {
     FOUND.lock().unwrap_or_else(PoisonError::into_inner)
@@ -41,7 +45,7 @@ impl Description {
         let form = protocols::own_form(protocol)?;
         let stored = || found().iter().find(|(_, own)| *own == Some(protocol)).map(|(stored, _)| stored.clone());
 
-        (!is_given(protocol)).then(stored).flatten().or_else(|| {
+        (!becomes_newest(protocol)).then(stored).flatten().or_else(|| {
             let toml = protocols::to_toml(form);
             Some(Description { name: form.name.clone(), id: xxh3_64(toml.as_bytes()), toml, since_ns: now_ns })
         })
@@ -63,9 +67,21 @@ impl Description {
     }
 }
 
-/// Whether `--protocol` or the configuration has described it.
-pub(crate) fn is_given(protocol: Protocol) -> bool {
-    known::named(protocol.name()) == Some(protocol)
+/// Whether a store takes it as the newest description of its name: `--protocol` or the configuration has given it.
+pub(crate) fn becomes_newest(protocol: Protocol) -> bool {
+    known::named(protocol.name()) == Some(protocol) && !KEEPS_ORDER.load(Ordering::Relaxed)
+}
+
+/// From now on, this process does not change what a name means in a store. The repair of an old day needs that day's description.
+pub fn keep_stored_order() {
+    KEEPS_ORDER.store(true, Ordering::Relaxed);
+}
+
+/// Whether a store has another description with the name of this protocol.
+pub fn has_other(protocol: Protocol) -> bool {
+    let Some(form) = protocols::own_form(protocol) else { return false };
+    let toml = protocols::to_toml(form);
+    found().iter().any(|(stored, _)| stored.name == form.name && stored.toml != toml)
 }
 
 /// Makes all descriptions of one store known. Returns a warning for each name that has another meaning in this process.

@@ -114,6 +114,12 @@ pub fn is_unplaced(key: &str) -> bool {
     key.starts_with(UNPLACED_PREFIX)
 }
 
+/// Whether a key names a run of a feed's messages. It needs no description of the protocol.
+#[doc(hidden)]
+pub fn is_of_feed(key: &str) -> bool {
+    split_run(key).is_some() && !key.starts_with(RAW_PREFIX) && !key.starts_with(RING_PREFIX) && !is_unplaced(key)
+}
+
 /// The prefix of the keys of records of a ring that is not of a feed. Their kind is [`Raw`](crate::store::RecordKind::Raw).
 pub const RING_PREFIX: &str = "ring/";
 

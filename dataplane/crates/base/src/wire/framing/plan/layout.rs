@@ -69,7 +69,7 @@ impl Layout {
     }
 
     #[inline(always)]
-    pub(crate) fn delimiter(self) -> Delimiter {
+    pub fn delimiter(self) -> Delimiter {
         Delimiter::ALL[usize::from(self.byte(FLAGS_AT) & DELIMITER_BITS)]
     }
 

@@ -245,6 +245,7 @@ fn split_concurrent(sessions: Vec<Session>, heartbeat_ns: i64) -> Vec<Vec<Sessio
         row.last().into_iter().for_each(|last| session.drop_gap_filled_by(last));
         match row.last_mut() {
             Some(last) if last.is_continued_by(&session) => last.append(session),
+            Some(last) if last.has_waited_with(&session, heartbeat_ns) => last.joined_keys.push(session.key),
             _ => row.push(session),
         }
         free.insert((busy(row).to_ns, index));

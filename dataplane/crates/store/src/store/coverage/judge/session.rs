@@ -171,6 +171,15 @@ impl Session {
         self.id == later.id && later.first == self.next && is_near && !is_after_end
     }
 
+    /// Whether `other` has only heartbeats from the time in which this session waited for its first message.
+    /// A repair can bring the first heartbeat of another host, which may have heard it a moment earlier. Both runs are still one.
+    pub(super) fn has_waited_with(&self, other: &Session, heartbeat_ns: i64) -> bool {
+        let has_only_heartbeats = other.busy.is_none() && other.end_ns.is_none();
+        let is_before_messages =
+            self.busy.is_some_and(|busy| other.times.to_ns <= busy.from_ns.saturating_add(heartbeat_ns));
+        self.id == other.id && self.first == other.first && has_only_heartbeats && is_before_messages
+    }
+
     /// A repair can store a lost morning as a run of its own, although the later run has a gap for these numbers.
     /// If the earlier run ends exactly at the end of that gap, both continue each other, and nothing is missing.
     pub(super) fn drop_gap_filled_by(&mut self, earlier: &Session) {

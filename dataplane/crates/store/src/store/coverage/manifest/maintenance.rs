@@ -6,6 +6,7 @@ use super::file::ManifestState;
 use super::manifest_writer::ManifestWriter;
 use crate::store::StoreError;
 use crate::store::parts;
+use crate::store::parts::later_format::refuse_later_format;
 use crate::store::segments::file_list::list;
 use crate::store::segments::lock::lock_directory;
 use crate::sys::file;
@@ -13,6 +14,8 @@ use crate::sys::file;
 /// Makes the manifests and spans of a store whole again. It changes no segment, and forgets no loss that it can still read.
 /// Returns lines for the user.
 pub fn repair(path: &Path, forget_imports: bool) -> Result<Vec<String>, StoreError> {
+    refuse_later_format(path)?;
+
     let mut lines = Vec::new();
     for part in parts::list(path)?.0 {
         let _lock = lock_directory(&part)?;

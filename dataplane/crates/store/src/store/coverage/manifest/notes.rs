@@ -34,6 +34,14 @@ pub struct FileProgress {
     pub is_read: AtomicBool,
     /// All their messages are stored, and the process still runs other jobs.
     pub is_stored: AtomicBool,
+    /// The faults that the comparison with the store has found. The store's workers add them at their end.
+    faults: Mutex<Vec<String>>,
+}
+
+impl FileProgress {
+    pub fn faults(&self) -> MutexGuard<'_, Vec<String>> {
+        self.faults.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// The notes that the manifest does not have yet.

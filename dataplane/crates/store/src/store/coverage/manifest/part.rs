@@ -221,6 +221,15 @@ impl Part {
         is_needed: impl Fn(u64) -> bool,
         mut take: impl FnMut(Source, &[Fact<'_>]),
     ) -> Result<Faults, StoreError> {
+        self.each_with_end(is_needed, |source, _, facts| take(source, facts))
+    }
+
+    /// As [`Part::each`], and gives the arrival index behind the records of these facts.
+    pub(crate) fn each_with_end(
+        &self,
+        is_needed: impl Fn(u64) -> bool,
+        mut take: impl FnMut(Source, u64, &[Fact<'_>]),
+    ) -> Result<Faults, StoreError> {
         let (spans, mut bytes) = (self.spans(), Vec::new());
         let has_bad_spans = spans.as_ref().map_or(self.found.whole().is_some(), |spans| spans.heads.is_damaged);
         let mut faults = Faults { has_bad_spans, ..Faults::default() };
@@ -248,16 +257,16 @@ impl Part {
                     _ => Source::Gone,
                 };
                 let facts = spans.as_ref().and_then(|spans| spans.facts(head, &mut bytes));
-                facts.iter().for_each(|facts| take(source, facts));
+                facts.iter().for_each(|facts| take(source, head.subject.edge.arrival_next, facts));
                 is_described |= facts.is_some() && source == present;
                 faults.has_bad_spans |= facts.is_none();
             }
             let Some(file) = file.filter(|_| !is_described) else { continue };
             if is_needed(name.0) || entries.contains_key(name) {
                 let damage = match self.read(*name, file) {
-                    Ok(content) => {
-                        content.inspect(|content| take(present, &content.facts)).and_then(|read| read.damage)
-                    }
+                    Ok(content) => content
+                        .inspect(|read| take(present, read.subject.edge.arrival_next, &read.facts))
+                        .and_then(|read| read.damage),
                     Err(error) if error.is_shortage() => return Err(error),
                     Err(error) => Some(error.to_string()),
                 };
@@ -265,7 +274,7 @@ impl Part {
             }
         }
         if let Some(manifest) = self.found.whole() {
-            take(Source::Writer { arrival_next: manifest.arrival_next }, &manifest.facts);
+            take(Source::Writer { arrival_next: manifest.arrival_next }, manifest.arrival_next, &manifest.facts);
         }
         Ok(faults)
     }

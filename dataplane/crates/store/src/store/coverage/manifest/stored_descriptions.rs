@@ -44,7 +44,7 @@ pub(super) fn add(kept: &mut Vec<Description>, protocol: Protocol) -> Option<Fac
 
     if let Some(newest) = kept.iter().filter(|other| other.name == new.name).max_by_key(|other| other.since_ns) {
         // Only the user changes what a name means, and no clock or other store.
-        if descriptions::is_given(protocol) && !is_same(newest, &new) {
+        if descriptions::becomes_newest(protocol) && !is_same(newest, &new) {
             new.since_ns = new.since_ns.max(newest.since_ns.saturating_add(1));
         } else if kept.iter().any(|other| is_same(other, &new)) {
             return None;

@@ -44,12 +44,39 @@ pub(crate) fn each_absent(
 
 /// What a stream had in damaged or missing segments. Pruned segments do not count.
 #[derive(Clone, Copy)]
-pub(crate) struct LostStream {
+#[doc(hidden)]
+pub struct LostStream {
     /// Around its messages there.
     pub numbers: (u64, u64),
     pub times: (i64, i64),
+    /// The arrival indexes behind the first and the last of these segments.
+    pub ends: (u64, u64),
     /// If it began there.
-    pub groups: SideGroups,
+    pub(crate) groups: SideGroups,
+    /// The lowest message that was stored in order.
+    first_in_order: Option<u64>,
+    /// The lowest late fill, and the arrival index behind its segment.
+    first_fill: Option<(u64, u64)>,
+}
+
+impl LostStream {
+    fn add(&mut self, fact: &Fact<'_>, arrival_next: u64) {
+        self.numbers = around(self.numbers, fact.numbers);
+        self.times = around(self.times, fact.times);
+        self.ends = around(self.ends, (arrival_next, arrival_next));
+
+        let (first, _) = fact.numbers;
+        match fact.kind {
+            Kind::Filled => self.first_fill = self.first_fill.into_iter().chain([(first, arrival_next)]).min(),
+            _ => self.first_in_order = self.first_in_order.into_iter().chain([first]).min(),
+        }
+    }
+
+    /// The lowest of its messages. A late fill counts only if it was stored before this arrival index.
+    pub fn first(&self, fills_before: u64) -> Option<u64> {
+        let fill = self.first_fill.filter(|(_, arrival_next)| *arrival_next <= fills_before);
+        self.first_in_order.into_iter().chain(fill.map(|(first, _)| first)).min()
+    }
 }
 
 /// By stream key.
@@ -61,16 +88,21 @@ pub(crate) fn add_lost_streams(
     is_unreadable: impl Fn(u64) -> bool,
     all: &mut LostStreams,
 ) -> Result<(), StoreError> {
-    let take = |source, facts: &[Fact<'_>]| {
-        if source != Source::Gone && !matches!(source, Source::Segment { number, .. } if is_unreadable(number)) {
+    let take = |source, arrival_next, facts: &[Fact<'_>]| {
+        if !is_lost(source, &is_unreadable) {
             return;
         }
 
         for fact in facts.iter().filter(|fact| matches!(fact.kind, Kind::Stored | Kind::Filled)) {
-            let first = LostStream { numbers: fact.numbers, times: fact.times, groups: SideGroups::default() };
-            let lost = all.entry(fact.key.to_string()).or_insert(first);
-            lost.numbers = around(lost.numbers, fact.numbers);
-            lost.times = around(lost.times, fact.times);
+            let new = LostStream {
+                numbers: fact.numbers,
+                times: fact.times,
+                ends: (arrival_next, arrival_next),
+                groups: SideGroups::default(),
+                first_in_order: None,
+                first_fill: None,
+            };
+            all.entry(fact.key.to_string()).or_insert(new).add(fact, arrival_next);
         }
         for (key, groups) in
             facts.iter().filter(|fact| fact.kind == Kind::Groups).filter_map(|fact| fact.key.rsplit_once('\t'))
@@ -80,13 +112,19 @@ pub(crate) fn add_lost_streams(
             }
         }
     };
-    part.each(|_| false, take).map(drop)
+    part.each_with_end(|_| false, take).map(drop)
 }
 
-/// As [`add_lost_streams`], and opens each segment: a file of zeros can have kept its size and its date.
+fn is_lost(source: Source, is_unreadable: impl Fn(u64) -> bool) -> bool {
+    source == Source::Gone || matches!(source, Source::Segment { number, .. } if is_unreadable(number))
+}
+
+/// By stream key: the lowest number that it had in damaged or missing segments. A gap counts, because a run can begin with one.
+///
+/// It opens each segment: a file of zeros can have kept its size and its date.
 #[cfg(feature = "capture")]
-pub(crate) fn read_lost_streams(parts: &[std::path::PathBuf]) -> Result<LostStreams, StoreError> {
-    let mut all = LostStreams::new();
+pub(crate) fn read_lowest_lost(parts: &[std::path::PathBuf]) -> Result<BTreeMap<String, u64>, StoreError> {
+    let mut all = BTreeMap::new();
     for path in parts {
         let part = Part::open(path)?;
         // Retention can have taken a file since the listing.
@@ -94,7 +132,19 @@ pub(crate) fn read_lost_streams(parts: &[std::path::PathBuf]) -> Result<LostStre
             let mut files = part.files.range((number, 0)..=(number, u32::MAX));
             files.all(|(_, file)| info_of(&file.path).is_none() && file.path.symlink_metadata().is_ok())
         };
-        add_lost_streams(&part, is_unreadable, &mut all)?;
+
+        let take = |source, facts: &[Fact<'_>]| {
+            if !is_lost(source, is_unreadable) {
+                return;
+            }
+            let has_numbers =
+                |fact: &&Fact<'_>| matches!(fact.kind, Kind::Stored | Kind::Filled | Kind::Gap | Kind::RestartGap);
+            for fact in facts.iter().filter(has_numbers) {
+                let lowest = all.entry(fact.key.to_string()).or_insert(u64::MAX);
+                *lowest = fact.numbers.0.min(*lowest);
+            }
+        };
+        part.each(|_| false, take)?;
     }
     Ok(all)
 }

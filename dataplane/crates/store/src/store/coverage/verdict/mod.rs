@@ -2,7 +2,11 @@
 //!
 //! Begin with [`store_facts`], which reads each part and calls the judge. [`missing`] finds the records that a part should have, and
 //! [`stream_spans`] gives each sequence number one state. [`query_warnings`] turns the verdict into the warnings of a query.
+//! [`duplicates`] finds the messages that a part has twice.
 
+pub(crate) mod duplicates;
+#[cfg(feature = "cli")]
+pub(super) mod empty_files;
 pub(crate) mod frames;
 pub(crate) mod lost_segments;
 pub(crate) mod missing;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 
+use super::duplicates::{returned_segments, segments_of_another_store};
 use super::frames::RawFeeds;
 use super::missing::{Certainty, MissingRecords, RecordRange, reason_text};
 use super::stream_spans::Stream;
@@ -13,7 +14,7 @@ use crate::store::coverage::manifest::evidence::Evidence;
 use crate::store::coverage::manifest::fact::{Fact, Kind, LAPPED, MISFIT};
 use crate::store::coverage::manifest::file::ManifestState;
 use crate::store::coverage::manifest::file_notes::FileNotes;
-use crate::store::coverage::manifest::part::{Part, Source};
+use crate::store::coverage::manifest::part::{Part, Source, info_of};
 use crate::store::coverage::manifest::restored_times::RestoredTimes;
 use crate::store::coverage::manifest::segment_facts::is_numbered;
 use crate::store::coverage::manifest::spans::Spans;
@@ -371,6 +372,7 @@ impl StoreFacts {
             self.facts.spans.push(Span::during(Cause::Damaged, (from.min(to), from.max(to)), damage.clone()));
         }
         all_missing.into_iter().for_each(|missing| self.add_missing(missing));
+        self.add_second_copies(part, &present)?;
         let path = part.path.display();
         if faults.has_bad_spans {
             let command = part.repair_command();
@@ -388,6 +390,27 @@ impl StoreFacts {
         };
         let warning = doubt.map(|why| format!("the end of {path} is not proved: {why}"));
         self.open_ends.extend(warning.map(|warning| (times.map(|times| times.1), warning)));
+        Ok(())
+    }
+
+    /// A time whose messages are stored twice is not proved, so that the nightly job fails where the readers do.
+    fn add_second_copies(&mut self, part: &Part, present: &[RecordRange]) -> Result<(), StoreError> {
+        // Both searches read each segment's facts again.
+        if !self.streams.values().any(Stream::repeats_numbers) {
+            return Ok(());
+        }
+
+        let is_one_store = present.is_sorted_by(|before, after| before.arrivals.1 < after.arrivals.0);
+        let holes = match is_one_store {
+            true => returned_segments(part, &BTreeSet::from_iter(present.iter().map(|range| range.at.0)))?,
+            false => segments_of_another_store(part),
+        };
+        for hole in holes {
+            // A file of zeros can have kept its size and its date. Its messages were rightly stored again.
+            for damage in hole.damage.iter().filter(|damage| info_of(&damage.file).is_some()) {
+                self.facts.spans.push(Span::during(Cause::NotProved, hole.extent.times, damage.to_string()));
+            }
+        }
         Ok(())
     }
 

@@ -78,6 +78,18 @@ impl Stream {
         self.former_times.extend([(fact.numbers.0, fact.times.0), (fact.numbers.1, fact.times.1)]);
     }
 
+    /// Whether two stored records have the same number.
+    pub(super) fn repeats_numbers(&self) -> bool {
+        if self.claims.len() < 2 {
+            return false;
+        }
+
+        let stored = self.claims.iter().filter(|claim| claim.cause == Cause::Complete);
+        let mut ranges = Vec::from_iter(stored.map(|claim| claim.numbers));
+        ranges.sort_unstable();
+        ranges.windows(2).any(|pair| pair[1].0 <= pair[0].1)
+    }
+
     /// A fill can outlive its gap and the messages around it. It then lies below this number.
     fn lowest(&self) -> Option<u64> {
         self.claims.iter().filter(|claim| claim.kind != Kind::Filled).map(|claim| claim.numbers.0).min()

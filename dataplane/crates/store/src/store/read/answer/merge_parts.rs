@@ -24,8 +24,8 @@ impl Answer {
     #[inline(always)]
     pub(super) fn take_next(&mut self) -> Result<Option<(usize, Next)>, StoreError> {
         // The only part needs no comparison, so its record is not written to memory and read again.
-        while let [Part { next: None, search: Some(search), reader, .. }] = &mut self.parts[..]
-            && self.stream_times.as_ref().is_none_or(|times| times.frames.is_none())
+        while !self.filters_frames()
+            && let [Part { next: None, search: Some(search), reader, .. }] = &mut self.parts[..]
         {
             match search.next(reader)? {
                 Some(Next::Damage(damage)) if damage.records == Some(0) => self.harmless.push(*damage),
@@ -33,6 +33,12 @@ impl Answer {
             }
         }
         Ok(self.earliest()?.and_then(|part| Some((part, self.parts[part].next.take()?))))
+    }
+
+    /// Whether [`Answer::earliest`] must choose the raw frames of a channel.
+    #[inline(always)]
+    pub(super) fn filters_frames(&self) -> bool {
+        self.stream_times.as_ref().is_some_and(|times| times.frames.is_some())
     }
 
     /// The part with the next result. Damage comes as soon as its part reaches it.

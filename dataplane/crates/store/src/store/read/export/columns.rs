@@ -165,6 +165,7 @@ impl<W: RecordBatchWriter> ColumnRows<W> {
 }
 
 impl<W: RecordBatchWriter> Rows for ColumnRows<W> {
+    #[inline(always)]
     fn put(&mut self, key: &str, found: &FoundRecord<'_>) -> Result<bool, StoreError> {
         let header = &found.header;
         let columns = &mut self.columns;

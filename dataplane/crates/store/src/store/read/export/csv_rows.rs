@@ -1,5 +1,6 @@
 //! CSV: one row for each record, with the body in hexadecimal.
 
+use std::borrow::Cow;
 use std::io::{BufRead, Write};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -35,22 +36,26 @@ impl<W: Write> CsvRows<W> {
 
 /// One record as a CSV line with its newline.
 pub fn line(out: &mut Vec<u8>, key: &str, found: &FoundRecord<'_>) {
-    push_line(out, key, found);
+    push_line(out, &cell_of(key), found);
     out.push(b'\n');
+}
+
+/// The cell of a stream. Keys have no control characters, but a session id can have a comma or a quote.
+#[inline(always)]
+fn cell_of(key: &str) -> Cow<'_, str> {
+    if is_bare(key.as_bytes()) || !key.contains([',', '"', '\n', '\r']) {
+        return key.into();
+    }
+    format!("\"{}\"", key.replace('"', "\"\"")).into()
 }
 
 /// The columns of [`line`]. Returns the places of the sequence and of both times in `out`, each with the comma before it.
 #[inline(always)]
-fn push_line(out: &mut Vec<u8>, key: &str, found: &FoundRecord<'_>) -> (Range<usize>, Range<usize>) {
+fn push_line(out: &mut Vec<u8>, stream_cell: &str, found: &FoundRecord<'_>) -> (Range<usize>, Range<usize>) {
     let header = &found.header;
     push_unsigned(out, found.arrival);
     out.push(b',');
-    // Keys have no control characters, but a session id can have a comma or a quote.
-    if is_bare(key.as_bytes()) || !key.contains([',', '"', '\n', '\r']) {
-        out.extend_from_slice(key.as_bytes());
-    } else {
-        out.extend_from_slice(format!("\"{}\"", key.replace('"', "\"\"")).as_bytes());
-    }
+    out.extend_from_slice(stream_cell.as_bytes());
     out.push(b',');
     out.extend_from_slice(header.kind.name().as_bytes());
     out.extend_from_slice(&[b',', header.side.letter() as u8, b',']);
@@ -74,7 +79,12 @@ fn push_line(out: &mut Vec<u8>, key: &str, found: &FoundRecord<'_>) -> (Range<us
 /// A row of a table: the [`line`] of a record, and the columns that have a number in every row. Their digits are mostly in the line.
 #[doc(hidden)]
 pub fn row(out: &mut Vec<u8>, key: &str, found: &FoundRecord<'_>) {
-    let (header, (sequence, times)) = (&found.header, push_line(out, key, found));
+    push_row(out, &cell_of(key), found);
+}
+
+#[inline(always)]
+fn push_row(out: &mut Vec<u8>, stream_cell: &str, found: &FoundRecord<'_>) {
+    let (header, (sequence, times)) = (&found.header, push_line(out, stream_cell, found));
     match header.sequence_last(found.body) {
         last if last == header.sequence => out.extend_from_within(sequence.start..times.end),
         last => {
@@ -86,6 +96,23 @@ pub fn row(out: &mut Vec<u8>, key: &str, found: &FoundRecord<'_>) {
         push_signed(out, send_unix_ns(header));
     }
     out.push(b'\n');
+}
+
+/// Appends the [`row`] of each next record that the answer has in memory, and returns their number. `keys` are those of its streams.
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub fn rest_of_chunk(out: &mut Vec<u8>, keys: &[String], answer: &mut crate::store::Answer) -> u64 {
+    let mut rows = 0;
+    // A key is checked for commas once for the records that follow each other.
+    let mut last: Option<(usize, Cow<'_, str>)> = None;
+    let Ok(()) = answer.rest_of_chunk::<std::convert::Infallible>(|found| {
+        last.take_if(|(stream, _)| *stream != found.stream);
+        let (_, cell) = last.get_or_insert_with(|| (found.stream, cell_of(&keys[found.stream])));
+        push_row(out, cell, found);
+        rows += 1;
+        Ok(())
+    });
+    rows
 }
 
 /// Appends bytes in lower-case hexadecimal.

@@ -7,10 +7,10 @@ use crate::store::coverage::Cause;
 use crate::store::coverage::manifest::part::{Part, name_of};
 use crate::store::coverage::manifest::segment_facts::{follows, pieces};
 use crate::store::coverage::ranges::{count, meet};
+use crate::store::coverage::verdict::duplicates::{Duplicates, returned_segments};
 use crate::store::coverage::verdict::frames::ONLY_FRAMES;
 use crate::store::coverage::verdict::lost_segments::add_lost_streams;
 use crate::store::coverage::verdict::missing::{Certainty, MissingRecords, RecordRange};
-use crate::store::read::reader::duplicates::{Duplicates, returned_segments};
 use crate::store::segments::copies::Overlaps;
 use crate::store::segments::file_list::{EMPTY_SUFFIX, SegmentFile};
 use crate::store::segments::holes::{Extent, Hole, whole_file};
@@ -19,14 +19,13 @@ use crate::store::segments::scan::{Damage, LostSequences};
 use crate::store::segments::segment::Segment;
 use crate::store::segments::summary::SegmentSummary;
 use crate::store::{RAW_PREFIX, StoreError, UNPLACED_PREFIX};
-use crate::wire::tri::{RangeClass, SegmentIndex, StampSource};
+use crate::wire::tri::{RangeClass, SegmentIndex};
 
 /// The records of the segments that were read so far.
 #[derive(Default)]
 pub(super) struct Present {
     ranges: Vec<RecordRange>,
     filling: BTreeSet<u64>,
-    imported: BTreeSet<u64>,
 }
 
 impl Present {
@@ -35,7 +34,6 @@ impl Present {
         let (number, summary) = (segment.info.number, &segment.summary);
         let has_fills = summary.streams.iter().any(|stream| stream.class(RangeClass::Late).records > 0);
         self.filling.extend(has_fills.then_some(number));
-        self.imported.extend((segment.info.stamp_source == StampSource::File).then_some(number));
         let mut add = |offset, piece: &SegmentSummary| {
             finder.add(number, piece);
             let range = |times| RecordRange {
@@ -79,11 +77,11 @@ impl Reader {
         let skipped = self.holes.extract_if(.., |hole| hole.damage.is_empty());
         let skipped: BTreeMap<u64, Extent> = skipped.map(|hole| (hole.extent.arrivals.1, hole.extent)).collect();
         let part = Part::new(&self.path, self.live, self.manifest.clone(), files);
-        self.duplicates = Duplicates::of(&part, &present.imported)?;
+        self.duplicates = Duplicates::of(&part)?;
         let returned = match overlaps.may_have_refills(!present.filling.is_empty()) {
             true => {
                 let readable = BTreeSet::from_iter(present.ranges.iter().map(|range| range.at.0));
-                returned_segments(&part, &readable, &present.imported)?
+                returned_segments(&part, &readable)?
             }
             false => Vec::new(),
         };
@@ -151,7 +149,8 @@ impl Reader {
     /// Drops the holes of damaged files whose messages are all stored again. `store verify` still names such a file.
     fn forget_refilled(&mut self, refilled: &[MissingRecords], others: &[MissingRecords]) {
         let is_refilled = |hole: &mut Hole| {
-            let is_same = |missing: &MissingRecords| missing.arrivals == hole.extent.arrivals;
+            // The hole of the oldest file begins at 0, because only the manifest knows where retention has ended.
+            let is_same = |missing: &MissingRecords| missing.arrivals.1 == hole.extent.arrivals.1;
             let is_of_own_file = |damage: &Damage| name_of(&damage.file).is_some();
             refilled.iter().any(is_same) && !others.iter().any(is_same) && hole.damage.iter().all(is_of_own_file)
         };

@@ -6,10 +6,12 @@ use crate::wire::tri::{
     BlockError, BlockHeader, BlockIndex, Codec, IndexedRecord, RangeClass, RangeEntry, for_each_indexed,
 };
 
-/// The records of a sound block, without its header records.
+/// The records in the sound chunks of a block, without its header records.
 pub(super) struct Counted {
     pub records: u64,
     pub data_records: u64,
+    /// The numbers of the chunks with a wrong checksum, in order. A query still reads the others.
+    pub bad_chunks: Vec<usize>,
 }
 
 /// It keeps its memory from block to block.
@@ -31,10 +33,15 @@ impl BlockChecker {
         last_ranges.resize(index.streams.len(), [usize::MAX; 3]);
 
         let mut headers = 0;
+        let mut bad_chunks = Vec::new();
         let mut block_times = (i64::MAX, i64::MIN);
         for (number, chunk) in index.chunks.iter().enumerate() {
+            block_times = (block_times.0.min(chunk.time_min), block_times.1.max(chunk.time_max));
             let span = index.chunk_span(header, number);
-            index.check_chunk(number, &records[span.clone()])?;
+            if index.check_chunk(number, &records[span.clone()]).is_err() {
+                bad_chunks.push(number);
+                continue;
+            }
 
             let first_range = ranges.len();
             let mut times = (i64::MAX, i64::MIN);
@@ -70,17 +77,19 @@ impl BlockChecker {
             if times != (chunk.time_min, chunk.time_max) {
                 return Err(BlockError::Index("a chunk's times differ from its records"));
             }
-            block_times = (block_times.0.min(times.0), block_times.1.max(times.1));
         }
 
-        if *ranges != index.ranges {
+        let of_sound_chunks =
+            index.ranges.iter().filter(|range| bad_chunks.binary_search(&range.chunk.into()).is_err());
+        if !ranges.iter().eq(of_sound_chunks) {
             return Err(BlockError::Index("sequence ranges differ from the records"));
         }
         if block_times != (header.time_min, header.time_max) {
             return Err(BlockError::Index("the block's times differ from its records"));
         }
+
         let data_records = records_in(ranges.iter().filter(|range| range.class != RangeClass::Mark)) - headers;
-        Ok(Counted { records: u64::from(header.record_count).saturating_sub(headers), data_records })
+        Ok(Counted { records: records_in(&*ranges) - headers, data_records, bad_chunks })
     }
 }
 

@@ -3,11 +3,13 @@
 use std::ops::ControlFlow;
 
 use super::block::BlockChecker;
+use crate::store::read::query::chunk_damage;
+use crate::store::segments::bad_sectors::describe;
 use crate::store::segments::holes::whole_file;
-use crate::store::segments::scan::{Damage, Scan, scan_checking};
+use crate::store::segments::scan::{Damage, Scan, StoredBlock, scan_checking};
 use crate::store::{Segment, StoreError};
 use crate::sys::file::drop_cache;
-use crate::wire::tri::{BlockEntry, SegmentIndex};
+use crate::wire::tri::{BlockEntry, BlockError, SegmentIndex};
 
 /// A segment that waits for its check.
 pub(super) struct Job<'a> {
@@ -40,14 +42,9 @@ impl Job<'_> {
         let stated = segment.index.load()?;
 
         let mut checked = Checked::default();
-        let scan = scan_checking(&segment.open()?, &segment.path, self.is_growing, &mut |header, index, stored| {
-            let result = checker.check(header, index, stored).map(|counted| {
-                checked.blocks += 1;
-                checked.records += counted.records;
-                checked.data_records += counted.data_records;
-                checked.bytes += header.padded_bytes() as u64;
-            });
-            checked.is_stopped = !go_on(header.padded_bytes() as u64);
+        let scan = scan_checking(&segment.open()?, &segment.path, self.is_growing, &mut |block| {
+            let result = self.check_block(block, checker, &mut checked);
+            checked.is_stopped = !go_on(block.header.padded_bytes() as u64);
             if checked.is_stopped { ControlFlow::Break(()) } else { ControlFlow::Continue(result) }
         })?;
 
@@ -57,6 +54,34 @@ impl Job<'_> {
         }
         scan.index.blocks.iter().for_each(|entry| self.check_order(entry, &mut checked));
         Ok(checked)
+    }
+
+    /// Adds the records and the damaged chunks of a block to `checked`. After an error, the scan gives up the whole block.
+    fn check_block(
+        &self,
+        block: &StoredBlock<'_>,
+        checker: &mut BlockChecker,
+        checked: &mut Checked,
+    ) -> Result<(), BlockError> {
+        let StoredBlock { offset, header, index, records, read } = *block;
+        let counted = checker.check(header, index, records)?;
+
+        for &number in &counted.bad_chunks {
+            let error = BlockError::Chunk(number as u32);
+            // The block can still be on its way to the disk.
+            if self.is_growing {
+                return Err(error);
+            }
+            let damage = chunk_damage(&self.segment.path, offset, header, index, number, error);
+            checked.damage.push(Damage { what: describe(read.cause_of(error)), ..damage });
+            checked.arrival_holes += u64::from(index.chunks[number].records);
+        }
+
+        checked.blocks += u64::from(counted.bad_chunks.is_empty());
+        checked.records += counted.records;
+        checked.data_records += counted.data_records;
+        checked.bytes += header.padded_bytes() as u64;
+        Ok(())
     }
 
     /// The first damage, read past the page cache. A segment that retention has deleted has none.

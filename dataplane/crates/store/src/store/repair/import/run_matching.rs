@@ -4,8 +4,12 @@
 
 use std::collections::BTreeSet;
 
+use xxhash_rust::xxh3::xxh3_128;
+
 use super::deduplication::{Piece, Session, SourceRun};
+use super::rivals::{is_in_tai, is_on_time};
 use super::{Held, RecordKind, RecordMeta, RunEnd, StoreError, Summary};
+use crate::config::capture::protocols::own_form;
 use crate::store::coverage::verdict::lost_segments::LostStream;
 use crate::store::read::snapshot::blocks::{is_far, since};
 use crate::store::read::snapshot::{Extent, NEAR_NS, Page, Snapshot};
@@ -25,6 +29,8 @@ struct Compared {
     shift_ns: u64,
     /// Equal less different messages: of those that are close in time, and of those that are far.
     balance: [i64; 2],
+    /// A message is empty in only one of them, at one time. So only one has stored whole packets.
+    is_divided_otherwise: bool,
 }
 
 impl Compared {
@@ -79,7 +85,13 @@ impl SourceRun {
         }
         all.sort_by_key(|found| (found.shift_ns, session.matched.contains(&found.run)));
         for found in &all {
-            if self.proved.contains(&found.run) || found.is_mixed() || self.is_copy(found, (&first, &last), session) {
+            let is_piece =
+                self.proved.contains(&found.run) || found.is_mixed() || self.is_copy(found, (&first, &last), session);
+            if found.is_divided_otherwise && (is_piece || i64::try_from(found.shift_ns).is_ok_and(is_in_tai)) {
+                self.divided_otherwise = Some(found.run);
+                return Ok(());
+            }
+            if is_piece {
                 if session.assumed.get(&found.run).is_some_and(|&number| self.begin.sequence <= number) {
                     let key = stream_key(&self.session, found.run);
                     summary.misplaced.add(|| format!("the first gap of {key} has also got messages of an earlier run"));
@@ -120,6 +132,8 @@ impl SourceRun {
             BTreeSet::from_iter(free.filter_map(|(run, lost)| Some((distance_ns(&lost)?, run, lost.numbers))));
 
         for (_, run, (first, last)) in nearest_first {
+            // A gap before its first message belongs to the run too.
+            let first = snapshot.lowest_lost((self.session, run))?.map_or(first, |lowest| lowest.min(first));
             if self.pieces.iter().all(|piece| piece.run != run && (piece.next <= first || last < piece.base)) {
                 session.matched.insert(run);
                 session.newest = session.newest.max(Some(run));
@@ -153,7 +167,17 @@ impl SourceRun {
             extent.base = extent.base.min(lowest);
             extent.kept = extent.kept.min(lowest);
         }
-        let mut found = Compared { run, extent, equal: 0, different: 0, shift_ns: u64::MAX, balance: [0; 2] };
+        let mut found = Compared {
+            run,
+            extent,
+            equal: 0,
+            different: 0,
+            shift_ns: u64::MAX,
+            balance: [0; 2],
+            is_divided_otherwise: false,
+        };
+        // Only a user's own description can change.
+        let empty_hash = own_form(self.session.protocol).map(|_| xxh3_128(&[]));
         let mut page = Page::default();
         for held in messages.iter().filter(|held| (extent.base..extent.next).contains(&held.meta.sequence)) {
             match snapshot.message((self.session, run), &mut page, held.meta.sequence)? {
@@ -168,6 +192,10 @@ impl SourceRun {
                 Some(stored) => {
                     found.different += 1;
                     found.balance[usize::from(is_far(&stored, &held.meta))] -= 1;
+
+                    let has_empty = empty_hash.is_some_and(|empty| stored.hash == empty || held.hash == empty);
+                    let apart_ns = since(&stored, &held.meta);
+                    found.is_divided_otherwise |= has_empty && (is_on_time(apart_ns) || is_in_tai(apart_ns));
                 }
                 None => {}
             }

@@ -14,8 +14,13 @@ use crate::store::write::segment_files::Notify;
 use crate::store::{StoreError, StoreWriter, SyncStore};
 use crate::sys::file::AlignedBuffer;
 use crate::sys::process::privilege;
+use crate::units::NANOS_PER_SECOND;
 
 type Writer = StoreWriter<AlignedBuffer>;
+
+/// How long a task waits for a failing disk. The writer tries it again five times a second, and until then it still
+/// reports a full disk on which a user has just freed space.
+const RECOVERY_NS: i64 = 2 * NANOS_PER_SECOND;
 
 /// Lets a running writer take repairs. Drop it before the writer's files.
 pub struct Inbox {
@@ -24,6 +29,8 @@ pub struct Inbox {
     current: Option<(Task, Stage)>,
     /// The writer's failures before this repair.
     failures: u64,
+    /// When the current task found the disk failing.
+    failing_since: Option<i64>,
     /// Dropped after the channels, whose end stops the thread.
     thread: Joined,
 }
@@ -75,7 +82,7 @@ impl Inbox {
                 Err(error) => crate::log::error!("store-inbox: giving up capabilities: {error}"),
             })
             .map_err(|source| StoreError::io("start a thread for", Path::new("store-inbox"), source))?;
-        Ok(Inbox { tasks, replies, current: None, failures: 0, thread: Joined(Some(thread)) })
+        Ok(Inbox { tasks, replies, current: None, failures: 0, failing_since: None, thread: Joined(Some(thread)) })
     }
 
     /// The inbox of a blocking store whose streams have numbers below `streams`. A single file has none.
@@ -115,6 +122,14 @@ impl Inbox {
         if matches!(task, Task::Begin(_)) {
             self.failures = failures(writer);
         }
+
+        self.failing_since = writer.is_failing().then(|| self.failing_since.unwrap_or(now));
+        if self.failing_since.is_some_and(|since| now < since + RECOVERY_NS) {
+            self.current = Some((task, stage));
+            return None;
+        }
+        self.failing_since = None;
+
         let result = if failures(writer) != self.failures {
             writer.forget_repairs();
             Err("a write or a sync has failed: check the disk")

@@ -57,6 +57,7 @@ impl Repair {
     /// Locks a store against other commands, and completes the files that a killed one has left. Read the store only after this.
     pub fn begin(store: &Path) -> Result<Repair, StoreError> {
         crate::store::segments::lock::refuse_restored(store)?;
+        crate::store::parts::later_format::refuse_later_format(store)?;
         let lock = file::lock_name(&store.join(LOCK_NAME)).map_err(|source| StoreError::io("lock", store, source))?;
         let lock = lock.ok_or_else(|| StoreError::Locked(store.into()))?;
         let (parts, _) = parts::list(store)?;

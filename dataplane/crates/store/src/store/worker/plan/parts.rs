@@ -10,6 +10,7 @@ use super::{Importer, Opened, Snapshot, StampSource, StoreParts, open, with_writ
 use crate::config::Store;
 use crate::feed::arbiter::StoredRuns;
 use crate::store::archive::delivery::Destination;
+use crate::store::parts::later_format::refuse_later_format_at_start;
 use crate::store::parts::{COUNT_NAME, number_of};
 #[doc(hidden)]
 pub use crate::store::retention::disk::Disks;
@@ -43,6 +44,8 @@ pub fn open_store(
     disks: Option<&mut Disks>,
     destinations: impl Fn(&Store) -> Result<Vec<Destination>, StoreError>,
 ) -> Result<(Vec<StoreWorker>, Vec<Arc<StoreView>>), StoreError> {
+    refuse_later_format_at_start(&store.path)?;
+
     let is_written = |part: &Store| writers.iter().any(|(parts, _)| parts.settings.path == part.path);
     let mut resting: Vec<Store> = existing(store)?.into_iter().filter(|part| !is_written(part)).collect();
     modes::create_top_folder(&store.path).map_err(|source| StoreError::io("create", &store.path, source))?;

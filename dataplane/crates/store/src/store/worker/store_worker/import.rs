@@ -94,6 +94,17 @@ impl StoreWorker {
         }
     }
 
+    /// Logs the result of the comparison. Its faults also decide the exit code.
+    pub(super) fn report_comparison(&mut self) {
+        let lines = self.comparison.as_ref().map(|comparison| comparison.importer.lines());
+        for (line, is_fault) in lines.into_iter().flatten() {
+            if is_fault {
+                self.imports.1.faults().push(format!("store \"{}\": {line}", self.parts.settings.name));
+            }
+            self.tell(line);
+        }
+    }
+
     /// Whether records wait in the comparison.
     pub(super) fn is_comparing(&self) -> bool {
         self.comparison.as_ref().is_some_and(|comparison| !comparison.has_failed && !comparison.importer.is_empty())

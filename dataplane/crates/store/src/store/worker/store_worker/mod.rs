@@ -516,8 +516,7 @@ impl StoreWorker {
     fn close_if_stopped(&mut self, now: i64) {
         if self.stopped && !self.closing && self.parts.inputs.iter().all(LinkReceiver::is_empty) && !self.is_comparing()
         {
-            let lines = self.comparison.as_ref().map(|comparison| comparison.importer.lines());
-            lines.into_iter().flatten().for_each(|(line, _)| self.tell(line));
+            self.report_comparison();
             self.closing = true;
             self.give_up_at = now + GIVE_UP_NS;
             self.compression.on_stop(now);
@@ -647,6 +646,7 @@ impl Worker for StoreWorker {
                 FilesReport::Ready { .. } | FilesReport::Failed { .. } | FilesReport::Sealed { .. } => {}
             }
         }
+        self.publish_words();
         // All segments have their final names now, so the last ones are uploaded too.
         self.delivery.take().iter().for_each(|delivery| delivery.finish());
     }

@@ -19,6 +19,7 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, unbounded};
 
 use crate::store::coverage::Notes;
 use crate::store::coverage::manifest::manifest_writer::{self, ManifestWriter};
+use crate::store::parts::later_format::refuse_segment;
 use crate::store::read::stream_groups;
 pub use crate::store::retention::Room;
 use crate::store::retention::shared::Share;
@@ -194,6 +195,8 @@ impl Files {
                 let mut files = file_list::list(directory)?;
                 let next = files.iter().filter_map(|file| file.number).max().unwrap_or(0).saturating_add(1);
                 let mut known = known_runs::of_files(&files, IndexedSegments::read(directory));
+                let unsealed = files.iter().filter(|file| !file.sealed).chain(files.last()).map(|file| &file.path);
+                known.unreadable.iter().chain(unsealed).try_for_each(|segment| refuse_segment(segment))?;
                 start_lines = set_aside(&mut files, &known.unreadable)?;
                 let manifest_writer = manifest_writer.insert(ManifestWriter::open(directory, &files)?);
                 let (next, arrival_next) = manifest_writer.continue_behind(next, known.runs.arrival_next);

@@ -181,6 +181,25 @@ fn without_a_session_id_no_message_continues_a_run_behind_its_end_mark() {
 }
 
 #[test]
+fn a_run_of_opening_heartbeats_joins_its_repaired_day_whichever_host_heard_them_first() {
+    for rules in [ALL_MARKS, NO_SESSION_ID] {
+        let with_own_heartbeats = |times: [i64; 2]| {
+            let own = times.map(|at_ns| Packet { at_ns, ..feed(0, rules)[0] });
+            let mut facts = kept(rules, |hour| hour < 24);
+            facts.runs[0].key = facts.runs[0].key.replace("/r0", "/r1");
+            facts.runs.extend(runs_of(0, &own, rules, 0));
+            state(&facts, date(0).map(|(_, end_ns)| (8 * HOUR, end_ns)))
+        };
+
+        let last_ns = 9 * HOUR - MINUTE;
+        assert_eq!(with_own_heartbeats([8 * HOUR - 1, last_ns]), State::Complete, "{rules:?}");
+        assert_eq!(with_own_heartbeats([8 * HOUR + 1, last_ns]), State::Complete, "{rules:?}");
+        // The first number cannot still be due among the messages, unless it belongs to another numbering.
+        assert_ne!(with_own_heartbeats([8 * HOUR + 1, 12 * HOUR]), State::Complete, "{rules:?}");
+    }
+}
+
+#[test]
 fn a_killed_capture_is_no_cut_file() {
     let last_ns = 12 * HOUR;
     let mut facts = live(kept(ALL_MARKS, |hour| hour <= 12), None);

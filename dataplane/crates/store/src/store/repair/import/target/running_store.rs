@@ -159,7 +159,7 @@ impl Admission {
                 } else if run.apart == Some(index) {
                     Admitted::Nothing(Reason::Differs)
                 } else if !session.created.contains(&piece.run) {
-                    present.of_stored_run(run, piece, order.is_followed)?
+                    present.of_stored_run(run, piece, order)?
                 } else if let Some(RunAbove { run: above, base }) =
                     run_above(present.snapshot, run, piece, session, order.is_followed)?
                 {
@@ -222,14 +222,21 @@ impl Admission {
 }
 
 impl Present<'_> {
-    /// `is_followed`: the source has a later run of the session.
-    fn of_stored_run(&mut self, run: &SourceRun, piece: &Piece, is_followed: bool) -> Result<Admitted, StoreError> {
+    fn of_stored_run(&mut self, run: &SourceRun, piece: &Piece, order: Order) -> Result<Admitted, StoreError> {
         let passed = Admitted::Below(piece.stored.end);
-        let extent = self.snapshot.extent((run.session, piece.run))?;
-        let Some(Extent { last, .. }) = extent.filter(|_| piece.next > piece.stored.end) else { return Ok(passed) };
+        if piece.next <= piece.stored.end {
+            return Ok(passed);
+        }
+
+        // Damage can have taken each record of the run. Its rest then counts as a run that the store lacks.
+        let Some(Extent { last, .. }) = self.snapshot.extent((run.session, piece.run))? else {
+            return Ok(if self.is_missed(run, order)? { Admitted::All } else { passed });
+        };
+
         // A replay can still be sending the rest of a file. So the capture must have been silent for as long as that rest took.
         let rest_ns = piece.beyond_ns.map_or(0, |beyond_ns| run.last.capture_ns.saturating_sub(beyond_ns));
-        let has_ended = (is_followed || run.has_end_mark()) && last.capture_ns.saturating_add(rest_ns) <= self.now_ns;
+        let has_ended =
+            (order.is_followed || run.has_end_mark()) && last.capture_ns.saturating_add(rest_ns) <= self.now_ns;
         let is_over = has_ended
             || self.snapshot.last_sent(run.session)? != Some(piece.run)
             || self.has_seen_end(&stream_key(&run.session, piece.run))?;

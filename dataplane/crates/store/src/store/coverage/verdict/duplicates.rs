@@ -9,14 +9,20 @@ use std::ops::Bound;
 
 use crate::store::StoreError;
 use crate::store::coverage::manifest::fact::{Fact, Kind};
-use crate::store::coverage::manifest::part::{Part, Source};
+use crate::store::coverage::manifest::part::{Part, Source, info_of};
 use crate::store::coverage::ranges::{around, meet};
+use crate::store::coverage::report::STORED_TWICE;
 use crate::store::coverage::verdict::missing::is_other_run;
+use crate::store::segments::copies::Overlaps;
 use crate::store::segments::holes::{Extent, Hole, whole_file};
-use crate::store::segments::scan::{LostSequences, read_footer, read_info};
-use crate::store::segments::segment::open;
+use crate::store::segments::scan::{Damage, LostSequences, read_footer, read_info};
+use crate::store::segments::segment::{open, read_summary};
 use crate::store::streams::number_set::NumberSet;
 use crate::wire::tri::{RangeClass, SegmentIndex, StampSource};
+
+/// The earlier segment must go, because the repair's segment is part of the store's proof. As a source it then gives back the rest.
+/// Without its name, the time of an oldest segment would count as pruned, and no repair fills that.
+const REMEDY: &str = "move the file out of the store, leave an empty file of its name, and give the moved one to `sluice store repair` as the source";
 
 /// The second copies in one part, by the last arrival index of their range of records.
 #[derive(Clone, Default)]
@@ -39,30 +45,32 @@ struct SeenMessages {
 }
 
 impl Duplicates {
-    /// `imported` has the numbers of the segments from files.
-    pub(crate) fn of(part: &Part, imported: &BTreeSet<u64>) -> Result<Duplicates, StoreError> {
+    pub(crate) fn of(part: &Part) -> Result<Duplicates, StoreError> {
         match is_of_archive(part) {
-            true => Duplicates::find(part, |number| part.has_number(number), imported),
+            true => Duplicates::find(part, |number| part.has_number(number)),
             false => Ok(Duplicates::default()),
         }
     }
 
     /// Looks only at the segments whose numbers `counts` accepts.
-    fn find(part: &Part, counts: impl Fn(u64) -> bool, imported: &BTreeSet<u64>) -> Result<Duplicates, StoreError> {
+    fn find(part: &Part, counts: impl Fn(u64) -> bool) -> Result<Duplicates, StoreError> {
         let mut duplicates = Duplicates::default();
         let mut streams = HashMap::new();
         let take = |source, facts: &[Fact<'_>]| {
             if let Source::Segment { number, .. } = source
                 && counts(number)
             {
+                let is_of_files = LazyCell::new(|| is_of_files(part, number));
                 let footer = LazyCell::new(|| footer_of(part, number));
-                let is_imported = |fact: &Fact<'_>| {
-                    imported.contains(&number) || footer.as_ref().is_some_and(|index| is_of_repair(index, fact))
-                };
+                let is_imported =
+                    |fact: &Fact<'_>| *is_of_files || footer.as_ref().is_some_and(|index| is_of_repair(index, fact));
                 duplicates.add_segment(facts, is_imported, &mut streams);
             }
         };
-        part.each(|_| false, take)?;
+
+        // A backup that is copied over a store brings older spans, which lack the segments of the later repairs.
+        let is_store = !is_of_archive(part);
+        part.each(|number| is_store && counts(number), take)?;
         Ok(duplicates)
     }
 
@@ -117,15 +125,11 @@ impl Duplicates {
 }
 
 /// Reports each segment of a store whose messages a repair has stored again. `readable` has the numbers of the segments with records.
-pub(super) fn returned_segments(
-    part: &Part,
-    readable: &BTreeSet<u64>,
-    imported: &BTreeSet<u64>,
-) -> Result<Vec<Hole>, StoreError> {
+pub(crate) fn returned_segments(part: &Part, readable: &BTreeSet<u64>) -> Result<Vec<Hole>, StoreError> {
     if is_of_archive(part) {
         return Ok(Vec::new());
     }
-    let Duplicates(duplicates) = Duplicates::find(part, |number| readable.contains(&number), imported)?;
+    let Duplicates(duplicates) = Duplicates::find(part, |number| readable.contains(&number))?;
     if duplicates.is_empty() {
         return Ok(Vec::new());
     }
@@ -140,13 +144,33 @@ pub(super) fn returned_segments(
         let later = duplicates.range((Bound::Excluded(records.numbers.1), Bound::Unbounded));
         let extents = later.filter_map(|(&arrival_last, duplicate)| duplicate.extent(arrival_last, facts));
         if let Some(extent) = extents.reduce(joined).filter(|_| readable.contains(&number)) {
-            let what = "a repair has stored messages of this segment again, so they can come twice: move the file out of the store, \
-                        and give it to `sluice store repair` as the source";
-            holes.push(Hole { at: (number, 0), extent, damage: vec![whole_file(&file.path, 0, what.into())] });
+            let what = format!("{STORED_TWICE}: {REMEDY}");
+            holes.push(Hole { at: (number, 0), extent, damage: vec![whole_file(&file.path, 0, what)] });
         }
     };
-    part.each(|_| false, take)?;
+    part.each(|number| readable.contains(&number), take)?;
     Ok(holes)
+}
+
+/// Reports the segments that repeat messages in a folder with segments of two stores, such as two backups that were both repaired.
+pub(crate) fn segments_of_another_store(part: &Part) -> Vec<Hole> {
+    let mut overlaps = Overlaps::default();
+    for (&(number, _), file) in &part.files {
+        // The verdict reports an unreadable file anyway.
+        if let Ok(summary) = read_summary(file) {
+            overlaps.add(number, &file.path, &summary);
+        }
+    }
+    overlaps.finish()
+}
+
+impl Damage {
+    /// Whether it names a segment that came back after its repair. The file itself can be sound.
+    #[doc(hidden)]
+    pub fn is_of_second_copies(&self) -> bool {
+        // The released type has no field for this.
+        self.what.starts_with(STORED_TWICE)
+    }
 }
 
 impl Duplicate {
@@ -182,6 +206,12 @@ fn has_messages(fact: &Fact<'_>) -> bool {
 
 fn is_of_archive(part: &Part) -> bool {
     part.restored.is_some() || part.found.whole().is_some_and(|manifest| manifest.archive.is_some())
+}
+
+/// With the times of a device, only the header shows that a segment is from files.
+fn is_of_files(part: &Part, number: u64) -> bool {
+    let info = part.files.range((number, 0)..).next().and_then(|(_, file)| info_of(&file.path));
+    info.is_some_and(|info| info.stamp_source == StampSource::File)
 }
 
 fn footer_of(part: &Part, number: u64) -> Option<SegmentIndex> {

@@ -1,0 +1,155 @@
+//! Checks the reader's promise when it has passed the last segment of a run: it has returned each stored message that was asked for.
+//!
+//! The check compares the number of returned messages with the totals that the store had when the reader was opened. It does not
+//! use the code that finds late fills and repaired runs, so a fault there is reported. Never does: read a file.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use super::part::Part;
+use super::{Host, Reader};
+use crate::history::streams::Returned;
+
+/// The runs that the reader has not passed yet. The one that ends first is the last one.
+#[derive(Default)]
+pub(super) struct Audit(Vec<StoredRun>);
+
+/// What the store had of a run when the reader was opened.
+struct StoredRun {
+    key: String,
+    /// Its messages, and the late fills among them.
+    messages: u64,
+    late_fills: u64,
+    lowest: u64,
+    highest: u64,
+    /// The sequence from which the reader must return it. `None`: from the first one that it returns.
+    start: Option<u64>,
+    segments: Vec<Segments>,
+    /// Around the capture times of those segments.
+    times: (i64, i64),
+}
+
+/// The arrival indexes around a run's segments in one part.
+struct Segments {
+    part: usize,
+    first: u64,
+    last: u64,
+}
+
+impl StoredRun {
+    fn is_unread(&self, parts: &[Part]) -> bool {
+        self.segments.iter().all(|segments| parts[segments.part].offset() <= segments.first)
+    }
+
+    fn is_passed(&self, parts: &[Part]) -> bool {
+        self.segments.iter().all(|segments| parts[segments.part].offset() > segments.last)
+    }
+
+    /// The least number of its messages that the reader has left out.
+    fn left_out(&self, returned: Returned) -> u64 {
+        let Some(start) = self.start.or(returned.first).filter(|start| *start <= self.highest) else { return 0 };
+
+        // The store can have each number before the start.
+        let asked = self.messages.saturating_sub(start.saturating_sub(self.lowest));
+        let lacks_highest = returned.next <= Some(self.highest);
+        asked.saturating_sub(returned.messages).max(lacks_highest.into())
+    }
+}
+
+impl<H: Host> Reader<H> {
+    /// Notes the runs that have segments behind the reader's first place.
+    pub(super) fn begin_audit(&mut self) {
+        if !self.in_store || self.store.all().any(|records| records.reader().hides_copies()) {
+            return;
+        }
+
+        let mut runs = self.stored_runs();
+        runs.retain(|run| !run.is_passed(&self.store.parts));
+        for run in &mut runs {
+            let (earliest_ns, _) = run.times;
+            let is_asked = self.from_ns <= Some(earliest_ns) && self.later_repairs.is_asked(earliest_ns);
+            // Retention can leave only the late fills of a run that an earlier reader has had.
+            let has_own_place = self.wants_all_fills || run.late_fills < run.messages;
+            let is_whole = is_asked && has_own_place && run.is_unread(&self.store.parts);
+
+            let (_, next) = self.streams.progress(&run.key);
+            run.start = next.or(is_whole.then_some(run.lowest));
+        }
+
+        runs.sort_by_key(|run| Reverse(run.times.1));
+        self.audit = Audit(runs);
+    }
+
+    fn stored_runs(&self) -> Vec<StoredRun> {
+        let mut runs = BTreeMap::new();
+        for (part, records) in
+            self.store.parts.iter().enumerate().filter_map(|(at, it)| Some(at).zip(it.records.as_ref()))
+        {
+            for key in records.keys().filter(|key| self.is_ours(key)) {
+                let Some(((_, info), (lowest, highest))) = records.stream(key).zip(self.store.sequences(key)) else {
+                    continue;
+                };
+                let run = runs.entry(key).or_insert_with(|| StoredRun {
+                    key: key.into(),
+                    messages: 0,
+                    late_fills: 0,
+                    lowest,
+                    highest,
+                    start: None,
+                    segments: Vec::new(),
+                    times: (i64::MAX, i64::MIN),
+                });
+                run.messages += info.data_records;
+                run.late_fills += info.late_fills;
+
+                let mut segments = Segments { part, first: u64::MAX, last: 0 };
+                let summaries = info.segments.iter().map(|&at| &records.reader().segments()[at].summary);
+                for summary in summaries.filter(|summary| summary.blocks > 0) {
+                    segments.first = segments.first.min(summary.arrivals.0);
+                    segments.last = segments.last.max(summary.arrivals.1);
+                    run.times = (run.times.0.min(summary.time_span.0), run.times.1.max(summary.time_span.1));
+                }
+                run.segments.extend((segments.first <= segments.last).then_some(segments));
+            }
+        }
+        runs.into_values().collect()
+    }
+
+    /// Checks the runs that the reader has passed, as far as they follow each other in time.
+    pub(super) fn audit_passed_runs(&mut self) {
+        while let Some(run) = self.audit.0.pop_if(|run| run.is_passed(&self.store.parts)) {
+            self.audit_run(&run);
+        }
+    }
+
+    /// The reader leaves the store. The ring gives the rest of the runs that it has not passed.
+    pub(super) fn end_audit(&mut self) {
+        for run in std::mem::take(&mut self.audit.0) {
+            if run.is_passed(&self.store.parts) {
+                self.audit_run(&run);
+            }
+        }
+    }
+
+    /// The reader has forgotten some streams, and with them what it has returned.
+    pub(super) fn forget_audited(&mut self) {
+        let is_known = |run: &StoredRun| self.streams.returned(&run.key).next.is_some();
+        self.audit.0.retain(|run| is_known(run) || run.is_unread(&self.store.parts));
+    }
+
+    fn audit_run(&mut self, run: &StoredRun) {
+        // Damage explains missing messages, and the caller knows of it.
+        let is_explained = self.has_lost_records || self.not_held > 0 || self.fills_left_out > 0;
+        let left_out = run.left_out(self.streams.returned(&run.key));
+        if left_out == 0 || is_explained || !self.is_ours(&run.key) {
+            return;
+        }
+
+        let text = format!(
+            "the reader has left out at least {left_out} of the {} stored messages of {}: \
+             run \"sluice store verify\". A query gives all records in the order of arrival",
+            run.messages, run.key
+        );
+        self.note_loss(self.store.path.clone(), text);
+    }
+}

@@ -1,0 +1,112 @@
+//! Each reader gives each stored message once and in the order of its number, whatever its flag says. Otherwise it ends with 3.
+
+use sluice::store::StampSource;
+
+use super::repaired::{add, replay};
+use super::*;
+
+const ADVICE: &str = "A query gives all records";
+
+/// The exit code and the error output of an export as pcap.
+fn export(site: &Site) -> (Option<i32>, String) {
+    let output = sluice(&["store", "export", site.path(), "--format", "pcap", "--out", "-"]);
+    (output.status.code(), text(&output.stderr))
+}
+
+/// A repair stores these messages of the first day as late fills, without a gap record. It does so for a lost segment.
+fn refill(site: &Site, sequences: RangeInclusive<u64>) {
+    let mut segment = site.segment(FIRST_DAY);
+    segment.store.set_clock(StampSource::File, 0);
+    sequences.fold(segment, |segment, sequence| segment.late(sequence, sequence)).close();
+}
+
+#[test]
+fn late_fills_behind_the_last_message_in_order_come() {
+    let site = Site::new();
+    site.segment(FIRST_DAY).messages(1..=3).close();
+    add(site.segment(FIRST_DAY), &[(SECOND_DAY, 7..=9)], StampSource::Software).close();
+    refill(&site, 4..=6);
+
+    site.expect(NO_RING, &["--from", "oldest"], 0, "1..9");
+    assert_eq!(replay(&site, &[]), (Some(0), "1..9".into()));
+    assert_eq!(export(&site).0, Some(0));
+}
+
+#[test]
+fn late_fills_that_are_stored_before_the_next_message_in_order_come() {
+    let site = Site::new();
+    site.segment(FIRST_DAY).messages(1..=3).close();
+    refill(&site, 4..=6);
+    site.segment(FIRST_DAY).messages(7..=9).close();
+
+    site.expect(NO_RING, &["--from", "oldest"], 0, "1..9");
+    for numbers in ["1..9", "5..8", "2..5", "4..6"] {
+        assert_eq!(replay(&site, &["--sequence", numbers]), (Some(0), numbers.into()));
+    }
+    assert_eq!(replay(&site, &[]), (Some(0), "1..9".into()));
+}
+
+#[test]
+fn repaired_messages_without_the_flag_come_in_the_place_of_their_gap() {
+    let site = Site::new();
+    site.segment(FIRST_DAY).messages(1..=3).gap(4, 6).messages(7..=9).close();
+    let mut repair = site.segment(FIRST_DAY);
+    repair.store.set_clock(StampSource::File, 0);
+    repair.messages(4..=6).close();
+
+    site.expect(NO_RING, &["--from", "oldest"], 0, "1..9");
+    assert_eq!(replay(&site, &[]), (Some(0), "1..9".into()));
+    assert_eq!(export(&site).0, Some(0));
+}
+
+/// Three days of five records, each in its own segment. A cursor reads `read` records. Then the second day is lost and repaired.
+fn cursor_before_a_loss(read: &str, names_ended: bool) -> Site {
+    let site = Site::new();
+    let day_before = Stream { key: "moldudp64/SESSION000/r0", start_ns: START_NS - DAY_NS, content: 0 };
+    for piece in [(day_before, 1..=3), (FIRST_DAY, 4..=6), (SECOND_DAY, 7..=9)] {
+        add(site.segment(piece.0), &[piece], StampSource::Software).close();
+    }
+    site.tail(NO_RING, &["--from", "oldest", "--cursor", &site.cursor, "--limit", read]);
+
+    if !names_ended {
+        let mut cursor: Value = serde_json::from_slice(&std::fs::read(&site.cursor).expect("a file")).expect("JSON");
+        cursor.as_object_mut().expect("an object").remove("ended");
+        std::fs::write(&site.cursor, cursor.to_string()).expect("written");
+    }
+    site.delete(1..2);
+    refill(&site, 4..=6);
+    site
+}
+
+#[test]
+fn a_cursor_neither_repeats_nor_misses_a_run_that_was_lost_and_repaired() {
+    // A cursor of 0.7.0 names no ended streams.
+    for names_ended in [true, false] {
+        for (read, rest) in [("2", "2..9"), ("7", "5..9"), ("12", "8..9"), ("15", "")] {
+            let site = cursor_before_a_loss(read, names_ended);
+            let errors = site.expect(NO_RING, &["--cursor", &site.cursor], 0, rest);
+            assert!(!errors.contains("missed"), "{read}, {names_ended}: {errors}");
+        }
+    }
+}
+
+/// No writer of sluice leaves such a store. It stands for a fault that the readers do not know yet.
+#[test]
+fn messages_that_a_reader_cannot_put_in_their_place_give_3() {
+    for part in ["", "part-0"] {
+        let mut site = Site::new();
+        let store = site.store.clone();
+        site.store.push(part);
+        site.segment(FIRST_DAY).messages(4..=9).flush().messages(1..=3).close();
+        site.store = store;
+
+        let (code, ranges, errors) = site.tail(NO_RING, &["--from", "oldest"]);
+        assert!(code == 3 && ranges.contains('?') && errors.contains(ADVICE), "{part}: {ranges}, {errors}");
+        assert!(errors.contains(&format!("of the 9 stored messages of {MONDAY}")), "{errors}");
+
+        assert_eq!(replay(&site, &[]).0, Some(3));
+
+        let (code, errors) = export(&site);
+        assert!(code == Some(3) && errors.contains(&format!("message 1 of {MONDAY} has come")), "{errors}");
+    }
+}
