@@ -729,6 +729,29 @@ groups:
             were deleted, first free some space, then repair the destination.
           runbook: /usr/share/doc/sluice/docs/troubleshoot.md#undelivered-segments
 
+      - alert: SluiceArchiveLostSegments
+        expr: >-
+          increase(sluice_store_destination_lost_segments_total[15m]) > 0
+          or sluice_store_destination_lost_segments_total > 0 and on (instance) time() - sluice_process_start_time_seconds < 900
+        labels: {severity: critical}
+        annotations:
+          summary: "the archive of store {{ $labels.store }} on {{ $labels.instance }} lost {{ $value | humanize }} segments"
+          description: >-
+            sluice sends again what the store still has; the log names them. First find out what has removed them, then
+            check the archive's older days.
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#archive-lost-segments
+
+      - alert: SluiceArchiveKeepsLosing
+        expr: sluice_store_destination_resending_stopped == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "the archive of store {{ $labels.store }} on {{ $labels.instance }} no longer gets lost segments again"
+          description: >-
+            It has lost a segment twice, so retention can delete the only copy. First find out what removes the objects,
+            then repeat all deliveries.
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#archive-lost-segments
+
   - name: sluice-ring
     rules:
       - alert: SluiceMirrorNotLive

@@ -6,13 +6,18 @@ use std::net::SocketAddr;
 use super::coverage_times::range_text;
 use crate::metrics::refused::Refused;
 use crate::store::coverage::{
-    Cause, Channel, HOW_TO_GIVE_HOURS, NEEDS_HOURS, NOT_OVER, NUMBERS_RESTART, Report, Span, addresses,
+    Cause, Channel, HOW_TO_GIVE_HOURS, NEEDS_HOURS, NOT_OVER, NUMBERS_RESTART, Report, STORED_TWICE, Span, addresses,
 };
 use crate::units::{NANOS_PER_MILLI, NANOS_PER_SECOND, quoted};
 use crate::values::day::DAY_NS;
 
 pub(super) const REPAIR: &str = "\"sluice store repair STORE SOURCE\" adds the messages from another host or a capture";
 const MORE_FILES: &str = "add the missing files, or those of another side";
+/// No command changes an archive, so `store verify` and `store repair` would not help.
+const SEND_AGAIN: &str = "if the capture host still has the data, \"sluice run\" sends a missing segment again at its next start. \
+    If that does not help, repeat all deliveries: see \"Archive lost segments\" in troubleshoot.md";
+const BEFORE_ARCHIVE: &str =
+    "the archive begins later. Look for this range in an earlier archive, or in that of another host";
 /// One restart is usually a failover.
 const LOOPS_MIN: usize = 2;
 /// A file that was cut at midnight has a packet of each channel within this time. CME's heartbeats come every 30 s.
@@ -22,6 +27,8 @@ const MIDNIGHT_NS: i64 = 120 * NANOS_PER_SECOND;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Subject {
     Store,
+    /// The upload of a store.
+    Archive,
     Captures,
 }
 
@@ -29,8 +36,13 @@ pub(super) fn next_step(cause: Cause, spans: &[&Span], report: &Report, subject:
     let repair = if subject == Subject::Captures { MORE_FILES } else { REPAIR };
     let has_such = |test: fn(&Span) -> bool| spans.iter().any(|span| test(span));
 
-    if (subject, cause) == (Subject::Captures, Cause::Damaged) {
-        return "get the damaged files again, or add those of another side".into();
+    match (subject, cause) {
+        (Subject::Captures, Cause::Damaged) => {
+            return "get the damaged files again, or add those of another side".into();
+        }
+        (Subject::Archive, Cause::Damaged) => return SEND_AGAIN.into(),
+        (Subject::Archive, Cause::Pruned) => return BEFORE_ARCHIVE.into(),
+        _ => {}
     }
 
     let mut steps = Vec::new();
@@ -147,6 +159,9 @@ fn usual_step(cause: Cause, spans: &[&Span], is_day: bool) -> String {
             "{REPAIR}. If this venue never sends an end mark, as Cboe One, describe its protocol without end and end_message: \
              see \"Describe your own feed\" in feeds.md"
         ),
+        Cause::NotProved if details.iter().any(|detail| detail.contains(STORED_TWICE)) => {
+            "some messages are stored twice: \"sluice store verify\" names each file to remove, and says how".into()
+        }
         Cause::NotProved if details.contains(&NEEDS_HOURS) => HOW_TO_GIVE_HOURS.into(),
         Cause::NotProved if details.iter().all(|detail| *detail == NOT_OVER) => {
             "messages can still arrive until the time shown, so check again then. If the market has closed, the feed's end mark \

@@ -156,7 +156,7 @@ impl<'a> Summary<'a> {
 
     /// The end of the line for a gap in a store. A carrier knows only the groups.
     fn groups_of(&self, channel: Option<&str>, span: &Span) -> String {
-        let is_gap = self.subject == Subject::Store && span.cause == Cause::LostOnAllSides;
+        let is_gap = self.subject != Subject::Captures && span.cause == Cause::LostOnAllSides;
         let own = self.report.channels.iter().find(|own| Some(&*own.channel) == channel && !own.groups.is_empty());
         own.filter(|_| is_gap).map_or(String::new(), |own| format!("  {}", own.groups))
     }
@@ -168,7 +168,7 @@ impl<'a> Summary<'a> {
 
     fn more_line(&self, count: usize, unit: &str) -> Option<String> {
         let more = count.checked_sub(LINES_MAX).filter(|more| *more > 0)?;
-        let how = if self.subject == Subject::Store { "\"sluice store coverage --json\"" } else { "--json" };
+        let how = if self.subject != Subject::Captures { "\"sluice store coverage --json\"" } else { "--json" };
         Some(format!("  and {}: {how} lists all", counted(more as u64, unit)))
     }
 

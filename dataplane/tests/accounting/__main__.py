@@ -19,6 +19,7 @@ from typing import Any, NamedTuple, TypeVar
 import seeded
 import table
 from backtests import play_backtests
+from buckets import BUCKET_CASES, play_bucket
 from day_questions import Score
 from deliveries import play_deliveries
 from descriptions import DESCRIPTION_CASES, play_description
@@ -167,6 +168,7 @@ PARTS = (
          play_twin, lambda: DEFAULT_TWINS, lambda words: words or all_twins()),
     Part("--descriptions", "CASE", "play lost or wrong descriptions", play_description, lambda: DESCRIPTION_CASES),
     Part("--lines", "CASE", "ask for bursts, delays and losses of sides", play_lines, lambda: LINE_CASES),
+    Part("--buckets", "CASE", "let an archive lose objects and refuse requests", play_bucket, lambda: BUCKET_CASES),
 )
 # fmt: on
 

@@ -126,6 +126,8 @@ tests:
       - {series: 'sluice_store_destination_oldest_waiting_seconds{instance="SluiceDeliveryLate"}', values: '900+15x80'}
       - {series: 'sluice_store_destination_late{instance="SluiceDeliveryLate"}', values: '1x80'}
       - {series: 'sluice_store_missed_segments_total{instance="SluiceSegmentsNotDelivered"}', values: '0x39 5x40'}
+      - {series: 'sluice_store_destination_lost_segments_total{instance="SluiceArchiveLostSegments"}', values: '0x39 5x40'}
+      - {series: 'sluice_store_destination_resending_stopped{instance="SluiceArchiveKeepsLosing"}', values: '1x80'}
       # Ring
       - {series: 'sluice_ring_mirror_live{instance="SluiceMirrorNotLive"}', values: '0x80'}
       - {series: 'sluice_ring_mirror_source_silent{instance="SluiceMirrorSourceSilent"}', values: '1x80'}
@@ -209,6 +211,8 @@ tests:
       - {series: 'sluice_process_start_time_seconds{instance="SluiceStoreWritesFail at the start"}', values: '0x80'}
       - {series: 'sluice_store_missed_segments_total{instance="SluiceSegmentsNotDelivered at the start"}', values: '5x80'}
       - {series: 'sluice_process_start_time_seconds{instance="SluiceSegmentsNotDelivered at the start"}', values: '0x80'}
+      - {series: 'sluice_store_destination_lost_segments_total{instance="SluiceArchiveLostSegments at the start"}', values: '5x80'}
+      - {series: 'sluice_process_start_time_seconds{instance="SluiceArchiveLostSegments at the start"}', values: '0x80'}
       - {series: 'sluice_ring_mirror_gap_records_total{instance="SluiceMirrorLost at the start"}', values: '5x80'}
       - {series: 'sluice_process_start_time_seconds{instance="SluiceMirrorLost at the start"}', values: '0x80'}
       - {series: 'sluice_ring_serve_gaps_total{instance="SluiceServeOvertakesMirrors at the start"}', values: '5x80'}

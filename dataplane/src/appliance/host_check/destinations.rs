@@ -65,7 +65,9 @@ pub(super) fn check(config: &Config, start: &Start, writer: &Writer, before: Bef
             }
         };
         if let Some((url, place)) = store.upload.as_deref().zip(place) {
-            report("upload", judge.place(url, place, worked[0]), worked[0]);
+            let archive = place.directory().filter(|_| store.upload_manifest && worked[0]).map(Path::to_path_buf);
+            let problem = judge.place(url, place, worked[0]).or_else(|| judge.vanished(archive?));
+            report("upload", problem, worked[0]);
         }
         if let Some((url, lake)) = store.tables.as_deref().zip(lake) {
             if lake.directory().is_none() && start.service().is_none() {
@@ -132,6 +134,12 @@ impl Judge<'_> {
             }
             None => self.directory(&directory).map(|what| (what, Exit::Host)),
         }
+    }
+
+    /// The process does not create the directory of an archive again.
+    fn vanished(&self, archive: PathBuf) -> Option<(String, Exit)> {
+        let what = delivery::vanished_text(&archive);
+        self.in_time(true, move || matches!(archive.try_exists(), Ok(false)))?.then_some((what, Exit::Host))
     }
 
     /// Why the process cannot create files in a directory. It creates a missing one without privileges.

@@ -4,6 +4,7 @@ use std::io::Write;
 use std::path::PathBuf;
 
 use super::{failure, time_text};
+use crate::appliance::coverage_advice::Subject;
 use crate::appliance::coverage_summary::Summary;
 use crate::appliance::output;
 use crate::cli::question::{QuestionArgs, exit_of};
@@ -54,7 +55,8 @@ pub(super) fn run(args: &Args) -> Outcome {
         let failure = failure(error);
         Failure { message: failure.message + advice, ..failure }
     })?;
-    let summary = Summary::new(&report, question.times);
+    let subject = if is_archive || archive::is_upload(&args.path) { Subject::Archive } else { Subject::Store };
+    let summary = Summary::about(subject, &report, question.times);
     let mut lines = if args.json {
         vec![serde_json::to_string(&summary).expect("a report is plain data")]
     } else {

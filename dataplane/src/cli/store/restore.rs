@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use indicatif::HumanBytes;
 
 use super::{failure, progress_bar, warn};
+use crate::appliance::coverage_advice::Subject;
 use crate::appliance::coverage_summary::Summary;
 use crate::appliance::output;
 use crate::cli::question::DayArgs;
@@ -80,7 +81,11 @@ pub(super) fn run(args: &Args) -> Outcome {
         return Err(Failure { message, exit: Exit::Damage });
     }
     let report = coverage::answer(&args.out, &question).map_err(failure)?;
-    output::print(&(Summary::new(&report, question.times).lines().join("\n") + "\n"))?;
+    output::print(&(Summary::about(Subject::Archive, &report, question.times).lines().join("\n") + "\n"))?;
+
+    if let Some(message) = archive::missing_part_of_day(&url, &args.out, &report) {
+        return Err(Failure { message, exit: Exit::Damage });
+    }
     let has_damage = report.all_spans().any(|span| span.cause == Cause::Damaged);
     Ok(if has_damage { Exit::Damage } else { Exit::Done })
 }

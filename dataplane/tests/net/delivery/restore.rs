@@ -1,4 +1,4 @@
-//! An archive on the real S3 server: the verdict of a day, and a restore with a kill.
+//! An archive on the real S3 server: the verdict of a day, a restore with a kill, and a lost segment that is sent again.
 
 use std::fs;
 use std::path::Path;
@@ -68,4 +68,11 @@ pub(super) fn judge_and_restore_a_day() {
 
     curl(&["--request", "DELETE"], &format!("lake/feed/{}", segment_name(&folder.join("store"), 3))).expect("deleted");
     assert!(run(1, JUDGE).contains("segment 3 is missing"));
+
+    generate(folder, 7, "--messages 200");
+    configure(folder, 7, "upload = \"s3://lake/feed\"\nupload_manifest = true");
+    let status: serde_json::Value = serde_json::from_str(&run(0, "run run.toml --json")).expect("JSON");
+    let upload = super::destination(&status);
+    assert_eq!((&upload["lost_segments"], &upload["delivered_segments"]), (&1.into(), &2.into()));
+    run(0, JUDGE);
 }

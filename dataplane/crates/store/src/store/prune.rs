@@ -52,7 +52,7 @@ impl Destinations {
             let entries = delivered::read(part).unwrap_or_else(|error| {
                 let mut label = Label::unnamed();
                 label.target = error;
-                vec![Entry { label, in_use: true, has_worked: true, done: Default::default() }]
+                vec![Entry { label, in_use: true, has_worked: true, highest: None, done: Default::default() }]
             });
             entries.into_iter().filter(|entry| entry.in_use).map(|entry| (part.clone(), entry)).collect::<Vec<_>>()
         };
@@ -81,6 +81,7 @@ impl Plan {
     #[doc(hidden)]
     pub fn with(directory: &Path, retention: &Retention, utc_ns: i64, keeps_waiting: bool) -> Result<Plan, StoreError> {
         crate::store::segments::lock::refuse_restored(directory)?;
+        crate::store::parts::later_format::refuse_later_format(directory)?;
         reachable(directory, retention)?;
         let (parts, _) = parts::list(directory)?;
         let (live, staying, destinations) =

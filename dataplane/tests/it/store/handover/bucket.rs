@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::*;
+use crate::support::ledger::stand_in::Site;
 
 /// How the server treats a request.
 enum Answer {
@@ -163,8 +164,28 @@ fn a_silent_or_busy_server_fails_the_upload_but_not_the_start() {
             run.env("AWS_READ_TIMEOUT", "200ms");
             assert!(ended(run, 3).1.contains("the server was silent"));
         });
-        assert!(ended(client(folder.path(), RUN, &url), 3).1.contains("is still missing"));
+        let mut run = client(folder.path(), RUN, &url);
+        run.env("AWS_READ_TIMEOUT", "200ms");
+        assert!(ended(run, 3).1.contains("is still missing"));
     });
+}
+
+#[test]
+fn a_ledger_lake_gets_its_manifest_after_a_passing_conflict() {
+    let Some(site) = Site::new() else { return };
+    site.run(0, "import HISTORY --data-dir all NETWORK");
+    let has_refused = Mutex::new(false);
+    let (url, parts) = server(move |request| match request {
+        _ if !request.contains(".config.json") => Answer::Normal,
+        _ if request.starts_with("GET") => Answer::Error(404, "NoSuchKey"),
+        _ if std::mem::replace(&mut *has_refused.lock().expect("no panic"), true) => Answer::Normal,
+        _ => Answer::Error(409, "OperationAborted"),
+    });
+
+    let export = site.command("export all --out s3://bucket/day --galexie NETWORK --end 3");
+    let words = Vec::from_iter(export.get_args().filter_map(|word| word.to_str()));
+    done(client(&site.at(""), &words, &url));
+    assert!(objects(&parts).contains_key(".config.json"), "{:?}", objects(&parts).keys());
 }
 
 #[test]

@@ -1,6 +1,8 @@
 //! The location of an export or import: a directory, or a bucket of an object store.
 
 #[cfg(feature = "object-store")]
+mod busy;
+#[cfg(feature = "object-store")]
 mod large_request;
 #[cfg(feature = "object-store")]
 mod object_store;
@@ -58,6 +60,34 @@ pub enum LocationError {
     },
 }
 
+/// The released type has no field for a server's status and code. So these find them in the message.
+#[cfg(feature = "cli")]
+impl LocationError {
+    /// The user or the credentials lack the right. Google also answers so for an object under a retention policy.
+    #[doc(hidden)]
+    pub fn is_denied(&self) -> bool {
+        let is_of_file = matches!(self, Self::Io { source, .. } if source.kind() == io::ErrorKind::PermissionDenied);
+        is_of_file || self.has_answer("403 Forbidden")
+    }
+
+    /// The state of the object forbids the request, as under an immutability policy of Azure.
+    #[doc(hidden)]
+    pub fn is_conflict(&self) -> bool {
+        self.has_answer("409 Conflict")
+    }
+
+    /// The object is in cold storage of S3 or Azure. Google reads each class at once.
+    #[doc(hidden)]
+    pub fn is_cold(&self) -> bool {
+        let codes = ["InvalidObjectState", "BlobArchived", "BlobBeingRehydrated"];
+        codes.iter().any(|code| self.has_answer(&format!("<Code>{code}</Code>")))
+    }
+
+    fn has_answer(&self, part: &str) -> bool {
+        matches!(self, Self::Store { message, .. } if message.contains(part))
+    }
+}
+
 /// See the module's documentation.
 pub enum Location {
     /// A directory, or a single file.
@@ -76,7 +106,7 @@ impl Location {
         Location::open(text, false)
     }
 
-    /// As [`Location::parse`], for a caller that tries [`Location::send_file`] again itself. A failure is reported within seconds.
+    /// As [`Location::parse`], for a caller that tries [`Location::send_file`] again itself. An outage is reported within seconds.
     #[cfg(feature = "cli")]
     #[doc(hidden)]
     pub fn for_files(text: &str) -> Result<Location, LocationError> {

@@ -11,15 +11,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
+use bytes::Bytes;
 use http_body::Body;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService, ReqwestConnector,
 };
 use object_store::{ClientConfigKey, ClientOptions};
 
+use super::busy;
 use super::large_request::{self, PIECE_BYTES};
+use crate::sys::clock;
 
-/// Longest silence, unless the client's option `read_timeout` sets another one.
+/// Longest silence, and longest time with busy answers, unless the client's option `read_timeout` sets another one.
 const SILENCE: Duration = Duration::from_secs(30);
 /// Sent bytes can wait in the buffers of sockets and proxies, where their progress is not visible. So the limit grows with them,
 /// and has its full size at this many bytes: the default maximum of `tcp_wmem`.
@@ -82,8 +85,38 @@ struct Watched {
 
 #[async_trait::async_trait]
 impl HttpService for Watched {
-    /// Reads the complete answer, because every caller needs it.
+    /// Repeats the request while the server is busy.
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let begun_ns = clock::monotonic_ns();
+        loop {
+            let Answer { head, body } = self.call_once(request.clone()).await?;
+            let status = head.status();
+            if !busy::is_busy(status.as_u16(), &body) {
+                return Ok(head.map(|_| body.into()));
+            }
+
+            let taken = Duration::from_nanos((clock::monotonic_ns() - begun_ns) as u64);
+            let Some(pause) = busy::pause(taken, self.limit) else {
+                // `object_store` repeats no request after an error of this kind.
+                let body = String::from_utf8_lossy(&body);
+                let what = format!("the server was busy for {} s: {status}: {body}", taken.as_secs());
+                return Err(HttpError::new(HttpErrorKind::Unknown, io::Error::other(what)));
+            };
+            tokio::time::sleep(pause).await;
+        }
+    }
+}
+
+/// A complete answer.
+struct Answer {
+    /// Its own body is empty.
+    head: HttpResponse,
+    body: Bytes,
+}
+
+impl Watched {
+    /// Reads the complete answer, because every caller needs it.
+    async fn call_once(&self, request: HttpRequest) -> Result<Answer, HttpError> {
         if request.body().content_length() > PIECE_BYTES {
             return self.call_large(request).await;
         }
@@ -97,11 +130,9 @@ impl HttpService for Watched {
             limit.check((bytes.len() + data.len()) as u64)?;
             bytes.extend_from_slice(&data);
         }
-        Ok(HttpResponse::from_parts(head, bytes.into()))
+        Ok(Answer { head: HttpResponse::from_parts(head, Bytes::new().into()), body: bytes.into() })
     }
-}
 
-impl Watched {
     fn client(&self) -> Result<&HttpClient, HttpError> {
         if let Some(client) = self.client.get() {
             return Ok(client);
@@ -111,7 +142,7 @@ impl Watched {
         Ok(self.client.get_or_init(|| client))
     }
 
-    async fn call_large(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+    async fn call_large(&self, request: HttpRequest) -> Result<Answer, HttpError> {
         let client = self.large.get_or_init(|| large_request::client(&self.options).map_err(|error| error.to_string()));
         let client =
             client.as_ref().map_err(|error| HttpError::new(HttpErrorKind::Unknown, io::Error::other(error.clone())))?;
@@ -119,10 +150,10 @@ impl Watched {
         let answer = self.unless_silent(large_request::send(client, request, sent.clone()), &sent).await??;
         let (status, headers) = (answer.status(), answer.headers().clone());
         // The answer to a write is short.
-        let bytes = self.unless_silent(answer.bytes(), &AtomicU64::new(0)).await?.map_err(large_request::failed)?;
-        let mut answer = HttpResponse::new(bytes.into());
-        (*answer.status_mut(), *answer.headers_mut()) = (status, headers);
-        Ok(answer)
+        let body = self.unless_silent(answer.bytes(), &AtomicU64::new(0)).await?.map_err(large_request::failed)?;
+        let mut head = HttpResponse::new(Bytes::new().into());
+        (*head.status_mut(), *head.headers_mut()) = (status, headers);
+        Ok(Answer { head, body })
     }
 
     /// Waits for `work` while `sent` grows.

@@ -1,7 +1,10 @@
-//! The size limits for the objects of an archive that are read as a whole.
+//! The size limits for the objects of an archive that are read as a whole, and the end of a listing of segments.
 
 use crate::store::coverage::manifest::file;
 use crate::store::streams::channels;
+
+/// Sorts behind the name of each segment, and before all other names of a store.
+pub(super) const BEHIND_SEGMENTS: &str = "a";
 
 /// The format sets no limit. A gap of a MoldUDP64 stream took 118 bytes, so this holds 18 million gaps of one part and date.
 const SPANS_BYTES_MAX: u64 = 2 << 30;

@@ -1,7 +1,7 @@
 //! The copy of a store in a bucket or a folder: uploads it, judges it where it lies, and restores a time of it.
 //!
 //! Begin with `delivery`, which passes each sealed segment to its destinations. [`day_objects`] has the facts that go with the segments.
-//! `verdict` and `restore` read an archive through `fetch`, and never write to it.
+//! `verdict`, `restore` and `whole_day` read an archive through `fetch`, and never write to it.
 
 pub(super) mod day_objects;
 #[cfg(feature = "capture")]
@@ -14,11 +14,14 @@ mod limits;
 mod restore;
 #[cfg(feature = "cli")]
 mod verdict;
+#[cfg(feature = "cli")]
+mod whole_day;
 
 #[cfg(feature = "cli")]
 pub use {
     restore::{Restored, restore},
-    verdict::{answer, times_of_day},
+    verdict::answer,
+    whole_day::{missing_part_of_day, times_of_day},
 };
 
 /// Whether a directory is the destination of a store's `upload`.

@@ -13,6 +13,7 @@ use crate::store::coverage::manifest::restored_times::RestoredTimes;
 use crate::store::coverage::manifest::{file, spans};
 use crate::store::coverage::ranges::meet;
 use crate::store::coverage::time_range::ALL_TIMES;
+use crate::store::parts::later_format::refuse_later_format;
 use crate::store::segments::file_list::RESTORED_NAME;
 use crate::store::segments::lock::lock_any_directory;
 use crate::store::streams::{channels, groups};
@@ -52,6 +53,7 @@ pub fn restore(
         return Ok(Restored { warnings, ..Restored::default() });
     }
 
+    refuse_later_format(store)?;
     modes::create_folder(store).map_err(|source| StoreError::io("create", store, source))?;
     let _lock = lock_any_directory(store)?;
     if times_in(store)? != times_before {

@@ -12,32 +12,31 @@ use crate::store::coverage::verdict::store_facts::{answer_listed, scopes_listed}
 use crate::sys::clock;
 use crate::units::counted;
 
-/// The times that a restore must fetch for the trading day of a question. `None` if that day has no session.
-///
-/// # Errors
-/// Also if the archive does not show the day of a channel.
-pub fn times_of_day(url: &str, question: &Question) -> Result<Option<(i64, i64)>, StoreError> {
-    let (scopes, day) = day_in(&Remote::open(url)?, question)?;
-    if scopes.is_empty() {
-        let remedy = "restore it with --time, and give --day to the readers of the copy";
-        return Err(StoreError::Unsupported(format!("{url} has no manifest that shows this trading day: {remedy}")));
-    }
-    Scope::refuse_unknown_days(&scopes)?;
-    Ok(day.filter(|day| day.times_ns.is_some()).map(|day| day.widest_ns))
+/// What the facts of the dates around a trading day show.
+#[derive(Default)]
+pub(super) struct FoundDay {
+    pub(super) scopes: Vec<Scope>,
+    pub(super) day: Option<DayRange>,
+    /// Segments without facts can lie on these dates.
+    pub(super) has_unknown: bool,
 }
 
-/// Finds the trading day of a question from the facts of the dates around it. Any other question needs no request.
-fn day_in(remote: &Remote, question: &Question) -> Result<(Vec<Scope>, Option<DayRange>), StoreError> {
-    let Some(day) = question.day else { return Ok((Vec::new(), None)) };
+/// Finds the trading day of a question. Any other question needs no request.
+pub(super) fn day_in(remote: &Remote, question: &Question) -> Result<FoundDay, StoreError> {
+    let Some(day) = question.day else { return Ok(FoundDay::default()) };
     let around = around_day(day, clock::utc_ns()).into();
-    let parts = Listing::of(remote, &[around])?.parts.into_iter().filter_map(|part| part.into_listed(remote, around));
-    scopes_listed(&Vec::from_iter(parts), question)
+    let parts = Listing::of(remote, &[around])?.parts;
+    let has_unknown = parts.iter().any(|part| !part.choice.unknown.is_empty());
+
+    let parts = Vec::from_iter(parts.into_iter().filter_map(|part| part.into_listed(remote, around)));
+    let (scopes, day) = scopes_listed(&parts, question)?;
+    Ok(FoundDay { scopes, day, has_unknown })
 }
 
 /// Judges an archive by its facts and a listing.
 pub fn answer(url: &str, question: &Question) -> Result<Report, StoreError> {
     let remote = Remote::open(url)?;
-    let asked = day_in(&remote, question)?.1.map_or(question.asked(), |day| day.widest_ns.into());
+    let asked = day_in(&remote, question)?.day.map_or(question.asked(), |day| day.widest_ns.into());
     let Listing { parts, missing, has_other_store, warnings, .. } = Listing::of(&remote, &[asked.into()])?;
     let mut spans = Vec::from_iter(missing.into_iter().map(|text| Span::during(Cause::Damaged, ALL_TIMES, text)));
     let unknown: usize = parts.iter().map(|part| part.choice.unknown.len()).sum();

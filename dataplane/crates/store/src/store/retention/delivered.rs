@@ -6,6 +6,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
+use crate::store::segments::file_list::number_in;
 use crate::sys::file::{self, SmallFileError};
 use crate::wire::url_secrets::without_secrets;
 
@@ -60,9 +61,19 @@ pub(crate) struct Entry {
     pub(crate) in_use: bool,
     /// It has received a segment at some time.
     pub(crate) has_worked: bool,
+    /// The highest number of a segment that it has received, also after retention. Releases up to 0.7.0 do not keep it.
+    #[serde(default)]
+    pub(crate) highest: Option<u64>,
     /// The names of its segments.
     #[serde(skip)]
     pub(crate) done: BTreeSet<String>,
+}
+
+impl Entry {
+    pub(crate) fn add(&mut self, name: String) {
+        self.highest = self.highest.max(number_in(&name));
+        self.done.insert(name);
+    }
 }
 
 /// The first line of the record.
@@ -81,7 +92,7 @@ pub(crate) fn read(directory: &Path) -> Result<Vec<Entry>, String> {
     let Some(record) = text(&path)? else {
         let entry = |list: String| {
             let done = list.lines().map(String::from).collect();
-            Entry { label: Label::unnamed(), in_use: true, has_worked: true, done }
+            Entry { label: Label::unnamed(), in_use: true, has_worked: true, highest: None, done }
         };
         return Ok(text(&directory.join(LIST_NAME))?.map(entry).into_iter().collect());
     };
@@ -92,7 +103,7 @@ pub(crate) fn read(directory: &Path) -> Result<Vec<Entry>, String> {
     };
     for (index, name) in lines.filter_map(|line| serde_json::from_str::<(usize, String)>(line).ok()) {
         if let Some(entry) = destinations.get_mut(index) {
-            entry.done.insert(name);
+            entry.add(name);
         }
     }
     Ok(destinations)

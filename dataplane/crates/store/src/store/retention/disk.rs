@@ -6,10 +6,11 @@
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use super::free_space::FreeSpace;
+use super::lacking;
 use super::oldest::{Oldest, try_turn};
-use super::{FREED_AFTER_NS, lacking};
 use crate::store::StoreError;
-use crate::sys::file::{self, Space};
+use crate::sys::file::Space;
 
 /// The segments that a directory would delete for free space.
 #[derive(Clone, Debug, Default)]
@@ -25,10 +26,7 @@ struct SharedState {
     offers: Vec<Option<Candidates>>,
     /// All stores are open.
     has_all: bool,
-    /// The last reading, with the bytes that were deleted since.
-    space: Space,
-    /// When the file system is asked again.
-    read_again: i64,
+    free_space: FreeSpace,
 }
 
 /// The file systems of the stores of a process, by device. Deleting for free space begins when this is dropped.
@@ -45,9 +43,9 @@ impl Disks {
 
         crate::sys::modes::create_folder(directory).map_err(|source| StoreError::io("create", directory, source))?;
         let device = std::fs::metadata(directory).map_err(|source| StoreError::io("stat", directory, source))?.dev();
-        let space = Space { available_bytes: 0, total_bytes: 0 };
-        let new =
-            || Arc::new(Mutex::new(SharedState { offers: Vec::new(), has_all: false, space, read_again: i64::MIN }));
+        let new = || {
+            Arc::new(Mutex::new(SharedState { offers: Vec::new(), has_all: false, free_space: FreeSpace::default() }))
+        };
         let state = self.0.entry(device).or_insert_with(new);
         let offers = &mut state.lock().expect("no thread panics while it holds this lock").offers;
         offers.push((!has_limit).then(Candidates::default));
@@ -87,38 +85,45 @@ impl Turn<'_> {
         self.state.offers[self.index] = Some(offer);
     }
 
-    /// `None` until all directories have shown their offers.
-    pub fn shortage(&mut self, directory: &Path, now: i64) -> Result<Option<Shortage>, StoreError> {
+    /// `None` until all directories have shown their offers. `taken_bytes` is as in [`FreeSpace::measure`].
+    pub fn shortage(&mut self, directory: &Path, taken_bytes: u64, now: i64) -> Result<Option<Shortage>, StoreError> {
         let state = &mut *self.state;
         let offers: Option<Vec<Candidates>> = state.offers.iter().cloned().collect();
         let Some(mut others) = offers.filter(|_| state.has_all) else { return Ok(None) };
-        if now >= state.read_again {
-            state.space = file::space(directory).map_err(|source| StoreError::io("stat", directory, source))?;
-        }
+        let space = state.free_space.measure(directory, taken_bytes, now)?;
+
         let own = others.swap_remove(self.index);
-        others.retain(|other| lacking(&state.space, other.free_bytes_min) > 0);
-        Ok(Some(Shortage { bytes: lacking(&state.space, own.free_bytes_min), own: own.oldest, others }))
+        others.retain(|other| lacking(&space, other.free_bytes_min) > 0);
+        Ok(Some(Shortage { own: own.oldest, others, ..Shortage::alone(&space, own.free_bytes_min) }))
     }
 
     /// Counts deleted bytes as free. Some file systems show them only later.
-    pub fn freed(&mut self, bytes: u64, now: i64) {
-        if bytes > 0 {
-            self.state.space.available_bytes += bytes;
-            self.state.read_again = now + FREED_AFTER_NS;
-        }
+    pub fn freed(&mut self, directory: &Path, bytes: u64, now: i64) {
+        self.state.free_space.freed(directory, bytes, now);
     }
 }
 
 /// The free space that a directory lacks at the beginning of its turn.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Shortage {
     pub bytes: u64,
+    /// The free space that it has.
+    pub available_bytes: u64,
     own: Oldest,
     /// Those whose limit is exceeded too.
     others: Vec<Candidates>,
 }
 
 impl Shortage {
+    /// Without other directories.
+    pub fn alone(space: &Space, free_bytes_min: u64) -> Shortage {
+        Shortage {
+            bytes: lacking(space, free_bytes_min),
+            available_bytes: space.available_bytes,
+            ..Shortage::default()
+        }
+    }
+
     /// The most bytes of the others that are older than the directory's oldest segment, after `deleted` deletions in this turn.
     pub fn older(&self, deleted: usize) -> u64 {
         self.others.iter().map(|other| self.own.older_in(&other.oldest, deleted)).sum()
@@ -134,6 +139,9 @@ mod tests {
     use crate::store::retention::shared::Share;
     use crate::store::retention::{Retention, RetentionTask, list, segment_name};
 
+    /// What the file system shows, also after a deletion.
+    const FREE_BYTES: u64 = 1 << 30;
+
     #[test]
     fn the_oldest_segments_of_the_stores_whose_limit_is_exceeded_go_first() {
         let folders = [(); 4].map(|()| tempfile::tempdir().unwrap());
@@ -147,15 +155,15 @@ mod tests {
         let each = list(folders[0].path()).unwrap()[0].disk_bytes;
         let mut disks = Disks::default();
         let mut tasks = Vec::new();
-        for (folder, free_bytes_min) in folders.iter().zip([Some(20 * each), Some(20 * each), Some(each), None]) {
+        let lacks_15 = Some(FREE_BYTES + 15 * each);
+        for (folder, free_bytes_min) in folders.iter().zip([lacks_15, lacks_15, Some(each), None]) {
             let disk = Some(disks.join(folder.path(), free_bytes_min.is_some()).unwrap());
             let mut task = RetentionTask::new(Retention { free_bytes_min, ..Retention::default() });
             task.share.insert(Share::of(1, 1).remove(0)).disk = disk;
             tasks.push(task);
         }
         for mut state in disks.0.values().flat_map(|state| state.lock()) {
-            state.space = Space { available_bytes: 5 * each, total_bytes: 100 * each };
-            state.read_again = i64::MAX;
+            state.free_space = FreeSpace::read_by(|_| Ok(Space { available_bytes: FREE_BYTES, total_bytes: u64::MAX }));
         }
         drop(disks);
         for at in (0..4).cycle().take(12) {

@@ -6,7 +6,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::FREED_AFTER_NS;
-use crate::sys::file;
 
 /// Why retention wants to delete a segment, least urgent first.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -23,7 +22,7 @@ pub(crate) enum Urgency {
 pub(crate) trait Deliveries: Debug + Send + Sync + RefUnwindSafe {
     /// A segment has its final name.
     fn sealed(&self, path: &Path);
-    /// Whether a segment must stay, because it waits.
+    /// Whether a segment must stay, because it waits, or because its destination may have lost it.
     fn keeps(&self, path: &Path, need: Urgency) -> bool;
     /// Retention has deleted a segment.
     fn deleted(&self, path: &Path);
@@ -39,7 +38,7 @@ pub(crate) struct Guard {
     reserve_bytes: u64,
     /// The writer could not create a segment. A quota does this although the file system has room.
     pub(crate) is_starved: bool,
-    /// After a deletion for room, the free space is read again at this time, or after the next seal.
+    /// After a deletion for room, `is_starved` counts again at this time, or after the next seal.
     again_ns: i64,
     /// The need that a waiting segment blocked in the last run.
     pub(crate) blocked: Option<Urgency>,
@@ -56,13 +55,14 @@ impl Guard {
     }
 
     /// Whether a segment may be deleted. `lacks_free`: the limit on free space is exceeded.
-    pub(super) fn allows(&mut self, directory: &Path, segment: &Path, lacks_free: bool, now: i64) -> bool {
+    pub(super) fn allows(&mut self, segment: &Path, lacks_free: bool, available_bytes: u64, now: i64) -> bool {
         let need = if lacks_free { Urgency::FreeMin } else { Urgency::Limit };
         if !self.deliveries.keeps(segment, need) {
             return true;
         }
-        let is_short = || file::space(directory).is_ok_and(|space| space.available_bytes < self.reserve_bytes);
-        let need = if now >= self.again_ns && (self.is_starved || is_short()) { Urgency::Room } else { need };
+
+        let lacks_room = available_bytes < self.reserve_bytes || (self.is_starved && now >= self.again_ns);
+        let need = if lacks_room { Urgency::Room } else { need };
         if self.deliveries.keeps(segment, need) {
             self.blocked = Some(need);
             return false;

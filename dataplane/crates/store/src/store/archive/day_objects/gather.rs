@@ -9,6 +9,7 @@ use crate::store::coverage::manifest::evidence::Evidence;
 use crate::store::coverage::manifest::fact::{Fact, Kind};
 use crate::store::coverage::manifest::file::{Manifest, ManifestState, SegmentEnd};
 use crate::store::coverage::manifest::spans;
+use crate::store::streams::groups::{self, SideGroups};
 
 /// Dates with records on each side of a time. They have the packets that prove its edges. A session can pass midnight.
 const NEIGHBOURS: usize = 2;
@@ -36,9 +37,13 @@ pub(crate) fn gather(get: GetAll<'_>, times: &[(i64, i64)]) -> Result<Option<Gat
     };
     let archive = manifest.archive.take().unwrap_or_default();
     let mut all = DayObject::default();
+    let mut open_groups = String::new();
     if uploaded.is_ahead_of_days {
         let entries = spans::parse(&get_one(spans::NAME)?.unwrap_or_default(), manifest.id).0;
         entries.into_iter().for_each(|entry| _ = all.add(entry));
+
+        // Retention can have taken the beginning of a stream from these spans. Only this list then names its channel.
+        open_groups = String::from_utf8_lossy(&get_one(groups::FILE_NAME)?.unwrap_or_default()).into();
     }
     let mut fetch = |all: &mut DayObject, dates: &BTreeSet<i64>| {
         for batch in Vec::from_iter(dates.iter().copied()).chunks(BATCH_MAX) {
@@ -61,7 +66,12 @@ pub(crate) fn gather(get: GetAll<'_>, times: &[(i64, i64)]) -> Result<Option<Gat
     if archive.first_dates.is_empty() {
         cut_at_unknown(&mut all, times.iter().map(|times| times.1).max().unwrap_or(i64::MAX));
     }
-    let groups = groups_in(&all).into_iter().flat_map(|(key, groups)| [key, "\t", groups, "\n"]).collect();
+
+    let mut by_stream = BTreeMap::from_iter(open_groups.lines().filter_map(|line| line.split_once('\t')));
+    by_stream.retain(|_, groups| SideGroups::parse(groups).is_some());
+    manifest.facts.extend(by_stream.iter().map(|(key, groups)| Evidence::Groups.fact(&format!("{key}\t{groups}"))));
+    by_stream.extend(groups_in(&all));
+    let groups = by_stream.into_iter().flat_map(|(key, groups)| [key, "\t", groups, "\n"]).collect();
     Ok(Some(Gathered { spans: all.file(manifest.id), groups, manifest }))
 }
 

@@ -25,6 +25,8 @@ pub(crate) enum Owner {
 pub(crate) struct Identity {
     id: Option<u64>,
     names: BTreeSet<Name>,
+    /// The number of the newest segment that retention has taken.
+    pruned: u64,
 }
 
 fn segment_name(path: &Path) -> Option<Name> {
@@ -40,7 +42,8 @@ impl Identity {
         let found = ManifestState::read(directory)?;
         let edges = found.whole().into_iter().flat_map(|manifest| [manifest.pruned.name(), manifest.newest.name()]);
         let names = paths.iter().filter_map(|path| segment_name(path)).chain(edges.filter(|name| name.1 != 0));
-        Ok(Identity { id: found.whole().map(|manifest| manifest.id), names: names.collect() })
+        let pruned = found.whole().map_or(0, |manifest| manifest.pruned.number);
+        Ok(Identity { id: found.whole().map(|manifest| manifest.id), names: names.collect(), pruned })
     }
 
     /// Lines that no other store has. A store on a full disk can lack its manifest, so its segments count too.
@@ -49,7 +52,8 @@ impl Identity {
         self.id.map(|id| format!("{id}\n")).into_iter().chain(of_segments)
     }
 
-    pub(crate) fn owner_by_manifest(&self, uploaded: &Uploaded) -> Owner {
+    /// `has_delivered` tells whether the part's own deliveries to this destination have reached a segment number.
+    pub(crate) fn owner_by_manifest(&self, uploaded: &Uploaded, has_delivered: impl Fn(u64) -> bool) -> Owner {
         let theirs = match &uploaded.found {
             ManifestState::Nothing => return Owner::Unused,
             ManifestState::Broken(_) => return Owner::Unknown,
@@ -57,11 +61,14 @@ impl Identity {
         };
         // A disk from a backup has the same id. But it has not reached the upload's newest number, or has used it again.
         let next = self.names.range((theirs.newest.number, 0)..).next();
-        let has_forked = theirs.newest.tag != 0 && next.is_none_or(|name| name.0 == theirs.newest.number);
+        let is_behind = next.is_none_or(|name| name.0 == theirs.newest.number);
+        // So has the copy of another host's store. It can be far ahead, but then it has not delivered that number.
+        let follows = self.pruned < theirs.newest.number && next.is_some_and(|name| name.0 - theirs.newest.number == 1);
+        let has_forked = || theirs.newest.tag != 0 && (is_behind || !(follows || has_delivered(theirs.newest.number)));
         match self.id {
             _ if self.names.contains(&theirs.newest.name()) => Owner::This,
             None => Owner::Unknown,
-            Some(id) if id == theirs.id && !has_forked => Owner::This,
+            Some(id) if id == theirs.id && !has_forked() => Owner::This,
             Some(_) => Owner::Other,
         }
     }

@@ -49,6 +49,8 @@ pub(crate) struct Updater {
     sent: HashMap<String, u128>,
     /// The upload's newest segment number before the first update.
     began: Option<u64>,
+    /// As in [`Uploaded`]: what the folder has, unless it has changed behind this process.
+    manifest_hash: Option<u128>,
 }
 
 /// The entries that an update considers.
@@ -131,6 +133,7 @@ impl Updater {
         let mut new = Manifest { id: old.id, is_open: false, newest, pruned, durable_next, archive, ..*own };
         new.facts.retain(|fact| has_all || !is_loss_of_stream(fact) || fact.times.0 <= newest.to_ns);
         self.send(folder, MANIFEST_KEY, new.file())?;
+        self.manifest_hash = self.sent.get(MANIFEST_KEY).copied();
         if !has_all {
             // Version 0.3.0 takes all watched time as complete.
             new.facts.retain(|fact| fact.times.0 <= newest.to_ns);
@@ -140,6 +143,19 @@ impl Updater {
         self.send(folder, file::NAME, new.file())?;
         self.began = Some(began);
         Ok(())
+    }
+
+    /// Whether the folder has another manifest than the one that was sent or seen last. All objects then travel again.
+    pub(crate) fn notice_change(&mut self, uploaded: &Uploaded) -> bool {
+        let has_changed = std::mem::replace(&mut self.manifest_hash, uploaded.hash) != uploaded.hash;
+        if has_changed {
+            self.forget_sent();
+        }
+        has_changed
+    }
+
+    pub(crate) fn forget_sent(&mut self) {
+        self.sent.clear();
     }
 
     /// Replaces an object, unless it has this content already.

@@ -10,16 +10,25 @@ pub(crate) struct Uploaded {
     pub(super) found: ManifestState,
     /// Another program wrote last, such as version 0.3.0. So `segments.spans` can have facts that no day has.
     pub(super) is_ahead_of_days: bool,
+    /// Of the manifest beside the days; `None` without that object.
+    #[cfg(feature = "capture")]
+    pub(super) hash: Option<u128>,
 }
 
 impl Uploaded {
     pub(crate) fn fetch(get: Get<'_>) -> Result<Uploaded, String> {
-        let mut read =
-            |key| get(key).map(|bytes| bytes.map_or(ManifestState::Nothing, |bytes| ManifestState::of_bytes(&bytes)));
-        let plain = read(file::NAME)?;
-        let of_days = read(MANIFEST_KEY)?;
+        let parse = |bytes: Option<&[u8]>| bytes.map_or(ManifestState::Nothing, ManifestState::of_bytes);
+        let plain = parse(get(file::NAME)?.as_deref());
+        let bytes = get(MANIFEST_KEY)?;
+        let of_days = parse(bytes.as_deref());
+
         let is_ahead_of_days = plain.supersedes(&of_days);
-        Ok(Uploaded { found: plain.join(of_days), is_ahead_of_days })
+        Ok(Uploaded {
+            found: plain.join(of_days),
+            is_ahead_of_days,
+            #[cfg(feature = "capture")]
+            hash: bytes.as_deref().map(xxhash_rust::xxh3::xxh3_128),
+        })
     }
 
     /// The number of the newest segment that it names, or 0.

@@ -1,5 +1,6 @@
 //! Fetches segments in pieces, side by side. A segment gets its name only when it is complete and synced.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -15,6 +16,7 @@ use crate::store::segments::file_list::read_metadata;
 use crate::store::segments::scan::{ScanMode, read_footer, scan};
 use crate::store::segments::summary::SegmentSummary;
 use crate::sys::durable::{AtomicFile, Durability, with_suffix};
+use crate::units::counted;
 use crate::wire::tri::{SegmentIndex, TRAILER_BYTES, Trailer};
 
 /// Each request holds so much in memory, and a failed one repeats so much.
@@ -87,6 +89,8 @@ impl Download {
 }
 
 /// Returns a line for each damaged segment. `progress` gets the bytes so far, and their total.
+///
+/// A thaw takes hours. So a cold segment does not stop the others, and the error names all of them.
 pub(crate) fn fetch(
     remote: &Remote,
     downloads: &[&Download],
@@ -102,26 +106,48 @@ pub(crate) fn fetch(
         pieces.extend((0..download.object.bytes.max(1)).step_by(PIECE_BYTES as usize).map(|offset| (download, offset)));
     }
     let done = Mutex::new(0);
+    let cold = Mutex::new(BTreeSet::new());
     progress(0, total);
     let damage = side_by_side(&pieces, &|&(download, offset)| {
-        let bytes = remote.get_range(&download.key, offset..download.object.bytes.min(offset + PIECE_BYTES))?;
+        if lock(&cold).contains(&download.key) {
+            return Ok(None);
+        }
+        let range = offset..download.object.bytes.min(offset + PIECE_BYTES);
+        let Some(bytes) = remote.get_range(&download.key, range)? else {
+            lock(&cold).insert(download.key.clone());
+            return Ok(None);
+        };
+
         let damage = download.add(offset, &bytes)?;
         let mut done = lock(&done);
         *done += bytes.len() as u64;
         progress(*done, total);
         Ok(damage.map(|what| format!("{}: {what}", remote.name_of(&download.key))))
     })?;
+
+    let cold = lock(&cold);
+    if !cold.is_empty() {
+        return Err(cold_error(remote, &cold));
+    }
     Ok(damage.into_iter().flatten().collect())
 }
 
-/// The capture times of a segment, from its footer. `None` if that is damaged, or larger than a piece.
+/// Each URL has a line of its own, for a script.
+fn cold_error(remote: &Remote, keys: &BTreeSet<String>) -> StoreError {
+    let segments = counted(keys.len() as u64, "segment");
+    let lines = String::from_iter(keys.iter().map(|key| format!("\n{}", remote.name_of(key))));
+    let what = format!("cold storage has {segments} of this time: thaw each one, and repeat the command:{lines}");
+    StoreError::io("read", Path::new(&remote.name), std::io::Error::other(what))
+}
+
+/// The capture times of a segment, from its footer. `None` if that is damaged, in cold storage, or larger than a piece.
 pub(crate) fn times_of(remote: &Remote, key: &str, bytes: u64) -> Result<Option<(i64, i64)>, StoreError> {
     let tail = remote.get_range(key, bytes.saturating_sub(TRAILER_BYTES as u64)..bytes)?;
-    let Ok(trailer) = Trailer::parse(&tail) else { return Ok(None) };
+    let Some(trailer) = tail.and_then(|tail| Trailer::parse(&tail).ok()) else { return Ok(None) };
     let end = trailer.footer_offset.saturating_add(trailer.footer_bytes.into());
     if end > bytes || u64::from(trailer.footer_bytes) > PIECE_BYTES {
         return Ok(None);
     }
-    let footer = remote.get_range(key, trailer.footer_offset..end)?;
+    let Some(footer) = remote.get_range(key, trailer.footer_offset..end)? else { return Ok(None) };
     Ok(SegmentIndex::parse_footer(&footer).ok().and_then(|(_, index)| SegmentSummary::of(&index).times()))
 }

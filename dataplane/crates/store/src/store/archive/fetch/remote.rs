@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use crate::disk::location::{Location, LocationError};
 use crate::store::StoreError;
-use crate::store::archive::limits::object_bytes_max;
+use crate::store::archive::limits::{BEHIND_SEGMENTS, object_bytes_max};
 use crate::store::coverage::manifest::notes::lock;
 use crate::store::coverage::manifest::part::{Name, name_of};
 use crate::store::segments::file_list::{SEALED_SUFFIX, has_writer_name};
@@ -21,8 +21,6 @@ const REQUESTS_MAX: usize = 16;
 const PAGE_KEYS: u64 = 1_000;
 /// Up to this number, the names of segments have the order of their numbers.
 const NUMBER_MAX: u64 = 9_999_999_999;
-/// Sorts behind the name of each segment, and before all other names of a store.
-const BEHIND_SEGMENTS: &str = "a";
 
 pub(crate) struct Remote {
     location: Location,
@@ -53,12 +51,16 @@ impl Remote {
         self.location.get_within(key, object_bytes_max(key)).map_err(failed)
     }
 
-    pub(super) fn get_range(&self, key: &str, range: Range<u64>) -> Result<Vec<u8>, StoreError> {
-        self.location.get_range(key, range).map_err(failed)
+    /// `None` if the object is in cold storage.
+    pub(super) fn get_range(&self, key: &str, range: Range<u64>) -> Result<Option<Vec<u8>>, StoreError> {
+        match self.location.get_range(key, range) {
+            Err(error) if error.is_cold() => Ok(None),
+            bytes => bytes.map(Some).map_err(failed),
+        }
     }
 
     /// The names at the top, without the segments.
-    pub(super) fn top(&self) -> Result<Vec<String>, StoreError> {
+    pub(crate) fn top(&self) -> Result<Vec<String>, StoreError> {
         let entries = self.location.list_between("", BEHIND_SEGMENTS, "z").map_err(failed)?;
         Ok(entries.into_iter().map(|(name, _)| name).collect())
     }

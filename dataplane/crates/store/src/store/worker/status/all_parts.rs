@@ -10,7 +10,7 @@ use crate::metrics::loss::Loss;
 use crate::metrics::table::{Kind, Sample, Source, join_equal};
 
 /// The gauges and the keys of `/status` for which a store has the highest value of its parts. All other numbers are sums.
-const HIGHEST: [&str; 9] = [
+const HIGHEST: [&str; 10] = [
     "free_bytes",
     "total_bytes",
     "covered_seconds",
@@ -20,6 +20,7 @@ const HIGHEST: [&str; 9] = [
     "short",
     "late",
     "failing",
+    "resending_stopped",
 ];
 
 /// The status of every store, from the views of their parts. The parts of a store are side by side.

@@ -15,7 +15,7 @@ const LABELS: &[&str] = &["store", "destination"];
 type DestinationField = Field<DestinationStatus>;
 
 /// The numbers of one destination: `upload`, `on_seal` or `tables`.
-pub(super) const DESTINATION: [DestinationField; 8] = [
+pub(super) const DESTINATION: [DestinationField; 10] = [
     DestinationField::counter("delivered_segments", |of| of.delivered).metric(
         "sluice_store_destination_delivered_segments",
         LABELS,
@@ -55,6 +55,16 @@ pub(super) const DESTINATION: [DestinationField; 8] = [
         "sluice_store_destination_missed_segments",
         LABELS,
         "Segments that were damaged or deleted before this destination received them",
+    ),
+    DestinationField::counter("lost_segments", |of| of.archive.lost).metric(
+        "sluice_store_destination_lost_segments",
+        LABELS,
+        "Delivered segments that the archive was found to lack, also if sluice has sent them again",
+    ),
+    DestinationField::flag("resending_stopped", |of| of.archive.has_stopped_resending.into()).metric(
+        "sluice_store_destination_resending_stopped",
+        LABELS,
+        "Whether the archive has lost a segment twice, so that sluice no longer sends lost segments again",
     ),
 ];
 
