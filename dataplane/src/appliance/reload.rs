@@ -1,24 +1,30 @@
-//! SIGHUP: reads the configuration file again. Applies the changes that a running process can make, and logs the others.
+//! SIGHUP: reads the configuration file again. Applies the changes that a running process can make, and warns of the others.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::time_limit::TimeLimit;
-use super::{directories, log, preflight};
+use super::{directories, host_check, log, preflight};
 use crate::config::{self, Change, Config};
 use crate::ledger::reload::Reload;
+use crate::metrics::health_sign::{HealthReason, Sign, SignRule};
 use crate::store::plan::StoreView;
+use crate::wire::url_secrets::without_secrets;
 use crate::{ledger, store};
 
 /// Time for the check of the file and its directories: half of the unit's `WatchdogSec`.
 const READ_LIMIT: Duration = Duration::from_secs(15);
+/// The most settings that the warning names. The log has all.
+const NAMED_MAX: usize = 3;
 
 /// The current configuration, and its file.
 pub struct Reloader {
     path: PathBuf,
     running: Config,
     reading: TimeLimit,
+    /// Why the file of the last reload is not in use, or only in part.
+    warning: Option<Sign>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -41,10 +47,37 @@ fn needs(change: &Change) -> Needs {
     }
 }
 
+/// The sign of a file that is not in use. With its rule, the reason ends as soon as a reload succeeds.
+fn sign(reason: HealthReason, what: &str) -> Sign {
+    Sign::new(reason, SignRule::NotBegun, "configuration", without_secrets(what))
+}
+
+fn refused(refusals: &[String]) -> Sign {
+    let first = refusals.first().map_or("", String::as_str);
+    let what = format!("the last reload was refused, so the old configuration stays in use: {first}");
+    sign(HealthReason::ReloadRefused, &what)
+}
+
+/// `None` without changes. It names no values: a command can contain a secret, and more users can read the status than the log.
+fn incomplete(waiting: &[Change]) -> Option<Sign> {
+    let name = |Change { section, key, .. }: &Change| match key.is_empty() {
+        true => section.clone(),
+        false => format!("{section}: {key}"),
+    };
+    let named = waiting.iter().take(NAMED_MAX).map(name).reduce(|all, next| format!("{all}, {next}"))?;
+    let more = match waiting.len().saturating_sub(NAMED_MAX) {
+        0 => String::new(),
+        count => format!(" and {count} more"),
+    };
+
+    let what = format!("the last reload found changes that need a restart: {named}{more}");
+    Some(sign(HealthReason::ReloadIncomplete, &what))
+}
+
 impl Reloader {
     /// For the configuration that came from `path`.
     pub fn new(path: &Path, running: Config) -> Reloader {
-        Reloader { path: path.to_path_buf(), running, reading: TimeLimit::default() }
+        Reloader { path: path.to_path_buf(), running, reading: TimeLimit::default(), warning: None }
     }
 
     /// Reads the file, applies the possible changes, and logs each change with its result. A file with errors changes nothing. Certificates
@@ -53,8 +86,13 @@ impl Reloader {
         let path = self.path.clone();
         let stalled = || Err(vec!["the disk of the file, or of a directory in it, does not answer".into()]);
         match self.reading.run(READ_LIMIT, move || Reloader::read(&path)).unwrap_or_else(stalled) {
-            Ok(config) => self.take(&config, stores, ledger),
+            Ok(mut config) => {
+                self.keep_fitted_capacities(&mut config);
+                self.take(&config, stores, ledger);
+                self.warning = incomplete(&config::changes(&self.running, &config));
+            }
             Err(refusals) => {
+                self.warning = Some(refused(&refusals));
                 let exception = if ledger.is_some() { ", but tokens and certificates are read again" } else { "" };
                 for refusal in refusals {
                     tracing::error!("SIGHUP: {refusal}; the old configuration stays in use{exception}");
@@ -66,12 +104,30 @@ impl Reloader {
         }
     }
 
+    /// The sign for the health, until a reload finds the file equal to the running settings.
+    pub(crate) fn warning(&self) -> Option<Sign> {
+        self.warning.clone()
+    }
+
+    /// The default capacity of a ring depends on the free memory of the moment. Another result is no change of the file.
+    fn keep_fitted_capacities(&self, config: &mut Config) {
+        for running in self.running.feeds.iter().filter(|feed| feed.is_capacity_fitted) {
+            if let Some(feed) =
+                config.feeds.iter_mut().find(|feed| feed.name == running.name && feed.is_capacity_fitted)
+            {
+                feed.publish_capacity = running.publish_capacity;
+            }
+        }
+    }
+
     fn read(path: &Path) -> Result<Config, Vec<String>> {
         let lines = |error: config::ConfigError| error.to_string().lines().map(String::from).collect::<Vec<_>>();
         let config = config::load_here(path).map_err(lines)?;
         let mut wrong: Vec<String> = preflight::look_at_file(&config).wrong().map(ToString::to_string).collect();
         // The file is for this host. An impossible limit must not replace one that works.
         wrong.extend(directories::look(&config, None).too_small.iter().map(ToString::to_string));
+        // With these the next start ends with exit code 2, after which systemd gives up.
+        wrong.extend(host_check::missing_hardware(&config).map(|finding| finding.to_string()));
         if wrong.is_empty() { Ok(config) } else { Err(wrong) }
     }
 

@@ -85,7 +85,11 @@ pub fn address(control: Option<SocketAddr>, config: Option<&Path>) -> Result<Soc
     match (control, config) {
         (Some(address), _) => Ok(address),
         (None, Some(path)) => {
-            let config = config::load(path).map_err(|error| Failure::usage(error.to_string()))?;
+            let hint = "to ask a running process without this file, give --control ADDRESS";
+            let config = config::load(path).map_err(|error| match error {
+                config::ConfigError::Parse { .. } => Failure::usage(format!("{error}; {hint}")),
+                config::ConfigError::Read { .. } => Failure::usage(error.to_string()),
+            })?;
             Ok(config.control.listen)
         }
         (None, None) => Ok(config::Control::default().listen),

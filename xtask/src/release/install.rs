@@ -231,12 +231,13 @@ fn package_way(folder: &Path, document: &Document, checks: &mut Checks) -> Resul
         "the service is active after a reload",
         root.shell("systemctl reload sluice").and_then(|()| active(&root)),
     )?;
+    checks.hold("a reload of a file with a mistake fails, and shows", refuses_a_mistake(&root))?;
     checks.hold("the service starts again after a kill", comes_back(&root))?;
     checks.hold("the service runs with the drop-in for ledgers", with_drop_in(&root).and_then(|()| active(&root)))?;
     follow(&root, document, &["Upgrading"], checks)?;
     checks.hold("the service is active after the upgrade", active(&root))?;
     stop(&root, checks)?;
-    checks.hold("the XDP program stays attached during a restart", capture::keeps_the_attachment(&root))?;
+    checks.hold("the XDP program and the groups stay during a restart", capture::keeps_the_attachment(&root))?;
     judged::run(&root, checks)?;
     cases::run(&root, checks)?;
     root.shell("systemctl start sluice")?;
@@ -260,6 +261,22 @@ fn stop(root: &Root, checks: &mut Checks) -> Result<(), String> {
 
 fn active(root: &Root) -> Result<(), String> {
     root.shell("systemctl is-active --quiet sluice || { systemctl status sluice; journalctl -n 30 -u sluice; exit 1; }")
+}
+
+/// The warning also proves that the process got the signal, which revokes tokens.
+fn refuses_a_mistake(root: &Root) -> Result<(), String> {
+    root.shell(
+        "pid=$(systemctl show --property=MainPID --value sluice)
+         cp /etc/sluice/sluice.toml /run/right.toml
+         echo 'a mistake' >>/etc/sluice/sluice.toml
+         if systemctl reload sluice; then exit 1; fi
+         eventually 'sluice stat /run/right.toml --json | grep reload_refused'
+         cat /run/right.toml >/etc/sluice/sluice.toml
+         systemctl reload sluice
+         eventually 'sluice stat /run/right.toml --json >/run/status.json && ! grep reload_refused /run/status.json'
+         test $(systemctl show --property=MainPID --value sluice) = $pid
+         rm /run/right.toml /run/status.json",
+    )
 }
 
 /// RestartSec= is one second. The start after a kill takes as long as any other.

@@ -187,6 +187,14 @@ pub(crate) fn check_for(config: &Config, start: &Start, cpus: &[usize], before: 
     problems
 }
 
+/// The CPUs and NUMA nodes that a configuration names and this process cannot get. It needs no privilege, so a running process can ask.
+pub(crate) fn missing_hardware(config: &Config) -> impl Iterator<Item = Finding> {
+    let mut problems = HostProblems::default();
+    cores(config, &Start::Caller, &Start::Caller.cpuset(), &mut problems);
+    nodes(config, &mut problems);
+    problems.stops.into_iter().map(|(finding, _)| finding)
+}
+
 /// Logs a shortage of memory or CPU time, for a server that has flags instead of a file.
 pub(crate) fn log_shortages(config: &Config) {
     let mut problems = HostProblems::default();

@@ -10,6 +10,7 @@ use crate::config::Config;
 use crate::sys::net::interface::{Interface, NicError};
 use crate::sys::net::multicast::{Joined, LinkEvent, Memberships, SocketError};
 use crate::sys::net::multicast::{igmp, mld};
+use crate::sys::xdp::program::keep_joins;
 
 const SECOND: i64 = 1_000_000_000;
 /// When the groups are announced after a link came up. At first, a switch port with spanning tree forwards nothing: 2 s are enough for the
@@ -85,7 +86,7 @@ impl Schedule {
 /// The memberships on one interface.
 struct Port {
     interface: Interface,
-    _sockets: Vec<Memberships>,
+    sockets: Vec<Memberships>,
     memberships: Joined,
     /// How often the link came up, by the kernel's counter.
     ups: Option<u32>,
@@ -107,7 +108,7 @@ impl Port {
             memberships.v6.extend(v6);
         }
         let (ups, schedule) = (interface.carrier_ups().ok(), Schedule::begin(now_ns));
-        Ok(Port { interface, _sockets: sockets.into_values().collect(), memberships, ups, schedule })
+        Ok(Port { interface, sockets: sockets.into_values().collect(), memberships, ups, schedule })
     }
 }
 
@@ -120,9 +121,18 @@ struct Join {
     port: Option<Port>,
     /// Why the last try failed.
     error: Option<String>,
+    /// Its sockets are not those that the service manager has.
+    has_changed: bool,
 }
 
 impl Join {
+    /// Ends the memberships. To close the sockets is not enough: the service manager closes its copies later, and that would take
+    /// the groups from an interface that has returned with the same index (`ip_mc_drop_socket`).
+    fn leave(&mut self) {
+        self.port.take().into_iter().flat_map(|port| port.sockets).for_each(Memberships::leave);
+        self.has_changed = true;
+    }
+
     /// Moves the memberships to the interface that needs them now. Returns whether it has joined.
     fn follow(&mut self, now_ns: i64) -> Result<bool, String> {
         let renamed = |error| self.named.as_ref().map_or(Err(error), Interface::refresh);
@@ -135,19 +145,20 @@ impl Join {
         if on.as_ref().map(|on| on.index) == self.port.as_ref().map(|port| port.interface.index) {
             return Ok(false);
         }
-        self.port = None;
+        self.leave();
         let joined = on.map(|on| Port::join(on, &self.groups, now_ns)).transpose();
         self.port = joined.map_err(|error| format!("interface \"{}\": {error}", self.name))?;
         Ok(self.port.is_some())
     }
 }
 
-/// The memberships of a capture. They end when this is dropped.
+/// The memberships of a capture. They end when this is dropped, unless the service manager [keeps](Joins::keep) them.
 pub(crate) struct Joins {
     /// The sockets for IPv4 and IPv6 reports. `None` without groups, or if the socket is refused.
     igmp: Option<igmp::Announcer>,
     mld: Option<mld::Announcer>,
     joins: Vec<Join>,
+    is_kept: bool,
 }
 
 impl Joins {
@@ -156,7 +167,7 @@ impl Joins {
         let [v4, v6] = [IpAddr::is_ipv4, IpAddr::is_ipv6].map(|is| wanted.values().flat_map(Groups::keys).any(is));
         let mut joins = Vec::new();
         for (name, groups) in wanted {
-            let mut join = Join { name: name.into(), groups, named: None, port: None, error: None };
+            let mut join = Join { name: name.into(), groups, named: None, port: None, error: None, has_changed: false };
             join.follow(0).map_err(Failure::host)?;
             joins.push(join);
         }
@@ -167,7 +178,17 @@ impl Joins {
             igmp: v4.then(igmp::Announcer::open).and_then(|opened| opened.map_err(warn).ok()),
             mld: v6.then(mld::Announcer::open).and_then(|opened| opened.map_err(warn).ok()),
             joins,
+            is_kept: false,
         })
+    }
+
+    /// Lets the service manager hold the memberships through a restart or a crash, also those of later joins.
+    pub fn keep(&mut self) {
+        let memberships = self.joins.iter().flat_map(|join| &join.port).flat_map(|port| &port.sockets);
+        keep_joins(&Vec::from_iter(memberships.flat_map(Memberships::sockets)));
+
+        self.joins.iter_mut().for_each(|join| join.has_changed = false);
+        self.is_kept = true;
     }
 
     /// Begins with every interface: some drivers drop the link when the XDP program is attached, after the groups were joined.
@@ -183,7 +204,7 @@ impl Joins {
                 LinkEvent::State { interface, .. } | LinkEvent::Removed { interface }
                     if interface != port.interface.index => {}
                 // It can return with the same index, but without its memberships.
-                LinkEvent::Removed { .. } => join.port = None,
+                LinkEvent::Removed { .. } => join.leave(),
                 LinkEvent::State { .. } | LinkEvent::Overrun => {
                     let ups = port.interface.carrier_ups().ok();
                     if ups.is_some() && ups != port.ups {
@@ -202,6 +223,10 @@ impl Joins {
                 tracing::info!(interface = port.interface.name, groups, "joined the multicast groups again");
             }
             join.error = joined.err();
+        }
+
+        if self.is_kept && self.joins.iter().any(|join| join.has_changed) {
+            self.keep();
         }
     }
 

@@ -9,12 +9,17 @@ use crate::appliance::interface::listeners::Listeners;
 use crate::sys::net::interface::NicError;
 use crate::sys::net::multicast::{LinkEvent, LinkWatcher};
 
+/// Time for the service manager to close the sockets of the earlier process. Until then they would look like another program's.
+const OLD_JOINS_NS: i64 = 5 * crate::units::NANOS_PER_SECOND;
+
 pub(super) struct LinkWatch<'a> {
     appliance: &'a Appliance,
     events: Option<LinkWatcher>,
     joins: MutexGuard<'a, Joins>,
     /// For each interface with an XDP program.
     listeners: Vec<(&'a HostInterface, Listeners)>,
+    /// When the search for other sockets begins.
+    listeners_from_ns: i64,
 }
 
 impl<'a> LinkWatch<'a> {
@@ -23,9 +28,10 @@ impl<'a> LinkWatch<'a> {
         joins.begin(now_ns);
         let with_program = appliance.interfaces.iter().filter(|host| host.program.is_some());
         let listeners = with_program.map(|host| (host, Listeners::of(&host.groups))).collect();
-        let mut watch = LinkWatch { appliance, events: LinkWatcher::open().ok(), joins, listeners };
+        let listeners_from_ns = if appliance.replaces_joins { now_ns + OLD_JOINS_NS } else { now_ns };
+        let mut watch = LinkWatch { appliance, events: LinkWatcher::open().ok(), joins, listeners, listeners_from_ns };
         watch.refresh_links();
-        watch.warn_of_listeners();
+        watch.warn_of_listeners(now_ns);
         watch
     }
 
@@ -41,7 +47,7 @@ impl<'a> LinkWatch<'a> {
             presence.show(interfaces, &self.joins, &monitors.links);
         }
         if is_due {
-            self.warn_of_listeners();
+            self.warn_of_listeners(now_ns);
         }
         self.joins.send(now_ns);
         presence.nothing_left(interfaces).or_else(|| self.open().filter(|_| is_due).find_map(HostInterface::changed))
@@ -95,7 +101,11 @@ impl<'a> LinkWatch<'a> {
         }
     }
 
-    fn warn_of_listeners(&mut self) {
+    fn warn_of_listeners(&mut self, now_ns: i64) {
+        if now_ns < self.listeners_from_ns {
+            return;
+        }
+
         let own = self.joins.users();
         for (host, listeners) in self.listeners.iter_mut().filter(|(host, _)| !host.is_lost()) {
             listeners.warnings(&host.interface, &own).iter().for_each(|warning| tracing::warn!("{warning}"));

@@ -46,6 +46,8 @@ pub struct Appliance {
     control: ControlServer,
     board: Arc<HealthBoard>,
     guards: InterfaceGuards,
+    /// The service manager has held the multicast groups of an earlier process.
+    replaces_joins: bool,
     monitors: Monitors,
     drain: Duration,
     stall: Duration,

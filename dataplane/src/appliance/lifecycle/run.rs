@@ -31,7 +31,10 @@ impl Appliance {
             self.side_changes(&mut sides);
             match signals.wait(CHECK_EVERY) {
                 Ok(Some(Signal::Stop)) => return Ending::Signal,
-                Ok(Some(Signal::Reload)) => reloader.reload(&self.stores, self.reload.as_ref()),
+                Ok(Some(Signal::Reload)) => {
+                    reloader.reload(&self.stores, self.reload.as_ref());
+                    self.board.set_reload(reloader.warning());
+                }
                 Ok(None) => {}
                 Err(error) => return Ending::Fault(format!("waiting for signals: {error}")),
             }

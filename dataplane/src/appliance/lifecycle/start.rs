@@ -55,7 +55,13 @@ impl Appliance {
         let topology = Topology::new(config, &counts, &names);
         let launched = launch(cores(config, &doorbells, workers)).map_err(|error| Failure::host(error.to_string()))?;
         let (ledger, reload) = ledger.unzip();
-        let attached = attach(&interfaces, kept).and_then(|modes| {
+
+        // The links come before the new joins: a unit may allow too few descriptors for both, and a reset of the NIC costs more.
+        let replaces_joins = kept.remove_joins();
+        let attached = attach(&interfaces, kept);
+        guards.joins().keep();
+
+        let attached = attached.and_then(|modes| {
             privileges::give_up(config)?;
             let (capture, mut sources) = status(capture, &interfaces, modes, &stores, rings);
             capture.set_groups(channels.groups());
@@ -96,6 +102,7 @@ impl Appliance {
             control,
             board,
             guards,
+            replaces_joins,
             monitors,
             drain: drain(config),
             stall: config.control.stall.0,

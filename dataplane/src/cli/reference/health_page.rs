@@ -42,6 +42,8 @@ fn section(reason: HealthReason) -> Option<&'static str> {
         | R::CoreUnpinned
         | R::GenericPath
         | R::RingMissing
+        | R::ReloadRefused
+        | R::ReloadIncomplete
         | R::LedgerGap => return None,
         R::NicClock => "the-clock-of-a-nic",
         R::CoreSlow => "stalled-core",
@@ -86,6 +88,10 @@ fn cause(reason: HealthReason) -> &'static str {
         }
         R::InterfaceMissing => "The interface of a line, or that of its `join`, does not exist.",
         R::RestartNeeded => "A lost interface is back, and only a restart can open it.",
+        R::ReloadRefused => {
+            "The last [reload](service.md#reloading) found errors in the configuration file. The next start would fail."
+        }
+        R::ReloadIncomplete => "The last [reload](service.md#reloading) found changes that need a restart.",
         R::NoInterface => "The interfaces of all lines of a feed are missing.",
         R::RecoverFails => {
             "A feed's request server sends none of the requested messages. The reason's text names the server and the cause."

@@ -146,7 +146,7 @@ fn mirrors_catch_up_in_time_after_each_outage() {
                 site.interrupt(outage, Duration::from_secs_f64(seconds));
                 let took = site.catch_up();
 
-                // The formula of docs/sizes.md.
+                // The formula of docs/reference/service.md.
                 let limit = 2.0 * (seconds * mirrors as f64 / 4.0) + 2.0;
                 println!("{mirrors} mirrors, queue {queue}, {outage:?} for {seconds} s: {took:.1} s of {limit:.1} s");
                 assert!(took <= limit);

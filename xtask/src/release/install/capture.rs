@@ -1,5 +1,5 @@
-//! Tests a capture service under systemd: its XDP program stays attached during a restart and after a crash, and ends with a
-//! stop.
+//! Tests a capture service under systemd: its XDP program and its multicast groups stay during a restart and after a crash, and
+//! end with a stop.
 
 use super::root::Root;
 use crate::shell;
@@ -7,7 +7,7 @@ use crate::shell;
 /// Two virtual interfaces. The service captures on the first one.
 const INTERFACES: [&str; 2] = ["sluice0", "sluice1"];
 
-/// Small rings, because some hosts let a container lock only 8 MiB.
+/// It lacks the groups. Small rings, because some hosts let a container lock only 8 MiB.
 const CONFIG: &str = "\
 [[core]]
 name = \"one\"
@@ -24,8 +24,17 @@ link = 512
 [[feed.side]]
 name = \"A\"
 interface = \"sluice0\"
-groups = [\"239.1.1.1:9000\"]
 ";
+
+/// They need 100 sockets, which the service manager must all keep.
+const GROUPS: u32 = 2_000;
+
+/// Prints how many of them are joined, on a host of either byte order.
+const COUNT_JOINED: &str = "#!/bin/sh\ngrep -cE '\\s(....01EF|EF01....)\\s' /proc/net/igmp || true\n";
+
+/// Counts them before each start, when only systemd can hold them.
+const DROP_IN: &str = "[Service]\nExecStartPre=+/bin/sh -c 'count-joined >>/run/sluice/joined'\n";
+const DROP_IN_PATH: &str = "/etc/systemd/system/sluice.service.d/count-joined.conf";
 
 /// Restarts, kills and stops the service while it captures. Then restores the old configuration.
 pub fn keeps_the_attachment(root: &Root) -> Result<(), String> {
@@ -34,13 +43,16 @@ pub fn keeps_the_attachment(root: &Root) -> Result<(), String> {
     for interface in INTERFACES {
         shell::run(shell::command("ip").args(["link", "set", interface, "up"]))?;
     }
+    root.program("/usr/local/bin/count-joined", COUNT_JOINED)?;
+    shell::write(&root.path(DROP_IN_PATH), DROP_IN)?;
+
     // The drop-in for ledgers removes the rights to capture.
     root.shell(
         "rm -f /etc/systemd/system/sluice.service.d/20-ledger.conf
          systemctl daemon-reload
          cp --archive /etc/sluice/sluice.toml /run/former.toml",
     )?;
-    shell::write(&root.path("/etc/sluice/sluice.toml"), CONFIG)?;
+    shell::write(&root.path("/etc/sluice/sluice.toml"), &format!("{CONFIG}groups = {:?}\n", groups()))?;
     root.shell("systemctl restart sluice || { journalctl --unit=sluice --lines=15 --no-pager >&2; exit 1; }")?;
     let first = attached(root)?;
     root.shell("systemctl restart sluice")?;
@@ -51,13 +63,28 @@ pub fn keeps_the_attachment(root: &Root) -> Result<(), String> {
          exit 1",
     )?;
     same_link(root, &first, "a crash")?;
+    root.shell(&format!("test \"$(xargs </run/sluice/joined)\" = '0 {GROUPS} {GROUPS}'"))?;
+
+    // The reload's check must not take the running capture for a mistake.
+    root.shell("systemctl reload sluice")?;
     root.shell("! journalctl --unit=sluice | grep 'XDP program [0-9]* is already attached'")?;
     root.shell("systemctl stop sluice")?;
     if program()?.is_some() {
         return Err("an XDP program is still attached after a stop".into());
     }
-    root.shell("mv /run/former.toml /etc/sluice/sluice.toml")?;
+    root.shell("eventually 'test $(count-joined) = 0'")?;
+
+    root.shell(&format!(
+        "mv /run/former.toml /etc/sluice/sluice.toml
+         rm {DROP_IN_PATH} /run/sluice/joined
+         systemctl daemon-reload"
+    ))?;
     shell::run(shell::command("ip").args(["link", "delete", captured]))
+}
+
+/// The groups 239.1.0.0 and up.
+fn groups() -> Vec<String> {
+    (0..GROUPS).map(|number| format!("239.1.{}.{}:9000", number / 256, number % 256)).collect()
 }
 
 /// The XDP link and its program on the interface.

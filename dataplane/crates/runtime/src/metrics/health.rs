@@ -299,6 +299,8 @@ struct Board {
     stage_since_ns: i64,
     keeper: HealthMonitor,
     grown: GrownCounts,
+    /// What the last reload has left undone.
+    reload: Option<Sign>,
 }
 
 /// The health of the process. The control thread writes it, the HTTP server reads it.
@@ -311,6 +313,7 @@ impl Default for HealthBoard {
             stage_since_ns: clock::monotonic_ns(),
             keeper: HealthMonitor::default(),
             grown: GrownCounts::default(),
+            reload: None,
         };
         HealthBoard(Mutex::new(held))
     }
@@ -333,6 +336,12 @@ impl HealthBoard {
         tell(&changes);
     }
 
+    /// Takes the result of a reload. It lasts until the next one.
+    #[doc(hidden)]
+    pub fn set_reload(&self, sign: Option<Sign>) {
+        self.held().reload = sign;
+    }
+
     /// The stop has begun.
     pub fn drain(&self) {
         let mut held = self.held();
@@ -345,7 +354,8 @@ impl HealthBoard {
         if self.held().stage != Stage::Running {
             return;
         }
-        let signs = sources.health(now);
+        let mut signs = sources.health(now);
+        signs.extend(self.held().reload.clone());
         sources.date_losses();
         self.held().grown.update(&signs, clock::utc_ns());
         let changes = self.held().keeper.look(signs, now);

@@ -135,6 +135,10 @@ reasons! {
     NicClock: "nic_clock", Unhealthy, 0;
     /// A queue with a short ring has got frames: nothing is lost yet.
     SpareQueue: "spare_queue", Shown, 0;
+    /// The last reload found errors in the configuration file.
+    ReloadRefused: "reload_refused", Shown, 0;
+    /// The last reload found changes that only a restart applies.
+    ReloadIncomplete: "reload_incomplete", Shown, 0;
 }
 
 impl HealthReason {

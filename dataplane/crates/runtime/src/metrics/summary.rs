@@ -214,7 +214,8 @@ fn store(store: &Value, text: &mut String) {
         let _ = write!(text, ", {} lost", grouped(lost));
     }
     let _ = writeln!(text, ", {} written", bytes(number(&store["written_bytes"]) as f64));
-    for to in items(&store["destinations"]).iter().filter(|to| is_waiting(to) || number(&to["missed_segments"]) > 0) {
+    let has_losses = |to: &Value| number(&to["missed_segments"]) > 0 || number(&to["lost_segments"]) > 0;
+    for to in items(&store["destinations"]).iter().filter(|to| is_waiting(to) || has_losses(to)) {
         let _ = writeln!(text, "  {}", lines::destination(to));
     }
 }

@@ -111,10 +111,18 @@ pub fn destination(destination: &Value) -> String {
     if get("missed_segments") > 0 {
         line += &format!(", {} damaged or deleted before their delivery", grouped(get("missed_segments")));
     }
+    line.extend(archive_losses(destination).map(|losses| format!(", {losses}")));
     if let Some(error) = destination["error"].as_str() {
         line += &format!("; last try: {error}");
     }
     line
+}
+
+/// What a destination has lost after the delivery.
+pub(super) fn archive_losses(destination: &Value) -> Option<String> {
+    let lost = Some(number(&destination["lost_segments"])).filter(|lost| *lost > 0)?;
+    let rest = if destination["resending_stopped"] == true { ", and resending has stopped" } else { "" };
+    Some(format!("{} lost by the archive{rest}", grouped(lost)))
 }
 
 /// The retention limits of a store, with their names in the configuration.

@@ -19,6 +19,8 @@ use crate::units::Side;
 #[derive(Default)]
 pub(super) struct Lines {
     leads: RecentLeads,
+    /// For sides A and B: whether the log has called it late.
+    is_late: [bool; 2],
     #[cfg(feature = "cli")]
     day: DelayRecorder,
 }
@@ -28,11 +30,26 @@ impl CaptureStatus {
         self.lines[feed].lock().expect("another thread panicked while it held this lock")
     }
 
-    /// Keeps the recent leads current while nobody asks for the status.
+    /// Updates how far each side is ahead of the other one, also when nobody asks for the status.
+    /// Writes a log line when a side becomes late, and another one when it is on time again.
     pub(super) fn watch_leads(&self) {
         for (at, feed) in self.feeds.iter().enumerate().filter(|(_, feed)| has_lead(feed)) {
-            self.lines(at).leads.note(feed.desk.delays(), clock::monotonic_ns());
+            let Lines { leads, is_late, .. } = &mut *self.lines(at);
+            let now_ns = clock::monotonic_ns();
+            leads.note(feed.desk.delays(), now_ns);
             feed.desk.ask_sometimes();
+
+            for (side, is_late) in sides(feed).zip(is_late) {
+                if leads.is_late(side, now_ns) != Some(!*is_late) {
+                    continue;
+                }
+                *is_late = !*is_late;
+                let (feed, side) = (&*feed.name, &*feed.sides[side.index()]);
+                match is_late {
+                    true => crate::log::warn!(feed, side, "side is late: it lags 1 ms or more behind the other one"),
+                    false => crate::log::info!(feed, side, "side is no longer late"),
+                }
+            }
         }
     }
 

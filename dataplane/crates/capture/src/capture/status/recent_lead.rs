@@ -12,6 +12,8 @@ const SECONDS_MIN: i64 = 10;
 const SECONDS_MAX: i64 = 60;
 /// A single late packet must not decide.
 const PACKETS_MIN: u64 = 3;
+/// A side counts as late, or as on time again, only with so many packets. With fewer, a pause of the sender can look the same.
+const SIDE_PACKETS_MIN: u64 = 20;
 
 /// A stream's `recent_lead` in the status.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
@@ -56,6 +58,22 @@ impl RecentLeads {
         let is_enough = |lead: &RecentLead| lead.seconds >= SECONDS_MIN && lead.packets >= PACKETS_MIN;
         seen.iter().rev().filter_map(since).find(is_enough).or_else(|| since(seen.front()?))
     }
+
+    /// Whether a side is late in some streams. `None` if too few packets show it.
+    pub fn is_late(&self, side: Side, now_ns: i64) -> Option<bool> {
+        let (mut packets, mut late_packets) = (0, 0);
+        let leads = self.0.keys().filter_map(|stream| self.of(stream, now_ns));
+        for lead in leads.filter(|lead| lead.seconds >= SECONDS_MIN) {
+            packets += lead.packets;
+            late_packets += if lead.late == Some(side.letter()) { lead.packets } else { 0 };
+        }
+
+        match late_packets {
+            SIDE_PACKETS_MIN.. => Some(true),
+            0 if packets >= SIDE_PACKETS_MIN => Some(false),
+            _ => None,
+        }
+    }
 }
 
 fn between(old: &Delays, new: &Delays, seconds: i64) -> Option<RecentLead> {
@@ -76,6 +94,19 @@ fn between(old: &Delays, new: &Delays, seconds: i64) -> Option<RecentLead> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_side_is_late_while_its_copies_are() {
+        let (mut leads, mut sums, mut changes) = (RecentLeads::default(), Delays::default(), Vec::new());
+        for second in 1..=100 {
+            sums.lead.packets += 5;
+            sums.late[1] += if (40..60).contains(&second) { 5 } else { 0 };
+            leads.note([("s".into(), sums)].into(), second * NANOS_PER_SECOND);
+            changes.push([Side::A, Side::B].map(|side| leads.is_late(side, second * NANOS_PER_SECOND)));
+        }
+        changes.dedup();
+        assert_eq!(changes, [[None; 2], [Some(false); 2], [Some(false), Some(true)], [Some(false); 2]]);
+    }
 
     #[test]
     fn a_new_route_shows_after_ten_seconds_and_a_silence_after_a_minute() {

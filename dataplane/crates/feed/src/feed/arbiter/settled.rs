@@ -45,15 +45,20 @@ pub(super) struct Settling {
     frontiers: [u64; CHECKS + 2],
     /// The gaps of the merged stream are told up to here. With a long `hold`, they come later.
     merged_next: u64,
+    /// The frontier at the end of the stream's first second.
+    early_next: u64,
 }
 
 impl Stream {
     /// Begins a check, and returns the new loss on every side.
     pub(super) fn settle(&mut self) -> NewLoss {
         let [base, ..] = self.side_span(Side::A);
-        let Settling { frontiers, merged_next } = &mut self.settling;
+        let Settling { frontiers, merged_next, early_next } = &mut self.settling;
         frontiers.rotate_left(1);
         frontiers[CHECKS + 1] = self.counts.frontier;
+        if frontiers[0] == 0 {
+            *early_next = self.counts.frontier;
+        }
 
         let first = std::mem::replace(merged_next, frontiers[1].min(self.next));
         NewLoss::within(self.gaps.newest_first(), first.max(base)..*merged_next)
@@ -65,12 +70,12 @@ impl Stream {
         let range = |first: u64, next: u64| (first < next).then(|| Range { first, last: next - 1 });
         let inner = self.sides[side.index()].detector.gaps().newest_first();
 
-        // A capture that begins during a session gets older messages from the late side. The leading one had sent them before.
-        let [from, until, ..] = self.settling.frontiers;
-        let has_just_joined = from == 0 && base > 1;
-        let before_first = range(base, begin).filter(|_| !has_just_joined);
+        // When a capture begins during a session, its sides begin at different messages: one line lags, or its port opens later.
+        let is_of_start = |gap: &Range| base > 1 && gap.first <= base && gap.last < self.settling.early_next;
+        let skipped = inner.chain(range(base, begin)).filter(|gap| !is_of_start(gap));
 
-        let gaps = range(end, self.counts.frontier).into_iter().chain(inner).chain(before_first);
+        let [from, until, ..] = self.settling.frontiers;
+        let gaps = range(end, self.counts.frontier).into_iter().chain(skipped);
         NewLoss::within(gaps, from.max(base)..until)
     }
 }

@@ -378,6 +378,10 @@ pub struct Feed {
     /// The default arena did not fit its file system.
     #[serde(skip)]
     pub(crate) is_arena_reduced: bool,
+    /// `publish_capacity` is not from the file, but from the free space of the ring's file system.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub is_capacity_fitted: bool,
     /// The ring needs huge pages: without them the feed does not start.
     #[serde(default)]
     pub publish_huge_pages: bool,

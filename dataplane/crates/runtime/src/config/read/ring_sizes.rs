@@ -126,6 +126,7 @@ fn fit_capacities(feeds: Vec<(&mut Feed, Option<u64>)>) {
     let slots_max = slots_max(folder_of(path), &rings);
 
     for (feed, given_slots) in feeds {
+        feed.is_capacity_fitted = given_slots.is_none();
         feed.publish_capacity =
             Ring { arena_bytes: feed.publish_arena.0, given_slots, replaced_bytes: 0 }.slots(slots_max);
     }

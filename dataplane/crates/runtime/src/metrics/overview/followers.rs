@@ -124,21 +124,27 @@ fn slow_clients<'a>(server: &'a Value, kind: &'a str, now_ns: i64) -> impl Itera
 }
 
 fn destination(store: &Value, to: &Value) -> Row {
-    let (level, state) = match (to["failing"] == true, to["late"] == true) {
-        (true, _) => (Level::Bad, "fails"),
-        (false, true) => (Level::Bad, "is late"),
-        (false, false) => (Level::Good, "keeps up"),
+    let losses = text::archive_losses(to);
+    let of_delay = Advice("", "check the destination, and the network to it", "undelivered-segments");
+    let of_loss = Advice("", "find out what removes objects, and check the archived days", "archive-lost-segments");
+    let (level, state, advice) = match () {
+        () if to["failing"] == true => (Level::Bad, "fails", of_delay),
+        () if to["late"] == true => (Level::Bad, "is late", of_delay),
+        () if to["resending_stopped"] == true => (Level::Warn, "keeps losing segments", of_loss),
+        () if losses.is_some() => (Level::Warn, "has lost segments", of_loss),
+        () => (Level::Good, "keeps up", of_delay),
     };
+
     let mut detail = format!("{} delivered", amount(number(&to["delivered_segments"]), "segment"));
     if let waiting @ 1.. = number(&to["waiting_segments"]) {
         detail +=
             &format!(", {} waiting for up to {}", grouped(waiting), lasting(number(&to["oldest_waiting_seconds"])));
     }
+    detail.extend(losses.map(|losses| format!(", {losses}")));
     detail += &format!("; {}", word(&to["target"]));
     if let Some(error) = to["error"].as_str() {
         detail += &format!("; last try: {error}");
     }
-    let advice = Advice("", "check the destination, and the network to it", "undelivered-segments");
     Row::new(level, format!("{} of {}", word(&to["destination"]), word(&store["store"])), state, detail).advised(advice)
 }
 

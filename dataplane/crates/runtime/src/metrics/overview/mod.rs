@@ -155,8 +155,14 @@ fn verdict(answers: &[Answer], reasons: &[Row]) -> (Level, String) {
     let reasons =
         reasons.iter().filter(|reason| silent.is_none() || reason.subject != HealthReason::GroupSilent.label());
     let others = answers.iter().filter(|answer| !topics.contains(&answer.topic)).map(statement);
-    let other =
-        reasons.map(|reason| (reason.level, format!("{}.", reason.state))).chain(others).min_by_key(worst_first);
+
+    // The result of a reload can last for days too, so any other warning comes before it.
+    let of_reload = [HealthReason::ReloadRefused, HealthReason::ReloadIncomplete].map(HealthReason::label);
+    let (reloads, reasons): (Vec<&Row>, Vec<&Row>) = reasons.partition(|reason| of_reload.contains(&&*reason.subject));
+    let sentence = |reason: &Row| (reason.level, format!("{}.", reason.state));
+    let others = reasons.into_iter().map(sentence).chain(others).chain(reloads.into_iter().map(sentence));
+    let other = others.min_by_key(worst_first);
+
     // During a loss, the worst health reason usually repeats it.
     let other = other.filter(|_| !matches!(loss, Some((Level::Bad, _))));
     let mut said: Vec<_> =

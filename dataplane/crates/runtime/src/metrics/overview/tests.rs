@@ -55,6 +55,16 @@ fn a_healthy_feed_has_only_the_answers_of_its_jobs() {
 }
 
 #[test]
+fn the_result_of_a_reload_hides_no_other_warning() {
+    let reason = |label: &str, what: &str| json!({"reason": label, "level": "shown", "what": what});
+    let (reload, silent) = (reason("reload_refused", "the file is wrong"), reason("side_silent", "B is silent"));
+    assert_eq!(overview(&[("health/reasons", json!([reload]))])["verdict"], "the file is wrong.");
+
+    let both = overview(&[("health/reasons", json!([reload, silent]))]);
+    assert_eq!((&both["verdict"], &both["notes"][0]["state"]), (&json!("B is silent."), &json!("the file is wrong")));
+}
+
+#[test]
 fn the_losses_of_earlier_days_are_only_listed() {
     let kinds = [LossKind::MirrorGap, LossKind::ServedGap, LossKind::ReaderLapped];
     let losses = Vec::from(kinds.map(|kind| Loss::new(kind, "x", 4)));

@@ -153,6 +153,28 @@ impl Memberships {
     pub fn socket_count(&self) -> usize {
         self.v4.len() + self.v6.len()
     }
+
+    #[doc(hidden)]
+    pub fn sockets(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
+        self.v4.iter().chain(&self.v6).map(AsFd::as_fd)
+    }
+
+    /// Ends the memberships now, even if another process holds the sockets too.
+    #[doc(hidden)]
+    pub fn leave(self) {
+        for (group, interface, _) in &self.joined {
+            // SAFETY: an all-zero group_req is valid.
+            let mut request: libc::group_req = unsafe { std::mem::zeroed() };
+            request.gr_interface = *interface;
+            request.gr_group = address_bytes(&(*group, 0).into()).0;
+
+            let (level, sockets) = if group.is_ipv4() { (SOL_IP, &self.v4) } else { (libc::IPPROTO_IPV6, &self.v6) };
+            for socket in sockets {
+                // A socket without this group refuses.
+                let _ = set_option(socket.as_fd(), level, libc::MCAST_LEAVE_GROUP, &request);
+            }
+        }
+    }
 }
 
 fn join(fd: BorrowedFd<'_>, group: IpAddr, interface: u32, source: Option<IpAddr>) -> io::Result<()> {

@@ -1,8 +1,10 @@
 //! Keeps the XDP program attached during a restart. Most drivers reset the NIC when a program is attached or detached, but not
 //! when one program replaces another. So the service manager keeps the link's descriptor (`FileDescriptorStoreMax=` in the
 //! unit, `FDSTORE=1` in sd_notify(3)), and the next process puts its own program into the same link.
+//!
+//! It also keeps the sockets that have joined the multicast groups, so that no switch prunes the feed meanwhile.
 
-use std::os::fd::{AsFd, FromRawFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -16,6 +18,10 @@ const NAME_START: &str = "xdp-";
 /// The end of the name when the program takes frames of several buffers. The kernel does not say it of a link, and some drivers
 /// set up their rings by it.
 const NAME_FRAGS: &str = "-frags";
+/// The one name of all sockets with memberships. With this beginning, release 0.7.0 removes them too, after it has joined.
+const NAME_JOINS: &str = "xdp-joins";
+/// Descriptors in one notification. The kernel takes at most 253 (`SCM_MAX_FD`).
+const NOTIFIED_MAX: usize = 128;
 /// The unit's RuntimeDirectory=, for commands that the service manager does not start.
 const RUNTIME_DIRECTORY: &str = "/run/sluice";
 
@@ -54,6 +60,16 @@ impl KeptLinks {
         self.0.into_iter().for_each(KeptLink::remove);
     }
 
+    /// Ends the memberships of the earlier process. Call it after this one has joined. Returns whether there were any.
+    #[doc(hidden)]
+    pub fn remove_joins(&mut self) -> bool {
+        let has_joins = self.0.extract_if(.., |kept| kept.name == NAME_JOINS).count() > 0;
+        if has_joins {
+            remove_from_store(NAME_JOINS);
+        }
+        has_joins
+    }
+
     /// The link of interface `index`.
     fn take(&mut self, index: u32) -> Option<KeptLink> {
         let at = self.0.iter().position(|link| [name(index, false), name(index, true)].contains(&link.name))?;
@@ -66,7 +82,23 @@ impl KeptLink {
     fn remove(self) {
         // An error means that the link is detached already.
         let _ = link::detach(&self.fd);
-        let _ = sd_notify::notify(&[NotifyState::FdStoreRemove, NotifyState::FdName(&self.name)]);
+        remove_from_store(&self.name);
+    }
+}
+
+/// Lets the service manager close all descriptors of this name.
+fn remove_from_store(name: &str) {
+    let _ = sd_notify::notify(&[NotifyState::FdStoreRemove, NotifyState::FdName(name)]);
+}
+
+/// Hands the sockets with memberships to the service manager, if there is one. They replace those that it has.
+#[doc(hidden)]
+pub fn keep_joins(sockets: &[BorrowedFd<'_>]) {
+    remove_from_store(NAME_JOINS);
+
+    let store = |some| sd_notify::notify_with_fds(&[NotifyState::FdStore, NotifyState::FdName(NAME_JOINS)], some);
+    if let Err(error) = sockets.chunks(NOTIFIED_MAX).try_for_each(store) {
+        crate::log::warn!(%error, "the service manager does not keep the multicast groups: a restart will leave them");
     }
 }
 

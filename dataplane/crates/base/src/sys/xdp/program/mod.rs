@@ -29,6 +29,8 @@ pub use sluice_bpf_common::{METADATA_BYTES, METADATA_MAGIC, METADATA_NIC_TIME, R
 pub(crate) use self::error::missing_capabilities;
 pub use self::error::{BpfError, lacking_capabilities};
 use self::error::{map_error, program_error};
+#[doc(hidden)]
+pub use self::kept::keep_joins;
 pub use self::kept::{KeptLinks, is_own_program};
 use self::link::{BPF_ENABLE_STATS, BPF_STATS_RUN_TIME, bpf, driver_reason, remove_program};
 use self::maps::{

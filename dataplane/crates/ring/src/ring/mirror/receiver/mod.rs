@@ -85,6 +85,8 @@ pub struct Receiver<H: MirrorHost> {
     heads: HeadHistory,
     /// The last sequence of the open ring, once the source has reported its end.
     ring_end: Option<u64>,
+    /// The records of the last session came over TCP, also in a fallback, and it has not brought the HEAD of a source that stops.
+    lacks_closing_head: bool,
     repair: RepairState,
     /// The last PUNCH.
     punch: Vec<u8>,
@@ -114,6 +116,7 @@ impl<H: MirrorHost> Receiver<H> {
             awaits_ring: false,
             heads: HeadHistory::new(HEAD_STEP_NS),
             ring_end: None,
+            lacks_closing_head: false,
             repair,
             punch: Vec::with_capacity(HEADER_BYTES + TRAILER_BYTES),
             session: Session::new(Phase::Down),
