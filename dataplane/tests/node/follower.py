@@ -66,7 +66,7 @@ def catch_up(state: State, last: int, count: int, stream: int | None) -> int:
         before = state.number if state.number > 1 else max(state.published(last - count), 1)
         for number in range(before + 1, last + 1):
             ledgers[number].write(stream)
-    state.commit(last, ledgers[last].hash)
+    state.commit(last, ledgers[last].hash, ledgers[last].protocol)
     log("default INFO", "* Catchup finished.")
     return 0
 
@@ -80,7 +80,7 @@ def _join(state: State, network: Folder) -> None:
         checkpoint = state.published(network.tip())
         if checkpoint >= max(network.tip() - PEER_LEDGERS, 2) and (ledgers := _fetch(state, checkpoint)):
             if is_new:
-                state.commit(checkpoint, ledgers[checkpoint].hash)
+                state.commit(checkpoint, ledgers[checkpoint].hash, ledgers[checkpoint].protocol)
             return
         time.sleep(POLL_SECONDS)
 
@@ -143,5 +143,5 @@ def run(state: State, stream: int) -> None:
                 if state.has_flipped_bit:
                     ledger = ledgers_of(f"{network.path}/diverged").get(ledger.number, ledger)
                 network.apply(ledger, stream)
-                state.commit(ledger.number, ledger.hash)
+                state.commit(ledger.number, ledger.hash, ledger.protocol)
                 network.show_commit(ledger)

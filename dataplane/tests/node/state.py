@@ -3,17 +3,24 @@
 import errno
 import fcntl
 import os
+import re
+from typing import Any
 
 import tomllib
 
 from damage import NO_SCHEMA, fail_to_load, fail_to_open
-from process import NodeError, abort, log
+from process import PROTOCOL, NodeError, abort, log
 
 KEYS = """ALLOW_LOCALHOST_FOR_TESTING ARTIFICIALLY_ACCELERATE_TIME_FOR_TESTING BACKFILL_RESTORE_META
-BACKFILL_STELLAR_ASSET_EVENTS BUCKET_DIR_PATH CATCHUP_COMPLETE CATCHUP_RECENT DATABASE EMIT_CLASSIC_EVENTS
+BACKFILL_STELLAR_ASSET_EVENTS BUCKET_DIR_PATH BUCKETLIST_DB_INDEX_PAGE_SIZE_EXPONENT CATCHUP_COMPLETE CATCHUP_RECENT
+DATABASE EMIT_CLASSIC_EVENTS INVARIANT_CHECKS PATH_TO_PROTOCOL_23_CORRUPTION_FILE
 EMIT_LEDGER_CLOSE_META_EXT_V1 EMIT_SOROBAN_TRANSACTION_META_EXT_V1 ENABLE_SOROBAN_DIAGNOSTIC_EVENTS FAILURE_SAFETY
 HISTORY HOME_DOMAINS HTTP_PORT LOG_FILE_PATH NETWORK_PASSPHRASE NODE_IS_VALIDATOR NODE_SEED
 PEER_AUTHENTICATION_TIMEOUT PEER_PORT QUORUM_SET UNSAFE_QUORUM VALIDATORS"""
+EVENTS_INVARIANT = "EventsAreConsistentWithEntryDiffs"
+# Some of the node's invariants.
+INVARIANTS = "ConservationOfLumens", "LedgerEntryIsValid", EVENTS_INVARIANT
+PAGE_SIZE_EXPONENT_MAX = 31
 # A smaller quorum survives no failure.
 VALIDATORS_MIN = 4
 BUCKETS = 6
@@ -27,6 +34,26 @@ def _text(path: str) -> str:
         return ""
     with open(path) as file:
         return file.read()
+
+
+def _check_parsed(keys: dict[str, Any]) -> None:
+    """Make the checks that follow the parsing. Of the longer texts, only the beginning was recorded."""
+    if path := keys.get("LOG_FILE_PATH"):
+        try:
+            open(path, "a").close()
+        except OSError:
+            raise NodeError(f"Could not open log file {path}, check access rights") from None
+
+    if (path := keys.get("PATH_TO_PROTOCOL_23_CORRUPTION_FILE")) and not os.path.exists(path):
+        raise NodeError(f"Failed to load Protocol 23 corruption file: {path}")
+
+    for pattern in keys.get("INVARIANT_CHECKS", []):
+        enabled = [name for name in INVARIANTS if re.fullmatch(pattern, name)]
+        if not enabled:
+            raise NodeError(f"Invariant pattern '{pattern}' did not match any invariants.")
+        if EVENTS_INVARIANT in enabled:
+            rule = f"{EVENTS_INVARIANT} invariant requires METADATA_OUTPUT_STREAM to be set"
+            raise NodeError(f"Invalid configuration: {rule}")
 
 
 class State:
@@ -43,6 +70,7 @@ class State:
         quorum = self.keys.get("QUORUM_SET", self.keys).get("VALIDATORS", [])
         if len(quorum) < VALIDATORS_MIN and not self.keys.get("UNSAFE_QUORUM"):
             raise NodeError(f"Failed to parse '{path}' :SCP unsafe")
+        _check_parsed(self.keys)
         self.passphrase: str = self.keys["NETWORK_PASSPHRASE"]
         self.checkpoint_ledgers = 8 if self.keys.get("ARTIFICIALLY_ACCELERATE_TIME_FOR_TESTING") else 64
         self.number = 1
@@ -66,9 +94,10 @@ class State:
 
     def create(self) -> None:
         """Make an empty database."""
+        self._check_index()
         for path in *self._buckets, self._misc, f"{self._database}-wal":
             open(path, "w").close()
-        self.commit(1, "")
+        self.commit(1, "", 0)
 
     def load(self, *, aborts: bool) -> None:
         """Read the last commit. `aborts`: a damaged ledger state gives signal 6."""
@@ -76,16 +105,25 @@ class State:
             raise NodeError(NO_SCHEMA)
         fail_to_load(self._damage, aborts=aborts)
         with open(self._database) as file:
-            number, self.hash, before = file.read().split("\n")
+            number, self.hash, before, protocol = file.read().split("\n")
         self.number = int(number)
         if before != self.passphrase:
             key = "NETWORK_PASSPHRASE"
             raise NodeError(f'{key} "{self.passphrase}" does not match previous {key} "{before}"')
+        self._check_index()
+        if int(protocol) > PROTOCOL:
+            raise NodeError('General("protocol exceeds configured max")')
         if missing := sum(not os.path.exists(path) for path in self._buckets):
             log("Ledger ERROR", f"{missing} buckets are missing from bucket directory '{self._folder}'")
             fail_to_load("bucket_missing", aborts=aborts)
 
-    def commit(self, number: int, ledger_hash: str) -> None:
+    def _check_index(self) -> None:
+        """Check the key that `offline-info` does not reach without a database."""
+        key = "BUCKETLIST_DB_INDEX_PAGE_SIZE_EXPONENT"
+        if self.keys.get(key, 0) > PAGE_SIZE_EXPONENT_MAX:
+            raise NodeError(f"{key} must be less than 32")
+
+    def commit(self, number: int, ledger_hash: str, protocol: int) -> None:
         """Store and sync the last closed ledger."""
         try:
             with open(f"{self._database}-wal", "ab") as journal:
@@ -93,7 +131,7 @@ class State:
                     journal.truncate(0)
                 journal.write(bytes(COMMIT_BYTES))
             with open(f"{self._database}.new", "w") as file:
-                print(number, ledger_hash, self.passphrase, sep="\n", end="", file=file, flush=True)
+                print(number, ledger_hash, self.passphrase, protocol, sep="\n", end="", file=file, flush=True)
                 os.fdatasync(file)
             os.replace(file.name, self._database)
         except OSError as error:

@@ -59,7 +59,7 @@ def run(state: State) -> None:
             # Version 2, with a generalized transaction set and only empty lists.
             meta = struct.pack(">I4x", 2) + ledger_hash + header + struct.pack(">4xI32s28x", 1, previous)
             stream.write(struct.pack(">I", LAST_FRAGMENT | len(meta)) + meta)
-            state.commit(state.number + 1, ledger_hash.hex())
+            state.commit(state.number + 1, ledger_hash.hex(), protocol)
             if state.number == state.checkpoint_of(state.number):
                 _publish(state.number)
             closed.update(num=state.number, version=protocol)

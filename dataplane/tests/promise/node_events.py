@@ -16,6 +16,7 @@ from trial import Trial
 # The archive has a ledger after this many more.
 CHECKPOINT = 8
 SEGMENT_LEDGERS = 25
+OLD_PROGRAM = "protocol exceeds configured max"
 AT_THE_LIMIT = "no more ledgers are deleted: half of the ledgers"
 
 
@@ -48,7 +49,7 @@ def _await_reason(trial: Trial, words: str) -> None:
 
 @event
 def node_in_trouble(trial: Trial, random: Random) -> None:
-    """Let the node lose a bucket, or give up for its protocol or for another history. Perhaps restart the server."""
+    """Let the node lose a bucket, be too old for its database, or meet another history. Perhaps restart the server."""
     host = trial.host
     kind = random.choice(["bucket", "protocol", "history"])
     with _stand_in(trial):
@@ -64,10 +65,10 @@ def node_in_trouble(trial: Trial, random: Random) -> None:
                 install_stand_in(host, PROTOCOL - 1)
             (host.folder / "crash").write_text(str(trial.close(1)[0]))
             trial.send()
-            _await_reason(trial, "signal 6" if kind == "bucket" else "Upgrade this stellar-core")
+            _await_reason(trial, "signal 6" if kind == "bucket" else OLD_PROGRAM)
         if kind != "bucket" and random.getrandbits(1):
             trial.restart(trial.server.keys)
-            _await_reason(trial, "cannot recover")
+            _await_reason(trial, "cannot recover" if kind == "history" else OLD_PROGRAM)
         install_stand_in(host, PROTOCOL)
 
 

@@ -14,6 +14,16 @@ pub(crate) fn check(config: &Config, start: &Start) -> Vec<Finding> {
     let Ok(named) = named.transpose() else { return Vec::new() };
     let user = named.as_ref().or(start.service().map(|service| &service.user)).filter(|_| privilege::is_root());
     let path = start.service().map(|service| service.path_variable().into()).or_else(|| std::env::var_os("PATH"));
-    let problems = captive::check_host(&CaptiveSettings::of(serve), &path.unwrap_or_default(), user);
+    let settings = CaptiveSettings::of(serve);
+    let mut problems = captive::check_host(&settings, &path.unwrap_or_default(), user);
+
+    // The trial runs outside the unit's sandbox, in which /var/log is read-only.
+    if let Some(service) = start.service()
+        && let Some(file) = captive::log_file(&settings).filter(|file| !file.starts_with("/dev"))
+        && let Some(why) = file.parent().and_then(|directory| service.protects(directory))
+    {
+        problems.push(format!("the node cannot open its LOG_FILE_PATH: {why}"));
+    }
+
     problems.into_iter().map(|what| Finding { key: "ledger.serve: core_config".into(), what }).collect()
 }

@@ -20,8 +20,8 @@ use crate::ledger::client::reasons::Reasons;
 use crate::ledger::client::socket::tls::TlsError;
 use crate::ledger::client::token as bearer;
 use crate::ledger::meta_stream;
-#[cfg(feature = "check-xdr")]
 use crate::ledger::meta_stream::chain::Link;
+use crate::ledger::meta_stream::contents::{self, Contents};
 use crate::sys::file;
 use crate::values;
 
@@ -56,7 +56,7 @@ pub struct Args {
     /// this command. If CMD is slow, only this client waits.
     #[arg(long, value_name = "CMD", conflicts_with_all = ["stdout_framed", "json"])]
     pub exec: Option<String>,
-    /// Decode each ledger as a LedgerCloseMeta, and check its sequence number and its chain of hashes; a mismatch ends the command.
+    /// Decode each ledger as a LedgerCloseMeta, and check its sequence number, its chain of hashes, its transactions and their results; a mismatch ends the command.
     #[arg(long)]
     pub check_xdr: bool,
     /// Send the token in FILE (its first line) as Authorization: Bearer.
@@ -232,7 +232,7 @@ fn follow(
     mut consumer: Option<&mut Consumer>,
 ) -> Outcome {
     let mut output = io::stdout().lock();
-    let mut newer = false;
+    let mut has_warned = false;
     loop {
         let received = match follower.next() {
             Ok(Some(received)) => received,
@@ -242,7 +242,7 @@ fn follow(
             Err(error) => return Err(failure_of(error, follower, files.as_ref().map(|(_, resume)| &**resume))),
         };
         forget_errors();
-        check(args, &received.ledger, &mut newer)?;
+        check(args, &received.ledger, &mut has_warned)?;
         if let Some((dump, resume)) = &files {
             let ledger = &received.ledger;
             let admitted = resume.admit(ledger.sequence, ledger.bytes);
@@ -270,30 +270,34 @@ fn follow(
     }
 }
 
-/// Decodes a ledger, and checks its sequence and its hash. `newer`: the warning about a newer protocol was logged.
-fn check(args: &Args, ledger: &Ledger<'_>, newer: &mut bool) -> Result<(), Failure> {
+/// Decodes a ledger, and checks its sequence and its hashes. `has_warned`: the log names a ledger that is not checked.
+fn check(args: &Args, ledger: &Ledger<'_>, has_warned: &mut bool) -> Result<(), Failure> {
     let framed = args.stdout_framed || args.exec.is_some();
     if framed && ledger.bytes.len() > meta_stream::RECORD_BYTES_MAX {
         let (sequence, bytes, most) = (ledger.sequence, ledger.bytes.len(), meta_stream::RECORD_BYTES_MAX);
         return Err(Failure::host(format!("ledger {sequence} has {bytes} bytes, a record at most {most}")));
     }
-    #[cfg(not(feature = "check-xdr"))]
-    let _ = newer;
-    #[cfg(feature = "check-xdr")]
-    if args.check_xdr {
-        return match crate::ledger::meta_stream::check_xdr::check(ledger.sequence, ledger.bytes) {
-            Err(error @ crate::ledger::meta_stream::check_xdr::XdrError::Newer { .. }) => {
-                if !std::mem::replace(newer, true) {
-                    tracing::warn!("{error}; such ledgers are passed on without this check");
-                }
-                Ok(())
-            }
-            Ok(()) if Link::of(ledger.sequence, ledger.bytes).is_none() => {
-                let message = format!("ledger {}: its header does not have the hash that it states", ledger.sequence);
-                Err(Failure { message, exit: Exit::Difference })
-            }
-            checked => checked.map_err(|error| Failure { message: error.to_string(), exit: Exit::Difference }),
-        };
+    if !args.check_xdr {
+        return Ok(());
+    }
+
+    let reason = match contents::check(ledger.sequence, ledger.bytes) {
+        Contents::Undecodable(message) => return Err(Failure { message, exit: Exit::Difference }),
+        Contents::Newer(reason) => reason,
+        _ if Link::of(ledger.sequence, ledger.bytes).is_none() => {
+            let message = format!("ledger {}: its header does not have the hash that it states", ledger.sequence);
+            return Err(Failure { message, exit: Exit::Difference });
+        }
+        Contents::Wrong(what) => {
+            let message =
+                format!("{what}; on the server, `sluice ledger gaps DATA_DIR --verify` says how to replace it");
+            return Err(Failure { message, exit: Exit::Damage });
+        }
+        Contents::NotChecked(reason) => reason,
+        Contents::Proved => return Ok(()),
+    };
+    if !std::mem::replace(has_warned, true) {
+        tracing::warn!("{reason}; such ledgers are passed on, but their transactions and results are not checked");
     }
     Ok(())
 }

@@ -8,12 +8,13 @@ use super::progress_bar;
 use crate::cli::{Exit, Failure, Outcome};
 use crate::disk::location::{Location, LocationError};
 use crate::ledger::archive::{ReadError, Reader};
-use crate::ledger::client::files;
 use crate::ledger::meta_stream::chain::Link;
 use crate::ledger::ranges::Ranges;
 use crate::ledger::transfer::import::{self, ImportError};
 use crate::ledger::transfer::listing::{self, Listing};
-use crate::ledger::transfer::names;
+use crate::ledger::transfer::names::{self, Names};
+use crate::ledger::transfer::verify::{Holder, NotChecked, Verified};
+use crate::ledger::transfer::verify_files;
 use crate::units::counted;
 use crate::values;
 use crate::wire::ledger::SEQUENCE_MAX;
@@ -30,7 +31,7 @@ pub(in crate::cli) struct Args {
     /// The last ledger that PLACE must contain. The default is its latest one.
     #[arg(long, value_name = "M", value_parser = clap::value_parser!(u32).range(1..))]
     end: Option<u32>,
-    /// Also read each object of a data lake or each ledger of a data directory, and check the hashes.
+    /// Also read each ledger, and check its hashes. If its transactions or results contradict its header, the exit code is 3.
     #[arg(long)]
     verify: bool,
     /// One JSON object instead of text.
@@ -47,6 +48,15 @@ struct Found {
     /// Keys, each with its fault. Of the keys that do not fit the layout, only the first ones.
     faults: Vec<(String, String)>,
     fault_count: u64,
+    /// One of the faults is a ledger that contradicts its header.
+    has_wrong: bool,
+    not_checked: NotChecked,
+}
+
+impl Found {
+    fn of(held: Ranges, Verified { faults, has_wrong, not_checked }: Verified) -> Found {
+        Found { held, damaged: Ranges::default(), fault_count: faults.len() as u64, faults, has_wrong, not_checked }
+    }
 }
 
 pub(super) fn run(args: Args) -> Outcome {
@@ -67,6 +77,10 @@ pub(super) fn run(args: Args) -> Outcome {
     let last = args.end.unwrap_or(latest.max(start));
     let (held, gaps) = (found.held.within(first, last), found.held.missing(first, last));
     print(&args, &found, &held, &gaps);
+
+    if found.has_wrong {
+        return Ok(Exit::Damage);
+    }
     Ok(if gaps.is_empty() && found.fault_count == 0 { Exit::Done } else { Exit::Difference })
 }
 
@@ -88,35 +102,42 @@ fn read(args: &Args, range: (u32, u32)) -> Result<Found, Failure> {
     if listing.layout.is_none() {
         return match place.directory().map(names::directory_of_ledgers).filter(|path| names::has_only_segments(path)) {
             Some(directory) => of_data_directory(&directory, range, args.verify),
-            None if args.verify => {
-                Err(Failure::usage(format!("--verify: {text} is no data lake and no data directory")))
-            }
-            None => Ok(Found { held: plain_files(&place)?, ..Found::default() }),
+            None => of_plain_files(&place, range, args.verify),
         };
     }
-    let mut faults = Vec::new();
+
+    let mut verified = Verified::default();
     if let Some(layout) = listing.layout.filter(|_| args.verify) {
         let ledgers = listing.held.within(layout.batch(range.0).first, layout.batch(range.1).last);
         let (bar, passphrase) = (progress_bar(ledgers.count()), manifest.map(|manifest| manifest.network_passphrase));
-        let verified = listing::verify(&place, &listing, &ledgers, passphrase.as_deref(), |count| bar.inc(count));
+        let result = listing::verify(&place, &listing, &ledgers, passphrase.as_deref(), |count| bar.inc(count));
         bar.finish_and_clear();
-        faults = verified.map_err(host)?;
+        verified = result.map_err(host)?;
     }
-    let fault_count = listing.misfit_count + faults.len() as u64;
-    Ok(Found { held: listing.held, faults: [listing.misfits, faults].concat(), fault_count, ..Found::default() })
+
+    let found = Found::of(listing.held, verified);
+    let fault_count = listing.misfit_count + found.fault_count;
+    Ok(Found { faults: [listing.misfits, found.faults].concat(), fault_count, ..found })
 }
 
 /// The ledgers of a data directory. With `verifies`, all in the range are read. A damaged one counts as missing.
 fn of_data_directory(directory: &Path, (first, last): (u32, u32), verifies: bool) -> Result<Found, Failure> {
     let mut reader = Reader::open(directory).map_err(|error| Failure::host(error.to_string()))?;
     let unreadable = reader.unreadable().iter().map(|bad| (bad.path.display().to_string(), bad.what.clone()));
-    let (mut faults, stored): (Vec<_>, _) = (unreadable.collect(), reader.ranges().clone());
+    let mut verified = Verified { faults: unreadable.collect(), ..Verified::default() };
+    let stored = reader.ranges().clone();
     let mut damaged = reader.damaged().clone();
     let wanted = if verifies { stored.clone() } else { stored.minus(&stored.minus(&damaged)) }.within(first, last);
     let (bar, mut before) = (progress_bar(wanted.count()), None);
     for sequence in wanted.sequences() {
-        let fault = match reader.read(sequence).map(|ledger| Link::of(sequence, ledger.bytes)) {
-            Ok(link) => {
+        let key = format!("ledger {sequence}");
+        let fault = match reader.read(sequence) {
+            Ok(ledger) => {
+                let link = Link::of(sequence, ledger.bytes);
+                if verifies && link.is_some() {
+                    verified.check(&key, Holder::Store(directory), sequence, ledger.bytes);
+                }
+
                 let pair = link.zip(std::mem::replace(&mut before, link));
                 pair.and_then(|(link, before)| link.after(&before).err()).map(|other| other.to_string())
             }
@@ -128,16 +149,28 @@ fn of_data_directory(directory: &Path, (first, last): (u32, u32), verifies: bool
                 Some(error.to_string())
             }
         };
-        faults.extend(fault.map(|fault| (format!("ledger {sequence}"), fault)));
+        verified.faults.extend(fault.map(|fault| (key, fault)));
         bar.inc(1);
     }
     bar.finish_and_clear();
-    Ok(Found { held: stored.minus(&damaged), damaged, fault_count: faults.len() as u64, faults })
+    let held = stored.minus(&damaged);
+    Ok(Found { damaged, ..Found::of(held, verified) })
 }
 
-fn plain_files(place: &Location) -> Result<Ranges, Failure> {
+/// The ledgers of a folder with a file for each. With `verifies`, all in the range are read.
+fn of_plain_files(place: &Location, (first, last): (u32, u32), verifies: bool) -> Result<Found, Failure> {
     let (names, _) = place.list_folder("").map_err(|error| Failure::host(error.to_string()))?;
-    Ok(names.iter().filter_map(|name| files::sequence_of_packed(name)).map(|sequence| (sequence, sequence)).collect())
+    let mut files = Names::of(names).plain;
+    let held = files.keys().map(|&sequence| (sequence, sequence)).collect();
+    if !verifies {
+        return Ok(Found { held, ..Found::default() });
+    }
+
+    files.retain(|sequence, _| (first..=last).contains(sequence));
+    let bar = progress_bar(files.len() as u64);
+    let verified = verify_files::check(place, &files, || bar.inc(1));
+    bar.finish_and_clear();
+    Ok(Found::of(held, verified.map_err(|error| Failure::host(error.to_string()))?))
 }
 
 pub(super) fn as_json(ranges: &Ranges) -> Value {
@@ -154,6 +187,7 @@ fn print(args: &Args, found: &Found, held: &Ranges, gaps: &Ranges) {
                 "place": without_secrets(&args.place),
                 "first": first, "last": last, "ledgers": held.count(), "missing": gaps.count(),
                 "gaps": as_json(gaps), "faults": faults, "fault_count": found.fault_count,
+                "not_checked": found.not_checked.ledgers.count(),
             })
         );
     }
@@ -168,5 +202,8 @@ fn print(args: &Args, found: &Found, held: &Ranges, gaps: &Ranges) {
     found.faults.iter().for_each(|(key, what)| println!("  {key}: {what}"));
     if let more @ 1.. = found.fault_count - found.faults.len() as u64 {
         println!("  and {} more", counted(more, "fault"));
+    }
+    if let Some(line) = found.not_checked.line() {
+        println!("  {line}");
     }
 }

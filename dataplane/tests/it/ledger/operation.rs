@@ -100,7 +100,7 @@ fn a_ledger_may_nest_as_deep_as_the_network_lets_it() {
     }
     let (start, end) = (first.to_string(), last.to_string());
     let said = run(0, &["follow", &server.url(), "--start", &start, "--end", &end, "--check-xdr"]);
-    assert_eq!(said.matches("ledger 1").count(), (last - first + 1) as usize, "{said}");
+    assert_eq!(said.lines().filter(|line| line.starts_with("ledger 1")).count(), (last - first + 1) as usize, "{said}");
 }
 
 #[test]

@@ -82,7 +82,7 @@ impl Service {
     }
 
     /// Why the sandbox keeps the service from writing into a directory.
-    fn protects(&self, directory: &Path) -> Option<String> {
+    pub(crate) fn protects(&self, directory: &Path) -> Option<String> {
         let shown = directory.display();
         match self.sandbox.access(directory) {
             Access::Open => None,

@@ -282,6 +282,7 @@ fn a_meta_stream_that_skips_fails_as_a_source_does_and_dense_ones_go_through() {
         } else {
             assert_ne!(output.status.code(), Some(0), "{}", path.display());
         }
+        assert!(!said.contains("not checked") || said.contains("is merged"), "{}: {said}", path.display());
         assert_eq!(bounds, (ledgers[0].0, ledgers[whole - 1].0), "{}: {said}", path.display());
         for (sequence, bytes) in &ledgers[..whole] {
             assert!(reader.read(*sequence).expect("whole").bytes == bytes, "{}: {sequence}", path.display());

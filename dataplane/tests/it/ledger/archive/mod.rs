@@ -1,5 +1,6 @@
 //! Ledgers on disk: the archive, import and export.
 
+pub mod contents;
 pub mod fill;
 pub mod full_disk;
 pub mod inputs;

@@ -43,7 +43,7 @@ pub(super) fn site() -> Option<Site> {
     Some(site)
 }
 
-fn configure_server(site: &Site, more: &str) {
+pub(super) fn configure_server(site: &Site, more: &str) {
     let node = "source = \"captive\"\ncore_binary = \"./program\"\ncore_config = \"core.cfg\"\nstorage_dir = \"core\"";
     configure(site, &format!("{node}\n{more}\n"));
 }
@@ -229,7 +229,7 @@ fn check_here_asks_the_node_and_looks_for_curl() {
     configure_node(&site, NETWORK, "EXPERIMENTAL_BUCKETLIST_DB = true");
     assert!(sluice(&site, 2, &here).contains("Unknown configuration entry: 'EXPERIMENTAL_BUCKETLIST_DB'"));
     sluice(&site, 0, &["check", "sluice.toml"]);
-    assert_eq!(calls(&site, "offline-info"), 2, "a plain check runs no program");
+    assert_eq!(calls(&site, "new-db"), 2, "a plain check runs no program");
 }
 
 #[test]

@@ -93,7 +93,7 @@ fn gaps(site: &Site, code: i32) -> Value {
 }
 
 #[track_caller]
-pub(super) fn has(text: &str, part: &str) {
+pub fn has(text: &str, part: &str) {
     assert!(text.contains(part), "no \"{part}\" in: {text}");
 }
 

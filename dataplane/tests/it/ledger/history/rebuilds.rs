@@ -1,11 +1,15 @@
 //! When a captive node is rebuilt, and when its state must stay. The names of damages are those of `tests/node/damage.py`.
 
 use std::fs::{self, File};
+use std::os::unix::fs::symlink;
 use std::time::{Duration, SystemTime};
 
-use super::failures::{calls, configure_node, install, run, site, sluice, stop_at};
+use super::failures::{
+    RESTART, await_failure, calls, configure_node, configure_server, install, run, site, sluice, stop_at,
+};
 use super::kept::{chain, has, stream};
 use super::site::{NETWORK, Site};
+use crate::support::ledger::command::run_command;
 use crate::support::wait::wait;
 
 /// A stopped node at ledger 20, with these keys. The network is at 23.
@@ -61,6 +65,100 @@ fn errors_of_the_host_and_a_newer_schema_forbid_a_rebuild() {
         fs::write(site.path("core/stellar.db"), damage).expect("written");
         assert_refused(&site, words);
     }
+}
+
+/// Settings that stellar-core 27.1 refuses after it has parsed the file, each with its words.
+const REFUSED: [(&str, &str); 5] = [
+    ("LOG_FILE_PATH = \"/no/such/folder/log\"", "Could not open log file /no/such/folder/log, check access rights"),
+    ("INVARIANT_CHECKS = [\".*\"]", "EventsAreConsistentWithEntryDiffs invariant requires METADATA_OUTPUT_STREAM"),
+    ("INVARIANT_CHECKS = [\"Lumens\"]", "Invariant pattern 'Lumens' did not match any invariants"),
+    // The file is beside the configuration, but the node runs in its storage directory.
+    ("PATH_TO_PROTOCOL_23_CORRUPTION_FILE = \"core.cfg\"", "Failed to load Protocol 23 corruption file"),
+    ("BUCKETLIST_DB_INDEX_PAGE_SIZE_EXPONENT = 32", "BUCKETLIST_DB_INDEX_PAGE_SIZE_EXPONENT must be less than 32"),
+];
+const CHECK_HERE: [&str; 3] = ["check", "--here", "sluice.toml"];
+const FEW_SUBSCRIBERS: &str = "subscribers_max = 10\nsubscribers_per_address_max = 10";
+
+#[test]
+#[ignore = "slow"]
+fn a_refused_setting_an_older_program_or_an_unknown_error_keeps_the_state() {
+    let Some(site) = built("") else { return };
+    let database = fs::read(site.path("core/stellar.db")).expect("built");
+    let fails = |reason: &str, words: &str| {
+        let server = run(&site, RESTART);
+        await_failure(&server, reason, words);
+        server.stop(0);
+        assert_eq!(calls(&site, "new-db"), 0, "{words}");
+        assert_eq!(fs::read(site.path("core/stellar.db")).expect("it stays"), database);
+    };
+
+    for (setting, words) in REFUSED {
+        configure_node(&site, NETWORK, setting);
+        fails("configuration", words);
+    }
+
+    configure_node(&site, NETWORK, "");
+    install(&site, "export NODE_PROTOCOL=26");
+    fails("old_program", "protocol exceeds configured max");
+    install(&site, "echo '[default FATAL] Got an exception: a text of a later version' >&2; exit 1");
+    fails("ended", "a text of a later version");
+
+    install(&site, "");
+    stop_at(run(&site, ""), 23);
+    assert_eq!(calls(&site, "new-db"), 0);
+}
+
+#[test]
+#[ignore = "slow"]
+fn check_here_refuses_each_setting_that_the_node_refuses() {
+    let Some(site) = site() else { return };
+    configure_server(&site, FEW_SUBSCRIBERS);
+    for (setting, words) in REFUSED {
+        configure_node(&site, NETWORK, setting);
+        has(&sluice(&site, 2, &CHECK_HERE), words);
+    }
+
+    let log = format!("LOG_FILE_PATH = {:?}", site.path("node.log"));
+    configure_node(&site, NETWORK, &format!("{log}\nINVARIANT_CHECKS = [\"ConservationOfLumens\"]"));
+    sluice(&site, 0, &CHECK_HERE);
+    assert!(!site.path("node.log").exists(), "a check changes nothing");
+
+    // Both paths are relative to the storage directory.
+    fs::create_dir_all(site.path("core/own")).and_then(|()| fs::write(site.path("core/own/23.csv"), "")).expect("made");
+    configure_node(&site, NETWORK, "LOG_FILE_PATH = \"own/log\"\nPATH_TO_PROTOCOL_23_CORRUPTION_FILE = \"own/23.csv\"");
+    sluice(&site, 0, &CHECK_HERE);
+}
+
+#[test]
+#[ignore = "slow"]
+fn each_recorded_damage_and_no_other_recorded_error_rebuilds() {
+    let Some(site) = built("") else { return };
+    let recorded = fs::read(site.stellar.join("../../cases/captive/damaged-calls.json")).expect("real data");
+    let recorded: Vec<serde_json::Value> = serde_json::from_slice(&recorded).expect("JSON");
+    install(&site, "echo $1 >>../node/calls; [ $1 != offline-info ] || cat ../answer >&2; exit 1");
+
+    // The tries need no pauses here.
+    fs::create_dir(site.path("bin")).and_then(|()| symlink("/bin/true", site.path("bin/sleep"))).expect("made");
+    let path = format!("{}:{}", site.path("bin").display(), std::env::var("PATH").expect("set"));
+
+    let mut rebuilds = 0;
+    for call in recorded.iter().filter(|call| call["arguments"][0] == "offline-info" && call["exit"] == 1) {
+        let lines = call["stderr_errors"].as_array().expect("lines").iter().filter_map(|line| line.as_str());
+        fs::write(site.path("answer"), Vec::from_iter(lines).join("\n")).expect("written");
+        fs::write(site.path("core/stellar.db"), "").expect("written");
+        for mark in ["core/captive-core.unbuilt", "core/captive-core.repaired"] {
+            let _ = fs::remove_file(site.path(mark));
+        }
+        site.set(&[("calls", "")]);
+        run_command(4, site.command(&["run", "sluice.toml"]).env("PATH", &path));
+
+        let name = call["situation"].as_str().expect("a name");
+        let is_damage = !name.starts_with("perm_") && !name.ends_with("schema_new");
+        assert_eq!(calls(&site, "new-db"), usize::from(is_damage), "{name}");
+        assert_eq!(site.path("core/stellar.db").exists(), !is_damage, "{name}");
+        rebuilds += usize::from(is_damage);
+    }
+    assert_eq!(rebuilds, 14);
 }
 
 #[test]

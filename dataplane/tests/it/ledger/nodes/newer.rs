@@ -4,7 +4,7 @@ use std::fs;
 use std::io::Write;
 
 use sha2::{Digest, Sha256};
-use stellar_xdr::{LedgerHeader, Limited, Limits, ReadXdr, WriteXdr};
+use stellar_xdr::{LedgerCloseMeta, LedgerHeader, Limited, Limits, ReadXdr, WriteXdr};
 
 use super::History::First;
 use super::{PASSPHRASE, Program, Site, address, framed, records};
@@ -19,6 +19,35 @@ fn with_unknown_header(meta: &[u8], words: usize) -> Vec<u8> {
     let known = header.to_xdr(Limits::none()).expect("encodes");
     let header = [&known[..known.len() - 4], &2_u32.to_be_bytes(), &vec![0; 4 * words]].concat();
     [&3_u32.to_be_bytes()[..], &[0; 4], &Sha256::digest(&header), &header, &meta[HEADER_AT + known.len()..]].concat()
+}
+
+#[test]
+fn a_server_and_its_relay_warn_once_of_a_vote_for_a_newer_protocol() {
+    let Some(site) = Site::new() else { return };
+    let stream = site.stream(First);
+    let mut previous = None;
+    let voted = |(sequence, meta): (u32, &[u8])| {
+        let LedgerCloseMeta::V2(mut meta) = LedgerCloseMeta::from_xdr(meta, Limits::none()).expect("a meta") else {
+            panic!("the history has version 2");
+        };
+        let entry = &mut meta.ledger_header;
+        entry.header.ledger_version = if sequence < 5 { 30 } else { 31 };
+        entry.header.previous_ledger_hash = previous.take().unwrap_or_default();
+        entry.hash.0 = Sha256::digest(entry.header.to_xdr(Limits::none()).expect("encodes")).into();
+        previous = Some(entry.hash.clone());
+        framed(&[&LedgerCloseMeta::V2(meta).to_xdr(Limits::none()).expect("encodes")])
+    };
+    let stream: Vec<u8> = (2..=8).zip(records(&stream)).flat_map(voted).collect();
+
+    let (server, mut node) = site.fed("a", address(), &[]);
+    node.write_all(&stream).expect("written");
+    server.has(2, 8);
+    let relay = site.relay(&[server.address], &["--start-ledger=2"]);
+    relay.has(2, 8);
+
+    for log in [relay.stop(), server.stop()] {
+        assert!(log.contains("ledger 5 has protocol 31") && log.matches("a newer protocol").count() == 1, "{log}");
+    }
 }
 
 #[test]

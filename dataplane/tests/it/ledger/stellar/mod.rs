@@ -2,6 +2,7 @@
 
 mod copies;
 mod events;
+mod health;
 mod index;
 mod proxies;
 mod rpc;
@@ -45,6 +46,14 @@ fn address(server: &Server) -> String {
         let (_, rest) = log.lines().find(|line| line.contains("serving JSON-RPC"))?.split_once("://")?;
         Some(rest.split_once('/')?.0.to_string())
     })
+}
+
+/// The whole answer to a load balancer's check.
+fn healthz(server: &Server) -> String {
+    let (mut client, mut answer) = (Client::of(server), String::new());
+    client.send("GET /healthz HTTP/1.0\r\n\r\n");
+    client.0.read_to_string(&mut answer).expect("it ends");
+    answer
 }
 
 /// A connection for JSON-RPC.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use sluice::sys::clock;
 
-use super::Client;
+use super::{Client, healthz};
 use crate::ledger::history::kept::{chain, stream};
 use crate::ledger::history::site::{Server, Site};
 use crate::support::Process;
@@ -30,15 +30,20 @@ impl Drop for SetAtEnd<'_> {
     }
 }
 
-/// A server whose node is the growing file `HOST.meta`. It returns when it is healthy.
+/// A server whose node is the growing file `HOST.meta`. The node starts slowly: it waits for [`let_start`].
 fn serve(site: &Site, host: &str) -> Server {
     let flags = format!(
-        "ledger serve --spin never --source pipe --listen {host}:8462 --rpc {host}:8000 --rpc-latency-max 10s --data-dir {host} --pipe-cmd"
+        "ledger serve --spin never --source pipe --listen {host}:8462 --rpc {host}:8000 --rpc-latency-max 15s --data-dir {host} --pipe-cmd"
     );
-    let node = format!("exec tail -s 0.1 -c +1 -f {host}.meta >&3");
-    let server = site.start(&Vec::from_iter(flags.split(' ').chain([node.as_str()])));
-    wait("it is healthy", || Client::of(&server).call("getHealth", serde_json::Value::Null)["status"] == "healthy");
-    server
+    let node = format!("until rm {host}.go 2>/dev/null; do sleep 0.1; done; exec tail -s 0.1 -c +1 -f {host}.meta >&3");
+    site.start(&Vec::from_iter(flags.split(' ').chain([node.as_str()])))
+}
+
+/// Lets the node start, and waits for the server as the manual says.
+fn let_start(site: &Site, host: &str, server: &Server) {
+    assert!(healthz(server).starts_with("HTTP/1.1 503"), "the other server would be restarted now");
+    fs::write(site.path(&format!("{host}.go")), "").expect("written");
+    wait("it is healthy", || healthz(server).starts_with("HTTP/1.1 200"));
 }
 
 /// The program that `cargo xtask setup verify` has unpacked, or else the installed one.
@@ -111,6 +116,7 @@ fn restart_and_stall_behind(name: &str, first_host: u8) {
             }
         });
         let servers = [a, b].map(|host| (host, serve(&site, host)));
+        servers.iter().for_each(|(host, server)| let_start(&site, host, server));
         let _proxy = start_proxy(&site, name, &hosts);
 
         let url = format!("ws://{front}:8462");
@@ -136,6 +142,8 @@ fn restart_and_stall_behind(name: &str, first_host: u8) {
             server.stop(0);
             all_get_the_next(1);
             let server = serve(&site, host);
+            all_get_the_next(1);
+            let_start(&site, host, &server);
             all_get_the_next(6);
             server
         });

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use stellar_xdr::LedgerCloseMeta;
 
 use super::answer::Answer;
+use super::balancer::SourceCheck;
 use super::budget::Work;
 use super::cache::{LedgerCache, Page, Stored, View};
 use super::drain::Drain;
@@ -106,6 +107,8 @@ pub(super) struct Methods {
     /// The limits of the archive; `None` if it deletes nothing.
     pub(super) bounds: Option<Latest<Bounds>>,
     pub(super) latency_max: Option<Duration>,
+    /// `None` without a live source.
+    pub(super) source_check: Option<SourceCheck>,
     pub(super) counters: Counters,
     pub(super) drain: Drain,
 }
@@ -141,10 +144,20 @@ impl Methods {
         self.cache.view().map_err(Fault::internal)?.ok_or_else(|| Fault::internal(empty))
     }
 
-    pub(super) fn health(&self) -> Result<Value, Fault> {
+    /// The answer to `GET /healthz`: that of `getHealth`, if the source delivers ledgers.
+    pub(super) fn balancer_health(&self) -> Result<Value, Fault> {
+        let health = self.health()?;
+        let Some(check) = &self.source_check else { return Ok(health) };
+
+        match check.fault(&self.view(EMPTY)?.latest.link, since_epoch()) {
+            Some(fault) => Err(Fault::internal(fault)),
+            None => Ok(health),
+        }
+    }
+
+    fn health(&self) -> Result<Value, Fault> {
         let View { oldest, latest, .. } = self.view(&format!("data stores are not initialized: {EMPTY}"))?;
-        let now_ns = clock::utc_ns().max(0).unsigned_abs();
-        let latency = Duration::from_nanos(now_ns).saturating_sub(Duration::from_secs(latest.link.close_time));
+        let latency = since_epoch().saturating_sub(Duration::from_secs(latest.link.close_time));
         if let Some(most) = self.latency_max.filter(|&most| latency > most) {
             let rounded = Duration::from_secs(latency.saturating_add(Duration::from_millis(500)).as_secs());
             let (latency, most) = (go_duration(rounded), go_duration(most));
@@ -262,6 +275,10 @@ impl Methods {
         add(&self.counters.ledgers, 1);
         add(&self.counters.bytes, ledger.bytes.len());
     }
+}
+
+fn since_epoch() -> Duration {
+    Duration::from_nanos(clock::utc_ns().max(0).unsigned_abs())
 }
 
 /// The rest of a ledger's object with `xdrFormat: "json"`.

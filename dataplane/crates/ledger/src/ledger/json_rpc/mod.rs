@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::{io, thread};
 
 use self::answer::Answer;
+use self::balancer::SourceCheck;
 use self::budget::Budget;
 use self::cache::LedgerCache;
 use self::calls::Calls;
@@ -23,7 +24,7 @@ use crate::access::Access;
 use crate::access::blocking::{BlockingConnection, Service, accept_clients};
 use crate::access::clients::{Connections, OTHERS_MAX};
 use crate::access::tls::TlsServer;
-use crate::config::Config;
+use crate::config::{Config, LedgerSource};
 use crate::metrics::counter_table::{self, Field};
 use crate::metrics::refusal_log::RefusalLog;
 use crate::metrics::table::Sample;
@@ -33,6 +34,7 @@ use crate::sys::process::{background, cpu};
 use crate::wire::http::Refusal;
 
 mod answer;
+mod balancer;
 mod budget;
 mod cache;
 mod calls;
@@ -131,11 +133,15 @@ impl RpcServer {
         let listener = Arc::new(bound.and_then(tcp::with_long_queue).map_err(unbound)?);
         let address = listener.local_addr().map_err(unbound)?;
         let clients_max = config.rpc.clients_max as usize;
+        let latency_max = config.rpc.latency_max(!config.serves_only_stored_ledgers());
+        let source = config.ledger.serve.as_ref().map(|serve| serve.source);
+        let is_live = matches!(source, Some(LedgerSource::Captive | LedgerSource::Pipe | LedgerSource::Follow));
         let methods = Methods {
             cache: LedgerCache::new(archive.history().clone()),
             passphrase,
             bounds: reload.bounds.clone(),
-            latency_max: config.rpc.latency_max(!config.serves_only_stored_ledgers()),
+            latency_max,
+            source_check: is_live.then(|| SourceCheck::new(archive.history().latest(), latency_max)),
             counters: Counters::default(),
             drain: Drain::default(),
         };
@@ -242,7 +248,7 @@ impl Served {
         let reservation = self.budget.reservation();
         match request.asked {
             Asked::Health { has_body } => {
-                let (status, json) = match self.methods.health() {
+                let (status, json) = match self.methods.balancer_health() {
                     Ok(health) => (200, health),
                     Err(fault) => (503, serde_json::json!(fault)),
                 };

@@ -3,10 +3,11 @@
 use std::thread;
 
 use stellar_xdr::{
-    Error, LedgerCloseMeta, LedgerHeaderHistoryEntry, Limits, ReadXdr, TransactionMeta, TransactionResultPair,
+    Error, GeneralizedTransactionSet, LedgerCloseMeta, LedgerHeaderHistoryEntry, Limits, ReadXdr, TransactionEnvelope,
+    TransactionMeta, TransactionPhase, TransactionResultPair, TxSetComponent,
 };
 
-use super::newer::{self, NEWER};
+use super::newer::{self, NEWER, PROTOCOL_MAX};
 
 /// Deepest nesting that is decoded on the caller's own stack. Real metas nest a few dozen levels deep.
 const DEPTH_OF_A_CALLER: u32 = 500;
@@ -124,6 +125,31 @@ pub(crate) fn transactions(meta: &LedgerCloseMeta) -> Vec<(&TransactionResultPai
     }
 }
 
+/// The transactions as they were signed, in the order of their set.
+pub(super) fn envelopes(meta: &LedgerCloseMeta) -> Vec<&TransactionEnvelope> {
+    let GeneralizedTransactionSet::V1(set) = match meta {
+        LedgerCloseMeta::V0(meta) => return meta.tx_set.txs.iter().collect(),
+        LedgerCloseMeta::V1(meta) => &meta.tx_set,
+        LedgerCloseMeta::V2(meta) => &meta.tx_set,
+    };
+
+    let mut envelopes = Vec::new();
+    for phase in set.phases.iter() {
+        match phase {
+            TransactionPhase::V0(components) => {
+                for TxSetComponent::TxsetCompTxsMaybeDiscountedFee(component) in components.iter() {
+                    envelopes.extend(component.txs.iter());
+                }
+            }
+            TransactionPhase::V1(parallel) => {
+                let clusters = parallel.execution_stages.iter().flat_map(|stage| stage.0.iter());
+                envelopes.extend(clusters.flat_map(|cluster| cluster.0.iter()));
+            }
+        }
+    }
+    envelopes
+}
+
 /// Whether the decoder needed more bytes.
 fn is_early_end(error: &Error) -> bool {
     matches!(error, Error::Io(_) | Error::LengthLimitExceeded)
@@ -131,9 +157,7 @@ fn is_early_end(error: &Error) -> bool {
 
 /// The protocol of a ledger with a correct header, if this build does not know the protocol or a value in the header.
 fn newer_protocol(ledger: &[u8]) -> Option<u32> {
-    // The major version of the crate is the newest protocol that it knows.
-    let known: u32 = stellar_xdr::VERSION.pkg.split('.').next()?.parse().ok()?;
     let header_at = newer::locate(ledger)?.hash_at + 32;
     let protocol = u32::from_be_bytes(*ledger.get(header_at..)?.first_chunk()?);
-    (protocol > known || super::ledger_sequence(ledger).is_err()).then_some(protocol)
+    (protocol > PROTOCOL_MAX || super::ledger_sequence(ledger).is_err()).then_some(protocol)
 }

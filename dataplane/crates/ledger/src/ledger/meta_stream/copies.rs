@@ -6,6 +6,7 @@
 use std::sync::Once;
 
 use super::chain::{Link, OtherHistory};
+use super::contents;
 #[cfg(feature = "ledger")]
 use super::emitted::Emitted;
 
@@ -13,7 +14,7 @@ use super::emitted::Emitted;
 #[derive(Debug)]
 pub(crate) enum Copies {
     Same,
-    /// The same real ledger, but the held copy is cut off or damaged.
+    /// The same real ledger, but the held copy is cut off, or contradicts its header.
     HeldIsDamaged,
     /// Two ledgers. Generated ones have no hashes to name.
     Other(Option<Box<OtherHistory>>),
@@ -31,20 +32,9 @@ pub(crate) fn compare(sequence: u32, held: &[u8], new: &[u8]) -> Copies {
     match Link::of(sequence, held).map(|held| link.after(&held).map_err(Box::new)) {
         None => Copies::Other(None),
         Some(Err(other)) => Copies::Other(Some(other)),
-        Some(Ok(_)) if is_damaged(sequence, held) => Copies::HeldIsDamaged,
+        Some(Ok(_)) if contents::is_damaged(sequence, held) => Copies::HeldIsDamaged,
         Some(Ok(_)) => Copies::Same,
     }
-}
-
-#[cfg(feature = "check-xdr")]
-fn is_damaged(sequence: u32, ledger: &[u8]) -> bool {
-    use super::check_xdr::{XdrError, check};
-    matches!(check(sequence, ledger), Err(XdrError::Cut { .. } | XdrError::Decode { .. }))
-}
-
-#[cfg(not(feature = "check-xdr"))]
-fn is_damaged(_sequence: u32, _ledger: &[u8]) -> bool {
-    false
 }
 
 /// Warns once if a command chooses the copy with fewer events.

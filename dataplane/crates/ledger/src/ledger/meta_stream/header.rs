@@ -43,12 +43,25 @@ pub(super) fn read_known(meta: &[u8]) -> Result<Option<Header>, MetaError> {
 }
 
 /// Where the LedgerHeader of a meta begins and ends, also for a newer protocol.
-#[cfg(feature = "appliance")]
+#[cfg(feature = "check-xdr")]
 pub(crate) fn place(meta: &[u8]) -> Option<(usize, usize)> {
     match find(meta)? {
         Ok((_, end)) => Some((hash_at(meta)? + HASH_BYTES, end)),
         Err(_) => newer::locate(meta).map(|located| (located.hash_at + HASH_BYTES, located.end)),
     }
+}
+
+/// The protocol in the header of a meta with a known extension. No hash is checked.
+pub(super) fn protocol(meta: &[u8]) -> Option<u32> {
+    XdrReader(meta.get(hash_at(meta)? + HASH_BYTES..)?).word()
+}
+
+/// The hash of the results in a header of a known form. The hash of the buckets and the sequence follow it.
+pub(super) fn results_hash(meta: &[u8]) -> Option<&[u8; HASH_BYTES]> {
+    let mut at = XdrReader(meta);
+    walk(&mut at)?.ok()?;
+    let sequence_end = meta.len() - at.0.len();
+    meta[sequence_end - 4 - 2 * HASH_BYTES..].first_chunk()
 }
 
 /// The content of a header that was found by its hash.

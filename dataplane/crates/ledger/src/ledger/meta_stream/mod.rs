@@ -9,6 +9,8 @@
 pub mod chain;
 #[cfg(feature = "check-xdr")]
 pub mod check_xdr;
+#[doc(hidden)]
+pub mod contents;
 pub(crate) mod copies;
 pub(crate) mod emitted;
 pub mod header;
@@ -19,6 +21,8 @@ pub mod order;
 pub mod packed;
 #[cfg(feature = "ledger")]
 pub(crate) mod passphrase;
+#[cfg(feature = "ledger")]
+pub(crate) mod vote;
 
 use self::newer::NEWER;
 use crate::wire::ledger::LEDGER_BYTES_MAX;
@@ -49,7 +53,7 @@ pub fn mark(bytes: usize) -> [u8; MARK_BYTES] {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum MetaError {
     /// An unknown version of the meta.
-    #[error("LedgerCloseMeta version {0} is unknown: versions 0, 1 and 2 are{cause}", cause = newer_cause(*.0))]
+    #[error("LedgerCloseMeta version {0} is unknown{cause}", cause = newer_cause(*.0))]
     Version(u32),
     /// An unknown arm of a union.
     #[error("{union}: arm {arm}: {cause}", cause = if is_plausible(*.arm) { NEWER } else { "this is not a LedgerCloseMeta" })]
@@ -78,7 +82,7 @@ fn is_plausible(number: u32) -> bool {
 
 /// The end of a message about something that a newer protocol may have added.
 fn newer_cause(version: u32) -> String {
-    if is_plausible(version) { format!("; {NEWER}") } else { String::new() }
+    if is_plausible(version) { format!(": it is of {NEWER}") } else { String::new() }
 }
 
 impl MetaError {
@@ -294,6 +298,11 @@ impl RecordReader {
     /// The first unknown part in the ledgers so far. Their sequences are known anyway.
     pub fn newer(&self) -> Option<MetaError> {
         self.newer
+    }
+
+    /// The first bytes of the open ledger, at least up to its sequence.
+    pub(crate) fn prefix(&self) -> &[u8] {
+        &self.prefix
     }
 
     /// Whether [`RecordReader::next`] needs more input.

@@ -10,6 +10,9 @@ use super::PREFIX_BYTES;
 /// The end of every message about such a ledger.
 pub const NEWER: &str = "a newer protocol than this build knows";
 
+/// The newest protocol whose XDR this build knows: the major version of the crate `stellar-xdr`.
+pub(crate) const PROTOCOL_MAX: u32 = 30;
+
 const HASH_BYTES: usize = 32;
 /// LedgerHeader behind `ledgerSeq`: totalCoins, feePool, inflationSeq, idPool, baseFee, baseReserve, maxTxSetSize, skipList[4].
 pub(crate) const TAIL_BYTES: usize = 8 + 8 + 4 + 8 + 4 + 4 + 4 + 4 * HASH_BYTES;

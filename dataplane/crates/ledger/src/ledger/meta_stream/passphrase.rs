@@ -68,8 +68,14 @@ impl PassphraseCheck {
 /// The index of the network for which the ledger's transactions were signed. The outer `None`: the ledger decides nothing.
 #[cfg(feature = "check-xdr")]
 fn network_among(ledger: &[u8], networks: &[[u8; 32]]) -> Option<Option<usize>> {
-    let found = super::check_xdr::decoded(ledger, |meta: &stellar_xdr::LedgerCloseMeta| {
-        let (envelopes, hashes) = transactions::of(meta);
+    use std::collections::BTreeSet;
+
+    use super::check_xdr;
+
+    let found = check_xdr::decoded(ledger, |meta: &stellar_xdr::LedgerCloseMeta| {
+        let envelopes = check_xdr::envelopes(meta);
+        let results = check_xdr::transactions(meta).into_iter();
+        let hashes: BTreeSet<[u8; 32]> = results.map(|(result, _)| result.transaction_hash.0).collect();
         let fits = |network: &[u8; 32]| {
             envelopes.iter().any(|envelope| envelope.hash(*network).is_ok_and(|hash| hashes.contains(&hash)))
         };
@@ -82,47 +88,4 @@ fn network_among(ledger: &[u8], networks: &[[u8; 32]]) -> Option<Option<usize>> 
 #[cfg(not(feature = "check-xdr"))]
 fn network_among(_ledger: &[u8], _networks: &[[u8; 32]]) -> Option<Option<usize>> {
     None
-}
-
-#[cfg(feature = "check-xdr")]
-mod transactions {
-    use std::collections::BTreeSet;
-
-    use stellar_xdr::{
-        GeneralizedTransactionSet, LedgerCloseMeta, TransactionEnvelope, TransactionPhase, TxSetComponent,
-    };
-
-    /// The transactions of a ledger, and the hashes in its results.
-    pub(super) fn of(meta: &LedgerCloseMeta) -> (Vec<&TransactionEnvelope>, BTreeSet<[u8; 32]>) {
-        match meta {
-            LedgerCloseMeta::V0(meta) => (
-                meta.tx_set.txs.iter().collect(),
-                meta.tx_processing.iter().map(|each| each.result.transaction_hash.0).collect(),
-            ),
-            LedgerCloseMeta::V1(meta) => {
-                (of_set(&meta.tx_set), meta.tx_processing.iter().map(|each| each.result.transaction_hash.0).collect())
-            }
-            LedgerCloseMeta::V2(meta) => {
-                (of_set(&meta.tx_set), meta.tx_processing.iter().map(|each| each.result.transaction_hash.0).collect())
-            }
-        }
-    }
-
-    fn of_set(GeneralizedTransactionSet::V1(set): &GeneralizedTransactionSet) -> Vec<&TransactionEnvelope> {
-        let mut envelopes = Vec::new();
-        for phase in set.phases.iter() {
-            match phase {
-                TransactionPhase::V0(components) => {
-                    for TxSetComponent::TxsetCompTxsMaybeDiscountedFee(component) in components.iter() {
-                        envelopes.extend(component.txs.iter());
-                    }
-                }
-                TransactionPhase::V1(parallel) => {
-                    let clusters = parallel.execution_stages.iter().flat_map(|stage| stage.0.iter());
-                    envelopes.extend(clusters.flat_map(|cluster| cluster.0.iter()));
-                }
-            }
-        }
-        envelopes
-    }
 }

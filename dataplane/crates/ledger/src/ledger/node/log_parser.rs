@@ -23,8 +23,14 @@ const SEED_CHARACTERS: usize = 56;
 const GIVES_UP: [&str; 2] = ["Catchup failed and cannot recover", "Skipping catchup: incompatible core version"];
 
 /// The first phrase that a recent error has gives the cause.
-const PHRASES: [(&str, Cause); 14] = [
+const PHRASES: [(&str, Cause); 20] = [
     ("Failed to parse '", Cause::Configuration),
+    // The node checks these settings after it has parsed the file.
+    ("Invalid configuration", Cause::Configuration),
+    ("Could not open log file", Cause::Configuration),
+    ("did not match any invariants", Cause::Configuration),
+    ("Failed to load Protocol 23 corruption file", Cause::Configuration),
+    ("BUCKETLIST_DB_INDEX_PAGE_SIZE_EXPONENT must be", Cause::Configuration),
     ("unable to flock file", Cause::InUse),
     ("database is locked", Cause::InUse),
     ("Address already in use", Cause::InUse),
@@ -35,6 +41,8 @@ const PHRASES: [(&str, Cause); 14] = [
     // From start.sh. The node's own words can be only the text of an assertion.
     ("its database or buckets are damaged", Cause::CorruptBuckets),
     ("unsupported ledger version", Cause::OldProgram),
+    // The database is of a protocol that this program does not have.
+    ("protocol exceeds configured max", Cause::OldProgram),
     ("does not agree with LCL", Cause::OtherHistory),
     (GIVES_UP[0], Cause::CannotRecover),
     (GIVES_UP[1], Cause::CannotRecover),

@@ -140,6 +140,12 @@ pub(crate) fn state_paths(settings: &CaptiveSettings) -> Vec<PathBuf> {
     needs::state_paths(&own_keys(settings), &settings.storage).into_iter().filter_map(|(_, path)| path).collect()
 }
 
+/// The node's own log file, if it has one.
+#[doc(hidden)]
+pub fn log_file(settings: &CaptiveSettings) -> Option<PathBuf> {
+    needs::path_of(&own_keys(settings), needs::LOG_FILE, &settings.storage)
+}
+
 /// The node's history archives; `None` if it would be refused.
 pub(crate) fn archives(settings: &CaptiveSettings) -> Option<Archives> {
     Some(archives_in(&prepare(settings).ok()?.table, &settings.storage))
@@ -165,7 +171,7 @@ pub fn check_host(settings: &CaptiveSettings, path_variable: &OsStr, user: Optio
     problems.sort();
     problems.dedup();
     let untried = |error| Some(format!("cannot be tried with {} in a temporary directory: {error}", binary.display()));
-    problems.extend(trial::refusal(&binary, table, user).unwrap_or_else(untried));
+    problems.extend(trial::refusal(&binary, table, &settings.storage, user).unwrap_or_else(untried));
     problems
 }
 
@@ -322,7 +328,7 @@ fn complete(table: &mut Table, passphrase: &str, archives: &[String], path: &Pat
     let defaults = [
         ("NETWORK_PASSPHRASE", Value::String(passphrase.into())),
         // Log lines go to our output, not to a file.
-        ("LOG_FILE_PATH", Value::String(String::new())),
+        (needs::LOG_FILE, Value::String(String::new())),
         // No control port by default: a second core on the host would find it in use.
         ("HTTP_PORT", Value::Integer(0)),
     ];

@@ -7,7 +7,7 @@ use std::process::Stdio;
 
 use super::replay_pace::ReplayPace;
 use super::{Poll, Source, SourceError, described, network_of};
-use crate::ledger::meta_stream::{MARK_BYTES, PREFIX_BYTES, Part, RecordReader};
+use crate::ledger::meta_stream::{MARK_BYTES, PREFIX_BYTES, Part, RecordReader, vote};
 use crate::ledger::node::output::NodeOutput;
 use crate::sys::process::child;
 use crate::sys::process::child::{Exit, Group, PipeReader, PipedCommand};
@@ -304,6 +304,7 @@ impl PipeSource {
         match part {
             Ok(Part::Begin { sequence, bytes }) => {
                 self.heard = true;
+                self.newer |= vote::warn_if_newer(sequence, self.reader.prefix());
                 if let Some(what) = self.reader.newer().filter(|_| !std::mem::replace(&mut self.newer, true)) {
                     crate::log::warn!("ledger {sequence}: {what}; it is forwarded unchanged");
                 }

@@ -13,7 +13,7 @@ use stellar_xdr::{
 
 use crate::ledger::meta_stream::check_xdr;
 use crate::ledger::meta_stream::header;
-use crate::ledger::meta_stream::newer::NEWER;
+use crate::ledger::meta_stream::newer::{NEWER, PROTOCOL_MAX};
 use crate::ledger::meta_stream::{Part, RecordReader, ledger_sequence, mark};
 use crate::ledger::transfer::galexie;
 
@@ -127,6 +127,11 @@ fn all() -> Vec<(u32, Vec<u8>)> {
         }
     }
     metas
+}
+
+#[test]
+fn the_newest_known_protocol_is_that_of_the_decoder() {
+    assert!(stellar_xdr::VERSION.pkg.starts_with(&format!("{PROTOCOL_MAX}.")));
 }
 
 #[test]

@@ -2,9 +2,11 @@
 
 use super::at_once;
 use super::galexie::{self, Batch, Layout};
+use super::verify::{Holder, Verified};
 use crate::disk::location::{Location, LocationError};
 use crate::ledger::client::files;
 use crate::ledger::meta_stream::chain::Link;
+use crate::ledger::meta_stream::contents;
 use crate::ledger::meta_stream::passphrase::PassphraseCheck;
 use crate::ledger::ranges::Ranges;
 
@@ -166,11 +168,27 @@ pub(crate) fn inspect(
     batch: Batch,
     passphrase: Option<&str>,
 ) -> Result<Result<Ends, Fault>, LocationError> {
-    let object = place.get(key)?.ok_or_else(|| Fault::Damaged("it was deleted meanwhile".into()));
-    Ok(object.and_then(|object| ends_of(&object, batch, passphrase)))
+    inspect_each(place, key, batch, passphrase, |_, _| {})
 }
 
-fn ends_of(object: &[u8], batch: Batch, passphrase: Option<&str>) -> Result<Ends, Fault> {
+/// As [`inspect`], and calls `each` with the ledgers of an object whose headers are right.
+fn inspect_each(
+    place: &Location,
+    key: &str,
+    batch: Batch,
+    passphrase: Option<&str>,
+    each: impl FnMut(u32, &[u8]),
+) -> Result<Result<Ends, Fault>, LocationError> {
+    let object = place.get(key)?.ok_or_else(|| Fault::Damaged("it was deleted meanwhile".into()));
+    Ok(object.and_then(|object| ends_of(&object, batch, passphrase, each)))
+}
+
+fn ends_of(
+    object: &[u8],
+    batch: Batch,
+    passphrase: Option<&str>,
+    mut each: impl FnMut(u32, &[u8]),
+) -> Result<Ends, Fault> {
     let damaged = |error: galexie::BatchError| Fault::Damaged(error.to_string());
     let bytes = galexie::unpack(object).map_err(damaged)?;
     let ledgers = galexie::ledgers_of(&bytes).map_err(|error| match error {
@@ -184,6 +202,7 @@ fn ends_of(object: &[u8], batch: Batch, passphrase: Option<&str>) -> Result<Ends
     };
     let bytes = ledgers.iter().map(|(_, meta)| meta.len() as u64).sum();
     let ends = Ends { first: link(batch.begins(), first)?, last: link(batch.last, last)?, bytes };
+    ledgers.iter().for_each(|(sequence, meta)| each(*sequence, meta));
     if let Some(mut check) = passphrase.map(PassphraseCheck::new) {
         for (sequence, meta) in &ledgers {
             check.check(*sequence, meta).map_err(|error| Fault::Network(error.to_string()))?;
@@ -192,7 +211,7 @@ fn ends_of(object: &[u8], batch: Batch, passphrase: Option<&str>) -> Result<Ends
     Ok(ends)
 }
 
-/// Reads the objects of some ledgers. Returns the keys of those that are damaged, of another network or of another history.
+/// Reads the objects of some ledgers. The faults are objects that are damaged, wrong, of another network or of another history.
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub fn verify(
@@ -201,15 +220,24 @@ pub fn verify(
     ledgers: &Ranges,
     passphrase: Option<&str>,
     mut progress: impl FnMut(u64),
-) -> Result<Vec<(String, String)>, LocationError> {
-    let Some(layout) = listing.layout else { return Ok(Vec::new()) };
-    let (mut faults, mut before) = (Vec::new(), None::<Link>);
+) -> Result<Verified, LocationError> {
+    let Some(layout) = listing.layout else { return Ok(Verified::default()) };
+    let (mut verified, mut before) = (Verified::default(), None::<Link>);
     let mut all = batches(layout, ledgers).map(|batch| (listing.key(layout, batch), batch)).peekable();
     while all.peek().is_some() {
         let wave: Vec<(String, Batch)> = all.by_ref().take(at_once::width(layout.ledgers_per_file)).collect();
-        let found = at_once::run(wave.iter().collect(), |(key, batch)| inspect(place, key, *batch, passphrase));
+        let found = at_once::run(wave.iter().collect(), |(key, batch)| {
+            let mut checked = Vec::new();
+            let check = |sequence, meta: &[u8]| checked.push((sequence, contents::check_stored(sequence, meta)));
+            (inspect_each(place, key, *batch, passphrase, check), checked)
+        });
         let found = found.map_err(|source| LocationError::Io { path: place.name("").into(), source })?;
-        for ((key, _), ends) in wave.into_iter().zip(found) {
+
+        for ((key, batch), (ends, checked)) in wave.into_iter().zip(found) {
+            for (sequence, contents) in checked {
+                verified.note(&key, Holder::Object(batch.begins(), batch.last), sequence, contents);
+            }
+
             let fault = match ends? {
                 Ok(ends) => before
                     .replace(ends.last)
@@ -217,9 +245,9 @@ pub fn verify(
                     .map(|other| other.to_string()),
                 Err(fault) => Some(fault.to_string()),
             };
-            faults.extend(fault.map(|fault| (key, fault)));
+            verified.faults.extend(fault.map(|fault| (key, fault)));
             progress(u64::from(layout.ledgers_per_file));
         }
     }
-    Ok(faults)
+    Ok(verified)
 }

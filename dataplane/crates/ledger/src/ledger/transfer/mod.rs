@@ -20,6 +20,12 @@ pub mod listing;
 pub mod names;
 #[cfg(feature = "ledger")]
 pub mod recorder;
+#[cfg(feature = "ledger")]
+#[doc(hidden)]
+pub mod verify;
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub mod verify_files;
 
 #[cfg(feature = "ledger")]
 pub use crate::disk::location;

@@ -10,6 +10,7 @@ use crate::ledger::archive::{Archive, ArchiveError, ArchiveSettings, Opened, Pur
 use crate::ledger::buffer::{LedgerBuffer, LedgerLocation};
 use crate::ledger::encode::chunker::ChunkerError;
 use crate::ledger::meta_stream::chain::{Link, OtherHistory, Suspect, Verdict};
+use crate::ledger::meta_stream::contents;
 use crate::ledger::meta_stream::order::{OrderError, SequenceCheck};
 use crate::ledger::ranges::Ranges;
 use crate::sys::clock;
@@ -198,8 +199,9 @@ impl Recorder {
             }
         };
         let is_on_disk = matches!(self.ledgers.kept(sequence), Some(LedgerLocation::Stored(_)));
+        let is_good = |held: &[u8]| held == ledger || !contents::is_damaged(sequence, held);
         match verdict {
-            Verdict::Stored if !is_on_disk || self.lookup.ledger(sequence).is_some() => return Ok(verdict),
+            Verdict::Stored if !is_on_disk || self.lookup.ledger(sequence).is_some_and(is_good) => return Ok(verdict),
             Verdict::Stored => {}
             // The stored ledgers are generated: they have no hashes.
             Verdict::First => self.order.check(sequence).map_err(RecordError::from)?,

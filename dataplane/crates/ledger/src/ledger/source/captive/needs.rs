@@ -9,6 +9,9 @@ use toml::{Table, Value};
 /// The keys for the node's state, with their defaults. These are in the storage directory.
 pub(super) const STATE_KEYS: [(&str, &str); 2] = [("DATABASE", "sqlite3://stellar.db"), ("BUCKET_DIR_PATH", "buckets")];
 
+/// The key of the node's own log file.
+pub(super) const LOG_FILE: &str = "LOG_FILE_PATH";
+
 /// Marks a line of the configuration that the script deletes for an older core.
 pub(super) const FROM_PROTOCOL_23: &str = "# default from protocol 23";
 /// The keys for events that stellar-rpc switches on, each with the end of its line. Core's own default is false.
@@ -29,6 +32,12 @@ pub(super) fn with_event_keys(table: &Table) -> Result<String, toml::ser::Error>
 /// SQLite's file, as a complete configuration names it. A database server has none.
 pub(super) fn database_file(table: &Table) -> Option<&str> {
     table.get("DATABASE")?.as_str()?.strip_prefix("sqlite3://")
+}
+
+/// The absolute path of the file that a key names. The node runs in `storage`.
+pub(super) fn path_of(table: &Table, key: &str, storage: &Path) -> Option<PathBuf> {
+    let path = table.get(key)?.as_str().filter(|path| !path.is_empty())?;
+    std::path::absolute(storage.join(path)).ok()
 }
 
 /// Each key for the node's state with its real path. A database server has none.

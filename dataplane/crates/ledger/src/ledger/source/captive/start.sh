@@ -62,7 +62,8 @@ fi
 [ -e "$database" ] && has_file=true || has_file=false
 
 # The database's last ledger. A failure may pass, for example while the last node still has the lock.
-# Damage has many texts, some only of an assertion. So the list has the errors that forbid a rebuild: the node's, SQLite's and libc's.
+# Only the recorded texts of damage allow a rebuild: a missed one costs the operator one command, and a needless one costs hours.
+# The host's errors come first, because they can end with such a text. An unreadable bucket ends like a damaged one.
 failures=0
 for try in 1 2 3; do
     info=$("$core" offline-info --conf "$conf" 3>&- 2>&1)
@@ -80,13 +81,18 @@ for try in 1 2 3; do
     *"disk I/O error"* | *"Input/output error"*) state=blocked ;;
     *"does not match previous NETWORK_PASSPHRASE"*) state=foreign ;;
     # The node says this after any failure of one query (getVersion in Database.cpp).
-    *"No DB schema version found"*) $has_file && state=failed || state=missing ;;
-    *) state=failed ;;
+    *"No DB schema version found"*) $has_file && state=damaged || state=missing ;;
+    *"file is not a database"* | *"database disk image is malformed"*) state=damaged ;;
+    *"Could not load ledger header from database"* | *"last known ledger does not agree with HAS"*) state=damaged ;;
+    # The last two are assertions, after an empty bucket and after one that cannot be indexed.
+    *"Bucket directory is corrupt"* | *"exception: lsle"* | *"exception: mApp.isStopping()"*) state=damaged ;;
+    *) state=refused ;;
     esac
     # Codes from 126 on are a program that did not start, or a signal. They prove no damage.
-    [ $state = failed ] && [ $code -gt 0 ] && [ $code -lt 126 ] && failures=$((failures + 1))
-    case $state in missing | failed) [ -e "$unbuilt" ] && state=unbuilt ;; esac
-    [ $state = blocked ] || [ $state = failed ] || break
+    case $state in damaged | refused) [ $code -gt 0 ] && [ $code -lt 126 ] || state=failed ;; esac
+    [ $state = damaged ] && failures=$((failures + 1))
+    case $state in missing | damaged | refused | failed) [ -e "$unbuilt" ] && state=unbuilt ;; esac
+    case $state in blocked | damaged | refused | failed) ;; *) break ;; esac
     last=$(printf '%s\n' "$info" | tail -n 3 | tr '\n' ' ' | cut -c 1-400)
     log WARNING "offline-info named no ledger (try $try of 3, exit code $code): $last"
     [ "$try" -lt 3 ] && sleep 1
@@ -96,6 +102,8 @@ done
 reason=
 if [ $state = blocked ]; then
     give_up
+elif [ $state = refused ]; then
+    give_up "its state is kept, because this is no known sign of damage"
 elif [ $state = unbuilt ]; then
     reason="its database was never complete"
 elif [ $state = missing ]; then
@@ -115,7 +123,7 @@ elif [ $failures -eq 3 ]; then
     [ "$(cat $repaired 2>/dev/null)" = "$first" ] &&
         give_up "$damaged again, and the last rebuild gave no ledger: check the disk, then delete storage_dir"
     : >"$unbuilt" && echo "$first" >$repaired || exit
-elif [ $state = failed ]; then
+elif [ $state = damaged ] || [ $state = failed ]; then
     log WARNING "the node is not rebuilt, because these failures prove no damage"
 elif [ "$first" -eq 0 ]; then
     rebuild_inside "its database is at ledger $have, and no ledger is stored"
@@ -137,7 +145,7 @@ if [ -n "$reason" ]; then
     fi
     : >"$unbuilt" || exit
     # new-db opens both old databases first, and fails on a damaged one. Database::getMiscDBName names the second.
-    if [ -z "$outside" ] && { [ $failures -gt 0 ] || ! $has_file; }; then
+    if [ -z "$outside" ] && { [ $failures -gt 0 ] || [ $state = unbuilt ] || ! $has_file; }; then
         case ${database##*/} in
         *.*) misc=${database%.*}-misc.${database##*.} ;;
         *) misc=$database-misc.db ;;

@@ -6,6 +6,7 @@ use super::{RelayParts, RelayWorker};
 use crate::ledger::counters::RelayCounter;
 use crate::ledger::encode::item::SourceEvent;
 use crate::ledger::encode::message::{Encoded, HEADROOM};
+use crate::ledger::meta_stream::vote;
 use crate::ledger::pool::{Buffer, Pool};
 use crate::wire::ledger::{CHUNK_BYTES_MAX, ChunkHeader, Codec, Message};
 
@@ -67,6 +68,7 @@ impl RelayWorker {
     pub(super) fn verified(&mut self) {
         self.joined = true;
         let Some(ledger) = self.client.ledger() else { return };
+        vote::warn_if_newer(ledger.sequence, ledger.bytes);
         let counters = &mut self.parts.counters;
         counters.add(RelayCounter::Ledgers, 1);
         counters.add(RelayCounter::Bytes, ledger.packed_bytes);

@@ -4,12 +4,14 @@ use super::known::{ImportedBefore, Ledgers};
 use super::{ImportError, ImportSettings, Imported, UnreadRest};
 use crate::ledger::archive::fill::FillError;
 use crate::ledger::archive::{RecordError, Recorder};
-use crate::ledger::meta_stream::emitted::{Emitted, without_classic_events};
+use crate::ledger::meta_stream::contents::{self, Contents};
+use crate::ledger::meta_stream::emitted::without_classic_events;
 use crate::ledger::meta_stream::header;
 use crate::ledger::meta_stream::passphrase::PassphraseCheck;
 use crate::ledger::ranges::Ranges;
 use crate::ledger::transfer::galexie::FIRST;
 use crate::ledger::transfer::recorder::AddError;
+use crate::ledger::transfer::verify::NotChecked;
 use crate::sys::clock;
 use crate::sys::process::stop;
 use crate::units::NANOS_PER_SECOND;
@@ -47,8 +49,7 @@ pub(super) struct Importer<'a, T> {
     passphrase: Option<PassphraseCheck>,
     /// The first ledger of the source, if none was taken yet.
     seen: Option<u32>,
-    /// The warning about a newer protocol is logged.
-    newer: bool,
+    not_checked: NotChecked,
     /// The warning about classic events is logged.
     lacks_classic: bool,
     /// The input is a pipe, which ends by itself after a signal.
@@ -66,7 +67,9 @@ impl<'a, T: FnMut(u32, u64)> Importer<'a, T> {
         let imported = Imported::default();
         let mut known = ImportedBefore::open(recorder);
         let (first, last) = (settings.start.unwrap_or(0).max(FIRST), settings.end.unwrap_or(SEQUENCE_MAX));
-        let older = known.missing(first, last);
+        // An import that only continues the store must not decode a day of ledgers first.
+        let has_range = settings.start.is_some() && settings.end.is_some();
+        let older = known.missing(first, last, has_range);
         // Real ledgers never get a neighbour that is not checked.
         let settings = ImportSettings { opaque: settings.opaque && !known.is_real(), ..settings };
         let (rest, seen) = (None, None);
@@ -82,7 +85,7 @@ impl<'a, T: FnMut(u32, u64)> Importer<'a, T> {
             unlinked: None,
             passphrase: passphrase.map(PassphraseCheck::new),
             seen,
-            newer: false,
+            not_checked: NotChecked::default(),
             lacks_classic: false,
             reads_pipe: false,
             report,
@@ -98,9 +101,13 @@ impl<'a, T: FnMut(u32, u64)> Importer<'a, T> {
     pub(super) fn outcome(mut self, result: Result<(), ImportError>) -> (Imported, Result<(), ImportError>) {
         let ended = self.end_stretch(None);
         self.recorder.suspect = self.known.suspect;
+        if let Some(line) = self.not_checked.line().filter(|_| self.imported.ledgers > 0) {
+            crate::log::warn!("{line}");
+        }
+
         let result = match self.rest {
             Some((rest, _)) => Err(ImportError::Full(UnreadRest { is_all: result.is_ok(), ..rest })),
-            None => result.and(ended).and(self.unlinked.map_or(Ok(()), Err)),
+            None => result.and(ended).and(self.unlinked.map_or(Ok(()), Err)).and(self.known.check_replaced()),
         };
         (self.imported, result)
     }
@@ -198,7 +205,10 @@ impl<'a, T: FnMut(u32, u64)> Importer<'a, T> {
             return Err(ImportError::Interrupted);
         }
         let failed = self.store(name, sequence, bytes)?;
-        if is_older {
+        if self.known.note_stored(sequence) {
+            // It has the header of the stored copy, so it needs no link to the next ledger.
+            self.older.remove(sequence);
+        } else if is_older {
             self.extend_stretch(name, sequence);
         } else {
             self.known.close();
@@ -296,39 +306,17 @@ impl<'a, T: FnMut(u32, u64)> Importer<'a, T> {
         if !header.holds {
             return Err(format!("ledger {sequence}: its header does not have the hash that it states"));
         }
-        let body = body(sequence, bytes)?;
-        if body.emitted.lacks_classic && !std::mem::replace(&mut self.lacks_classic, true) {
-            crate::log::warn!("{}", without_classic_events(sequence));
+
+        let (contents, emitted) = contents::check_with_events(sequence, bytes);
+        match contents {
+            Contents::Proved => {}
+            Contents::Newer(reason) | Contents::NotChecked(reason) => self.not_checked.note(sequence, reason),
+            Contents::Wrong(what) | Contents::Undecodable(what) => return Err(what),
         }
-        let unknown = body.newer.or(header.newer.map(|what| format!("ledger {sequence}: {what}")));
-        if let Some(what) = unknown.filter(|_| !std::mem::replace(&mut self.newer, true)) {
-            crate::log::warn!("{what}; for such ledgers only the hash of the header is checked");
+
+        if emitted.lacks_classic && !std::mem::replace(&mut self.lacks_classic, true) {
+            crate::log::warn!("{}", without_classic_events(sequence));
         }
         Ok(())
     }
-}
-
-/// The findings in a ledger after its header.
-#[derive(Default)]
-struct Body {
-    emitted: Emitted,
-    /// The warning, if its protocol is newer than this build.
-    newer: Option<String>,
-}
-
-/// Checks the ledger after its header.
-#[cfg(feature = "check-xdr")]
-fn body(sequence: u32, bytes: &[u8]) -> Result<Body, String> {
-    use crate::ledger::meta_stream::check_xdr::{XdrError, read_meta};
-    match read_meta(sequence, bytes, Emitted::of_meta) {
-        Ok(emitted) => Ok(Body { emitted, newer: None }),
-        Err(error @ XdrError::Newer { .. }) => Ok(Body { newer: Some(error.to_string()), ..Body::default() }),
-        Err(error) => Err(error.to_string()),
-    }
-}
-
-/// Without a decoder only the header is checked.
-#[cfg(not(feature = "check-xdr"))]
-fn body(_sequence: u32, _bytes: &[u8]) -> Result<Body, String> {
-    Ok(Body::default())
 }

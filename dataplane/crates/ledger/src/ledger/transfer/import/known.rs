@@ -1,12 +1,16 @@
 //! Compares a source with the stored ledgers: another ledger of the same sequence is an error.
 
+use std::path::PathBuf;
+
 use xxhash_rust::xxh64::xxh64;
 
 use super::ImportError;
 use crate::ledger::archive::{Reader, Recorder};
 use crate::ledger::meta_stream::chain::{Hex, Link, Suspect};
+use crate::ledger::meta_stream::contents;
 use crate::ledger::meta_stream::copies::{self, Copies, PoorerCopy};
 use crate::ledger::ranges::Ranges;
+use crate::ledger::transfer::verify;
 
 /// Most stored ledgers that an import reads to find damage: those of about a day.
 const CHECKED_MAX: usize = 20_000;
@@ -18,8 +22,10 @@ pub(super) type Ledgers = (String, Vec<(u32, Vec<u8>)>);
 pub(super) struct ImportedBefore {
     reader: Option<Reader>,
     bounds: (u32, u32),
-    directory: String,
+    directory: PathBuf,
     poorer: PoorerCopy,
+    /// The stored ledgers that contradict their headers, as far as the import has looked for them.
+    wrong: Ranges,
     /// The last stored ledger, if it alone can be the cause of the import's error.
     pub(super) suspect: Option<Suspect>,
 }
@@ -29,8 +35,8 @@ impl ImportedBefore {
     pub(super) fn open(recorder: &Recorder) -> ImportedBefore {
         let bounds = recorder.bounds();
         let reader = (bounds.1 > 0).then(|| recorder.reader());
-        let directory = recorder.directory().display().to_string();
-        ImportedBefore { reader, bounds, directory, poorer: PoorerCopy::new(), suspect: None }
+        let directory = recorder.directory().to_path_buf();
+        ImportedBefore { reader, bounds, directory, poorer: PoorerCopy::new(), wrong: Ranges::default(), suspect: None }
     }
 
     /// The oldest and the latest one; 0 and 0 without any.
@@ -44,15 +50,45 @@ impl ImportedBefore {
     }
 
     /// The ledgers from `first` to `last` that are missing below the latest one, or damaged. Generated ledgers have no gaps to fill.
-    pub(super) fn missing(&mut self, first: u32, last: u32) -> Ranges {
+    ///
+    /// With `decodes`, a ledger that contradicts its header counts too. That costs about as much as the import of these ledgers.
+    pub(super) fn missing(&mut self, first: u32, last: u32, decodes: bool) -> Ranges {
         let Some(reader) = self.reader.as_mut().filter(|reader| reader.latest().is_some()) else {
             return Ranges::default();
         };
         let stored = reader.ranges().within(first, last);
         let mut missing = stored.missing(first, last.min(self.bounds.1));
-        let damaged = stored.sequences().rev().take(CHECKED_MAX).filter(|sequence| reader.read(*sequence).is_err());
-        missing.extend(damaged.map(|sequence| (sequence, sequence)));
+
+        for sequence in stored.sequences().rev().take(CHECKED_MAX) {
+            match reader.read(sequence) {
+                Ok(ledger) if decodes && contents::is_damaged(sequence, ledger.bytes) => {
+                    self.wrong.insert(sequence, sequence)
+                }
+                Ok(_) => {}
+                Err(_) => missing.insert(sequence, sequence),
+            }
+        }
+        missing.extend(self.wrong.iter());
         missing
+    }
+
+    /// A good copy of this ledger was stored. Returns whether it has replaced a wrong one.
+    pub(super) fn note_stored(&mut self, sequence: u32) -> bool {
+        let was_wrong = self.wrong.contains(sequence);
+        if was_wrong {
+            crate::log::warn!("the stored ledger {sequence} contradicted its header, and is replaced");
+            self.wrong.remove(sequence);
+        }
+        was_wrong
+    }
+
+    /// An error if the source has left a wrong ledger in its place.
+    pub(super) fn check_replaced(&self) -> Result<(), ImportError> {
+        if self.wrong.is_empty() {
+            return Ok(());
+        }
+        let what = format!("{}, and the source has no copy: import another source", self.wrong.in_state("wrong"));
+        Err(ImportError::Object { name: self.directory.display().to_string(), what })
     }
 
     /// Forgets the ledgers: retention may delete them from now on.
@@ -79,9 +115,15 @@ impl ImportedBefore {
         // A damaged stored ledger is no difference.
         let Ok(stored) = reader.read(sequence) else { return Ok(()) };
         match copies::compare(sequence, stored.bytes, bytes) {
-            Copies::Same | Copies::HeldIsDamaged => {
+            Copies::HeldIsDamaged if self.wrong.contains(sequence) => Ok(()),
+            Copies::HeldIsDamaged => {
+                let repair = verify::replacement(&self.directory, sequence);
+                crate::log::warn!("the stored ledger {sequence} contradicts its header, and stays; {repair}");
+                Ok(())
+            }
+            Copies::Same => {
                 self.poorer.stays(
-                    &self.directory,
+                    &self.directory.display().to_string(),
                     sequence,
                     stored.bytes,
                     bytes,

@@ -269,7 +269,7 @@ fn from_dump<T: FnMut(u32, u64)>(
 }
 
 /// Reads a ledger that has a file of its own.
-fn plain_ledger(place: &Location, key: &str) -> Result<(String, Vec<u8>), ImportError> {
+pub(super) fn plain_ledger(place: &Location, key: &str) -> Result<(String, Vec<u8>), ImportError> {
     let (name, bytes) = (place.name(key), gotten(place, key)?);
     if files::sequence_of(key).is_some() {
         return Ok((name, bytes));
