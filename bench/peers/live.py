@@ -20,7 +20,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from tap import capture, delay, sustained, tools, traffic
+from tap import capture, delay, pages, sustained, tools, traffic
 from tap.capture import Case
 from tap.tools import Tool
 from tap.wire import MEMORY, PROGRAM_CPU, SENDER_CPU, Wire, enter_namespaces, run
@@ -41,6 +41,10 @@ COMPILERS = (400_000, 920_000)
 SEARCH_NEAR, SEARCH_STEPS_MAX = 0.9, 5
 # The end of a tool's name, if it is measured in the older store format beside the newer one.
 FORMAT_1 = ", format 1"
+# The costs of `--explain` are fitted to these cases, in each store format.
+FITTED = ("sluice", "sluice, itch", "sluice, opra", "sluice, cboe", "sluice, miax")
+# A store that has skipped the compressor for more of its blocks has saved time that it must pay.
+UNCOMPRESSED_PERCENT_MAX = 2
 
 
 def say(kind: str, value: Trial) -> None:
@@ -130,7 +134,7 @@ def shuffled(tools: list[str], table: str) -> list[str]:
 
 
 def add_sustained_ratios(trials: dict[str, Trial]) -> None:
-    """Compare the trials of one round: each core with that of clean lines, and each whole sluice with DPDK."""
+    """Compare the trials of one round: each core with that of clean sides, and each whole sluice with DPDK."""
     valid = {name: trial for name, trial in trials.items() if trial["valid"]}
     for name, trial in valid.items():
         if clean := valid.get("sluice"):
@@ -196,12 +200,11 @@ class Session:
 
     def sustained(self) -> None:
         """Measure CPU times behind the stand-in card. A trial counts only if each message was stored."""
-        rig = sustained.Sustained(self.wire, self.args.packets)
+        rig = sustained.Sustained(self.wire, self.args.packets, tunes_host=True)
         loads = {f"sluice, {name}": load for name, load in sustained.LOADS.items()}
         loads |= dict.fromkeys(("sluice", "sluice again"), loads.pop("sluice, clean"))
-        loads["sluice, zstd"] = sustained.Load(Case(zstd=1))
         if capture.default_format(self.args.sluice) > 1:
-            for name in ("sluice", *(f"sluice, {feed}" for feed in sustained.BUSY_FEEDS)):
+            for name in FITTED:
                 loads[name + FORMAT_1] = sustained.Load(replace(loads[name].case, store_format=1))
 
         measures: dict[str, Callable[[], dict[str, float]]] = {"floor": rig.floor}
@@ -210,15 +213,20 @@ class Session:
             measures["DPDK"] = functools.partial(rig.dpdk, traffic.Feed())
             for name, feed in sustained.BUSY_FEEDS.items():
                 measures[f"DPDK, {name}"] = functools.partial(rig.dpdk, feed)
-            say("about", {"table": "sustained", "versions": {"DPDK": version}})
+            measures["DPDK, site"] = functools.partial(rig.dpdk_and_zstd, sustained.SITE_FEED)
+            say("about", {"table": "sustained", "versions": {"DPDK": version, "zstd": run("zstd", "-qV").strip()}})
         else:
             why = f"version {sustained.DPDK_VERSION} is not installed: apt-get install {sustained.DPDK_PACKAGES}"
             say("about", {"table": "sustained", "lacking": {"DPDK": why}})
+        say("about", {"table": "sustained", "shmem_enabled": pages.SHMEM_ENABLED, "disk": sustained.file_system()})
 
         def complete(name: str) -> Trial:
             trial = undisturbed(self.wire, measures[name])
-            lost = trial.get("lost_messages")
-            return trial | {"valid": False, "why": f"it lost {lost} messages"} if lost else trial
+            if lost := trial.get("lost_messages"):
+                return trial | {"valid": False, "why": f"it lost {lost} messages"}
+            if (percent := trial.get("uncompressed_percent", 0)) > UNCOMPRESSED_PERCENT_MAX:
+                return trial | {"valid": False, "why": f"it left {percent:.0f} % of its blocks uncompressed"}
+            return trial
 
         self._rounds("sustained", None, {name: functools.partial(complete, name) for name in measures})
 

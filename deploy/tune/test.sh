@@ -157,7 +157,7 @@ expect "$nic/rx-vlan-filter" off
 grep -q 'BANNED_CPULIST=2-3$' "$root/run/systemd/system/irqbalance.service.d/90-sluice-tune.conf"
 grep -q '^try-restart irqbalance.service$' "$work/systemctl.log"
 expect "$thp/enabled" madvise
-expect "$thp/shmem_enabled" advise
+expect "$thp/shmem_enabled" within_size
 
 run apply --interface eth1 --cores 2-3 --rx-ring 512 --rx-usecs 8
 expect_code 0 "a second apply"
@@ -204,6 +204,7 @@ expect_code 0 "undo"
 tail -n 1 "$work/systemctl.log" | grep -qx -- '--no-block try-restart irqbalance.service'
 expect_line 'left      eth1 rx-usecs: is 17, and not the 8 that was set'
 echo 50 >"$nic/usecs"
+expect "$thp/shmem_enabled" never
 # Choices come back without their brackets: the fake files do not mark them as the kernel does.
 echo '[always]' >"$thp/enabled"
 echo 'always within_size advise [never] deny force' >"$thp/shmem_enabled"
@@ -211,6 +212,23 @@ picture | diff "$work/before" - || { echo "FAILED: undo left something" && exit 
 [ ! -e "$root/run/sluice-tune/state" ] || { echo "FAILED: undo left its state" && exit 1; }
 run undo
 expect_line 'nothing to undo'
+
+# "advise" does not reach the frames, but "always" does.
+echo 'always within_size [advise] never deny force' >"$thp/shmem_enabled"
+run apply
+expect "$thp/shmem_enabled" within_size
+run undo
+expect "$thp/shmem_enabled" advise
+echo '[always] within_size advise never deny force' >"$thp/shmem_enabled"
+put "$thp/hugepages-2048kB/shmem_enabled" 'always inherit within_size advise [never]'
+run apply
+expect_line 'shmem_enabled: always'
+expect "$thp/hugepages-2048kB/shmem_enabled" within_size
+run undo
+expect "$thp/hugepages-2048kB/shmem_enabled" never
+rm -r "$thp/hugepages-2048kB"
+echo '[always]' >"$thp/enabled"
+echo 'always within_size advise [never] deny force' >"$thp/shmem_enabled"
 
 # Two rules are set; then another program changes one, and removes the other.
 run apply --interface eth1 --steer site.toml

@@ -23,7 +23,7 @@ pub struct Args {
     /// "figures" measures all figures with a target, and writes a record to bench/results if the host is idle.
     name: Option<String>,
     /// With "figures", run only these parts, with commas between them: packet, arbiter, pipeline, replay, xdp, disk, query, live,
-    /// tables, night, ring-idle, ring-readers, ledger-pipe, ledger-targets, ledger-windows, ledger-crowd, ledger-replay, ledger-stretch.
+    /// store, tables, night, ring-idle, ring-readers, ledger-pipe, ledger-targets, ledger-windows, ledger-crowd, ledger-replay, ledger-stretch.
     part: Option<String>,
     /// Run each benchmark once with little data, to test it. This measures nothing.
     #[arg(long)]

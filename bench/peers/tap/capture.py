@@ -49,11 +49,14 @@ class Case:
     feed: Feed = field(default_factory=Feed)
     ports: Ports = TWO_PORTS
     publishes: bool = False
+    # The groups are divided between so many feeds.
+    feeds: int = 1
     zstd: int = 0
     # Without this, the store has the format of `default_format`.
     store_format: int | None = None
     record: str = "merged"
     segment_mib: int = 64
+    store: Path = STORE
     # More lines for these tables of the configuration.
     core: str = ""
     interface: str = ""
@@ -92,17 +95,18 @@ def configuration(case: Case, store_format: int) -> str:
             lines += ["[[core]]", f'name = "{name}"', f"cpu = {cpu}", case.core]
     for port in sorted(set(case.ports)):
         lines += ["[[interface]]", f'name = "{INTERFACES[port]}"', f'cores = ["{core[QUEUES[port]]}"]', case.interface]
-    lines += ["[[store]]", 'name = "main"', f'path = "{STORE}"', f'core = "{core["store"]}"']
+    lines += ["[[store]]", 'name = "main"', f'path = "{case.store}"', f'core = "{core["store"]}"']
     lines += [f'segment = "{case.segment_mib}MiB"', f"zstd = {case.zstd}", case.store_keys]
     lines += [f"format = {store_format}"] if store_format > 1 else []
-    lines += ["[[feed]]", 'name = "bench"', f'protocol = "{case.feed.protocol}"', f'core = "{core["arbiter"]}"']
-    lines += ['store = "main"', f'record = "{case.record}"']
-    lines += [f'publish = "{RING}"' if case.publishes else "", case.feed_keys]
-    for side, name in enumerate("AB"):
-        groups = json.dumps([f"{address(side, group)}:{PORT}" for group in range(case.feed.groups)])
-        lines += ["[[feed.side]]", f'name = "{name}"', f'interface = "{INTERFACES[case.ports[side]]}"']
-        lines += [f"groups = {groups}"]
-        lines += [f"vlan = {case.feed.vlan}", 'join = "off"'] if case.feed.vlan else []
+    for feed in range(case.feeds):
+        lines += ["[[feed]]", f'name = "bench{feed or ""}"', f'protocol = "{case.feed.protocol}"']
+        lines += [f'core = "{core["arbiter"]}"', 'store = "main"', f'record = "{case.record}"']
+        lines += [f'publish = "{RING}"' if case.publishes else "", case.feed_keys]
+        for side, name in enumerate("AB"):
+            groups = [f"{address(side, group)}:{PORT}" for group in range(feed, case.feed.groups, case.feeds)]
+            lines += ["[[feed.side]]", f'name = "{name}"', f'interface = "{INTERFACES[case.ports[side]]}"']
+            lines += [f"groups = {json.dumps(groups)}"]
+            lines += [f"vlan = {case.feed.vlan}", 'join = "off"'] if case.feed.vlan else []
     return "\n".join([*lines, "[control]", f'listen = "{CONTROL}"', ""])
 
 

@@ -67,6 +67,7 @@ class Frames:
 
     def __init__(self, wire: Wire, lap: Lap, laps: int) -> None:
         self.lap_packets = len(lap.packets.payloads)
+        self.lap_frames = lap.frames
         self.lap_bytes = len(lap.records)
         self.protocol = DIGEST_PROTOCOLS.index(lap.feed.protocol)
         self.lap_messages = lap.packets.messages

@@ -94,7 +94,7 @@ MARKETS = {
     ),
     # Short and long quotes, of 39 and 53 bytes. The block's checksum is right only in the first lap: nothing reads it.
     "opra": Market(
-        types=(MessageType(b"", 27), MessageType(b"", 41)),
+        types=(MessageType(b"q", 27), MessageType(b"k", 41)),
         lap_packets=14_000,
         fields=lambda messages: [Field(6, 4, messages, is_big_endian=True), Field(15, 4, LAP_NS, is_big_endian=True)],
     ),

@@ -153,6 +153,8 @@ class Feed:
     fill: int = 0
     # The sides of a busy feed divide the same messages into different packets.
     has_own_borders: bool = False
+    # A busy feed of OPRA gets the quotes of quotes.c in place of random bytes that each lap repeats.
+    has_quotes: bool = False
 
     @property
     def ip_at(self) -> int:

@@ -70,6 +70,15 @@ void repeat_lap(const uint8_t *lap, uint64_t lap_bytes, uint64_t laps, uint64_t 
     }
 }
 
+// For records whose payloads have changed.
+int set_udp_checksums(uint8_t *next, uint64_t bytes, uint64_t ip_at) {
+    for (const uint8_t *end = next + bytes; next < end; next += size_of((struct record *)next)) {
+        struct record *record = (struct record *)next;
+        set_udp_checksum(record->frame + ip_at, record->bytes - (uint32_t)ip_at - IP_BYTES);
+    }
+    return 0;
+}
+
 // An io_uring that writes a burst with one system call. A write leaves a completion only if it fails.
 static struct {
     int fd;

@@ -109,6 +109,11 @@ class Wire:
         sizes = map(ctypes.c_uint64, (len(lap.records), laps, lap.feed.ip_at))
         self.library.repeat_lap(lap.records, *sizes, fields, ctypes.c_uint64(len(groups[0])), pointer(records))
 
+        if lap.feed.has_quotes:
+            quotes = ctypes.CDLL(str(build("quotes", "-shared", "-fPIC")))
+            call(quotes, "write_quotes", pointer(records), len(records))
+            call(self.library, "set_udp_checksums", pointer(records), len(records), lap.feed.ip_at)
+
     def load(self, lap: Lap, laps: int) -> None:
         """Make all frames of so many laps, so that sending has no other work."""
         self.records = mmap.mmap(-1, laps * len(lap.records), mmap.MAP_PRIVATE)

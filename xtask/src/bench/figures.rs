@@ -32,7 +32,7 @@ type Part = (&'static str, Option<&'static str>, fn(&mut Run) -> Result<(), Stri
 const READERS: &str = "ring-readers";
 
 /// The parts that start the program without a benchmark file.
-const OF_THE_PROGRAM: [&str; 6] = ["replay", "xdp", "live", "tables", "night", "ledger-pipe"];
+const OF_THE_PROGRAM: [&str; 7] = ["replay", "xdp", "live", "store", "tables", "night", "ledger-pipe"];
 
 const PARTS: &[Part] = &[
     ("packet", Some("packet"), |run| run.criterion("packet", &["wire/udp_fast", "wire/udp_general"])),
@@ -44,6 +44,7 @@ const PARTS: &[Part] = &[
     ("disk", Some("disk"), |run| run.program("disk", &[], 1)),
     ("query", Some("query"), |run| run.program("query", &[], QUERY_REPEATS)),
     ("live", None, |run| run.live("tops,burst")),
+    ("store", None, |run| run.figures_of(&mut live::script("programs/store.py", &run.sluice))),
     ("tables", None, Run::tables),
     ("night", None, Run::night),
     ("ring-idle", Some("ring-idle"), |run| run.program("ring-idle", &[], 1)),

@@ -47,7 +47,7 @@ pub fn smoke() -> Result<(), String> {
     let program = std::env::var_os(super::build::PROGRAM).map_or_else(crate::docs::binary, |given| Ok(given.into()))?;
     let few = ["--packets", "500"];
     shell::output(script("programs/capture.py", &program).arg("mold,cme,xdp,burst,two_queue_cores").args(few))?;
-    let cases = "lossy,channels,dying,itch,opra_publish,opra_late,cboe,miax";
+    let cases = "lossy,channels,dying,itch,opra_publish,opra_late,cboe,miax,site";
     let sustained = shell::output(script("programs/sustained.py", &program).arg(cases).args(few))?;
     // The script also runs the clean case.
     if sustained.matches("\"messages\", \"samples\": [0]").count() != 1 + cases.split(',').count() {
@@ -58,6 +58,8 @@ pub fn smoke() -> Result<(), String> {
     shell::output(script("programs/files.py", &program).arg("--small").arg(inputs))?;
     let stores = shell::target_folder().join("bench-programs/night-small");
     shell::output(script("programs/night.py", &program).arg("--small").arg(stores))?;
+    shell::output(script("programs/store.py", &program).arg("--small"))?;
+    shell::output(script("programs/restart.py", &program).arg("--small"))?;
     let tools = ["sluice", "floor", "UDP socket, spin", "sluice, default keys"];
     let mut peers = script("peers/live.py", &program);
     peers.args(["live", "delay", "--rounds", "1"]).args(few).args(tools.map(|tool| format!("--tool={tool}")));

@@ -20,12 +20,13 @@ mod chart;
 mod costs;
 mod feeds;
 mod page;
+mod runs;
 mod summary;
 mod sustained;
 
 #[derive(clap::Args)]
 pub struct Args {
-    /// Run only these parts, with commas between them: sustained (one core behind a stand-in card, beside DPDK),
+    /// Run only these parts, with commas between them: sustained (one core behind a stand-in card, beside DPDK; the worse of two runs),
     /// live (highest rate and receive cost of all capture programs), paced (the
     /// same at a low rate), keys (sluice with other keys), compilers (loss on a busy host), delay (from the wire to a reader), rings,
     /// mirrors, ledgers. The page keeps the other tables.
@@ -93,8 +94,9 @@ pub fn run(args: Args) -> Result<(), String> {
     let wanted = |part: &str| args.wants(part);
     let mut record = host::facts();
     let (mut trials, mut about) = (Vec::new(), Vec::new());
-    let tap_parts: Vec<&str> = page::TAP_TABLES.into_iter().filter(|part| wanted(part)).collect();
-    let captures = !tap_parts.is_empty();
+    let tap_parts: Vec<&str> =
+        page::TAP_TABLES.into_iter().filter(|part| *part != feeds::TABLE && wanted(part)).collect();
+    let captures = wanted(feeds::TABLE) || !tap_parts.is_empty();
     if (captures || wanted("mirrors") || wanted("ledgers")) && !shell::is_root() {
         return Err(
             "captures, mirrors and ledgers need root (namespaces, XDP): run as root, or use --only rings".into()
@@ -106,7 +108,12 @@ pub fn run(args: Args) -> Result<(), String> {
     let rings = build("rings", "sluice-bench-peers", "ring")?;
     let mirrors = build("mirrors", "sluice-bench-mirrors", "mirror")?;
     let measure = || {
-        if captures {
+        if wanted(feeds::TABLE) {
+            let worse = runs::worse(sustained_run(&args, &sluice)?, sustained_run(&args, &sluice)?);
+            trials.extend(worse.trials);
+            about.extend(worse.about);
+        }
+        if !tap_parts.is_empty() {
             read_trials(&mut capture_command(&args, &sluice, &tap_parts), "live", &mut trials, &mut about)?;
         }
         if wanted("ledgers") {
@@ -153,6 +160,12 @@ fn program(args: &Args, record: &mut Value) -> Result<PathBuf, String> {
     };
     record["program"] = json!(shell::output(shell::command(&program).arg("--version"))?.trim());
     Ok(program)
+}
+
+fn sustained_run(args: &Args, sluice: &Path) -> Result<runs::Run, String> {
+    let mut run = runs::Run::default();
+    read_trials(&mut capture_command(args, sluice, &[feeds::TABLE]), feeds::TABLE, &mut run.trials, &mut run.about)?;
+    Ok(run)
 }
 
 fn capture_command(args: &Args, sluice: &Path, parts: &[&str]) -> Command {
@@ -299,6 +312,7 @@ fn brief(trial: &Value) -> String {
         "lost_ppm",
         "receive_ns",
         "core_ns",
+        "process_ns",
         "p50_us",
         "p50_ns",
         "p99_ns",
@@ -346,8 +360,15 @@ fn rendered() -> Result<Vec<(&'static str, String)>, String> {
         ("README.md", vec![sustained::readme(&peers)]),
         (
             "docs/benchmarks.md",
-            vec![sustained::feeds(&peers), sustained::cases(&peers), summary::costs(&peers), summary::delays(&peers)],
+            vec![
+                sustained::feeds(&peers),
+                sustained::cases(&peers),
+                sustained::site(&peers),
+                summary::costs(&peers),
+                summary::delays(&peers),
+            ],
         ),
+        ("docs/sizes.md", vec![sustained::sizes(&peers)]),
         ("bench/peers.md", vec![format!("\n{}\n", page::page(&peers)), costs.page()]),
     ];
     for (name, parts) in pages {

@@ -101,7 +101,7 @@ pub fn all() -> Vec<Boot> {
     };
     let drivers = [Igb, Virtio, Vmxnet3, E1000e];
     let clock = trial("`stamp = \"hardware\"`", |service, _| situations::nic_clock(service));
-    let example = trial("`capture-10g.toml` with its huge pages", |service, _| situations::example(service));
+    let example = trial("`capture-10g.toml`, with huge pages", |service, _| situations::example(service));
     vec![
         boot(Newest, &drivers, &SITUATIONS),
         boot(Stable, &[Virtio], &[]),

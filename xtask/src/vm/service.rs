@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::guest::{Driver, Guest};
 use super::traffic::{self, Exchange, Frame, Messages};
+use super::trials::require;
 use crate::shell;
 
 pub const CONFIG: &str = "/etc/sluice/sluice.toml";
@@ -122,6 +123,27 @@ impl<'a> Service<'a> {
     pub fn start(&mut self, setup: Setup<'_>) -> Result<(), String> {
         self.configure(setup)?;
         self.refusal()?.map_or(Ok(()), |_| Err("the service does not start".into()))
+    }
+
+    /// Starts the configured service after `sluice-tune apply`. Its frames must then lie on huge pages, with none reserved.
+    pub fn start_on_huge_pages(&mut self) -> Result<(), String> {
+        // The guest's cached files can fill its memory. With this setting the kernel makes room for a huge page.
+        let defrag = "/sys/kernel/mm/transparent_hugepage/defrag";
+        self.guest.run(&format!("sluice-tune apply; echo always >{defrag}"))?;
+        let refusal = self.refusal();
+        self.guest.run(&format!("sluice-tune undo; echo madvise >{defrag}"))?;
+        require(refusal?.is_none(), "the service does not start")?;
+
+        // A queue's frames are one shared mapping of /dev/zero. Only its end, of less than 2 MiB, may have small pages.
+        let sums = self.guest.run(
+            r#"awk '/^[0-9a-f]+-/ { is_frames = /dev.zero/ }
+                    is_frames && /^Size:/ { whole += $2 - $2 % 2048 }
+                    is_frames && /^ShmemPmdMapped:/ { huge += $2 }
+                    END { print huge + 0, whole + 0 }' /proc/$(systemctl show --value -p MainPID sluice)/smaps"#,
+        )?;
+        let (huge_kib, whole_kib) = sums.trim().split_once(' ').unwrap_or_default();
+        let is_complete = huge_kib == whole_kib && whole_kib.parse().is_ok_and(|kib: u64| kib > 0);
+        require(is_complete, format!("{huge_kib} of {whole_kib} KiB of the frames are on huge pages"))
     }
 
     /// Waits until a new process is ready, and until both links are up. Attaching the XDP program resets some NICs.

@@ -230,13 +230,11 @@ pub fn example(service: &mut Service<'_>) -> Result<String, String> {
     let ([a, b], groups) = (service.driver.nics(), Vec::from_iter(Exchange::groups().iter().map(ToString::to_string)));
     service.each_nic("ethtool -L $nic combined 1")?;
     service.guest.run(&format!(
-        "sysctl -w vm.nr_hugepages=$(grep -o '[0-9]* huge pages of' /usr/share/sluice/config/capture-10g.toml | cut -d' ' -f1)
-         sed -e 's/enp65s0f0/{a}/; s/enp65s0f1/{b}/; s/^groups = .*/groups = {groups:?}/' \
+        "sed -e 's/enp65s0f0/{a}/; s/enp65s0f1/{b}/; s/^groups = .*/groups = {groups:?}/' \
              -e 's/^segment = .*/segment = \"64MiB\"/; s/^free_min = .*/free_min = \"1GB\"/' \
              -e 's/^record = .*/&\\nhold = \"5s\"/' /usr/share/sluice/config/capture-10g.toml >{CONFIG}"
     ))?;
-    require(service.refusal()?.is_none(), "the service does not start")?;
-    require(!service.log()?.contains("too few free huge pages"), "the example names too few huge pages")?;
+    service.start_on_huge_pages()?;
     let frames = service.exchange.up_to(1_500);
     service.send(&frames)?;
     complete(service, 1_500)

@@ -24,12 +24,13 @@ pub fn file(service: &mut Service<'_>, frames: &[Frame]) -> Result<String, Strin
     Ok(format!("{mode}, {messages} of {messages} messages, byte for byte", messages = thousands(messages)))
 }
 
-/// One feed on two cores and four queues: real packets and long generated ones, on eight groups.
+/// One feed on two cores and four queues: real packets and long generated ones, on eight groups. The frames are on huge pages.
 ///
 /// igb has no rules for groups. Both NICs hash with the same key (`netdev_rss_key_fill`), and their cores are in opposite order. So
 /// each group arrives on the core of its part on one side, and on the wrong core on the other side.
 pub fn parts(service: &mut Service<'_>, frames: &[Frame]) -> Result<String, String> {
-    service.start(Setup { has_parts: true, ..Setup::default() })?;
+    service.configure(Setup { has_parts: true, ..Setup::default() })?;
+    service.start_on_huge_pages()?;
     let frames = [traffic::on_all_groups(frames, 200), service.exchange.some(1_500)].concat();
     service.send(&frames)?;
     let mode = expected_mode(service)?;

@@ -20,5 +20,5 @@ pub const STORE: u32 = 13;
 pub const ZSTD: u32 = 153;
 /// The time of a store's own core and its compressor, with `zstd = 1` and `record = "both"`.
 pub const ZSTD_WITH_RAW: u32 = 485;
-/// The core's time with a late, lossy line ÷ its time with clean lines: the worse of IEX TOPS and OPRA.
-pub const LATE_LINE_FACTOR: f64 = 1.60;
+/// The core's time with a late, lossy side ÷ its time with clean sides: the worse of IEX TOPS and OPRA.
+pub const LATE_LINE_FACTOR: f64 = 1.25;

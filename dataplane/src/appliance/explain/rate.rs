@@ -133,7 +133,7 @@ pub(super) fn rate(config: &Config) -> Vec<String> {
         full[0]
     ));
     lines.extend(
-        late_line.map(|million| format!("{million:.1} million packets/s with a late, lossy line: {LATE_LINE}")),
+        late_line.map(|million| format!("{million:.1} million packets/s with a late, lossy side: {LATE_LINE}")),
     );
     lines.extend(compressor::stores(config).filter_map(|store| compressor_line(config, store)));
     for feed in config.feeds.iter().filter(|feed| !feed.is_files()) {

@@ -91,7 +91,8 @@ fn attach_one(host: &HostInterface, kept: &mut KeptLinks) -> Result<InterfaceMod
         let interface = &mode.interface;
         tracing::warn!(
             interface,
-            "huge_pages = true, but the host has too few free huge pages: \"sysctl vm.nr_hugepages=N\" reserves N of 2 MiB"
+            "huge_pages = true, but the host has too few free huge pages: \"sysctl vm.nr_hugepages=N\" reserves N of 2 MiB. \
+             After \"sluice-tune apply\" the frames need neither the key nor these pages"
         );
     }
     if let Some(reason) = program.native_refusal() {

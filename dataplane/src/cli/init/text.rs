@@ -81,7 +81,7 @@ fn store_name(index: usize) -> String {
 }
 
 pub fn rate(Limits { clean, late_line }: &Limits) -> String {
-    let late_line = late_line.map(|million| format!(", or {million:.1} million with a late, lossy line"));
+    let late_line = late_line.map(|million| format!(", or {million:.1} million with a late, lossy side"));
     format!("at most {clean:.1} million packets/s{} (estimated)", late_line.unwrap_or_default())
 }
 

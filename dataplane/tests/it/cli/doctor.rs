@@ -312,26 +312,38 @@ fn the_frames_follow_the_driver_of_the_captured_host() {
 }
 
 #[test]
-fn huge_pages_are_recommended_only_in_copy_mode() {
-    for (zero_copy, mode, trial, huge_pages, warnings) in [
-        ("off", "native", "zero_copy", false, 2),
-        ("prefer", "native", "copy", false, 2),
-        ("prefer", "generic", "zero_copy", false, 2),
-        ("prefer", "native", "zero_copy", false, 0),
-        ("require", "native", "copy", false, 0),
-        ("off", "native", "zero_copy", true, 0),
+fn frames_get_huge_pages_from_the_hosts_setting_or_from_reserved_ones() {
+    const GENERAL: &str = "sys/kernel/mm/transparent_hugepage/shmem_enabled";
+    const OF_SIZE: &str = "sys/kernel/mm/transparent_hugepage/hugepages-2048kB/shmem_enabled";
+
+    for (general, of_size, huge_pages, free_pages, remedy) in [
+        ("within_size", "inherit", false, 0, None),
+        ("within_size", "inherit", true, 0, None),
+        ("always", "inherit", false, 0, None),
+        ("never", "within_size", false, 0, None),
+        ("never", "inherit", true, 512, None),
+        ("never", "inherit", true, 0, Some("vm.nr_hugepages")),
+        ("never", "inherit", false, 512, Some(GENERAL)),
+        ("advise", "inherit", false, 0, Some(GENERAL)),
+        ("deny", "within_size", false, 0, Some(GENERAL)),
+        ("within_size", "never", false, 0, Some(OF_SIZE)),
     ] {
         let mut files = files("ice");
         let config = files.get_mut("sluice.toml").expect("a configuration");
-        *config = config
-            .replace("zero_copy = \"require\"", &format!("zero_copy = \"{zero_copy}\""))
-            .replace("mode = \"native\"", &format!("mode = \"{mode}\""))
-            .replace("huge_pages = true", &format!("huge_pages = {huge_pages}"));
-        let calls = files.get_mut("calls.json").expect("calls");
-        *calls = calls.replace("\"zero_copy\"\n", &format!("\"{trial}\"\n"));
-        let mut found = levels(&files);
-        found.retain(|(id, level)| id == "memory.huge_pages" && *level == Level::Warn);
-        assert_eq!(found.len(), warnings, "{zero_copy}, {mode}, trial {trial}, huge_pages = {huge_pages}");
+        *config = config.replace("huge_pages = true", &format!("huge_pages = {huge_pages}"));
+        files.insert(GENERAL.into(), format!("[{general}]"));
+        files.insert(OF_SIZE.into(), format!("[{of_size}]"));
+        files.insert("sys/kernel/mm/hugepages/hugepages-2048kB/free_hugepages".into(), free_pages.to_string());
+
+        let root = lay_out(&files);
+        let report = as_json(&doctor(&["--from", root.path().to_str().expect("UTF-8"), "--json"]));
+        let findings = report["findings"].as_array().expect("a list");
+        let own = Vec::from_iter(findings.iter().filter(|finding| finding["id"] == "memory.huge_pages"));
+
+        let case = format!("{general}, {of_size}, huge_pages = {huge_pages}, {free_pages} free: {own:?}");
+        let [finding] = own[..] else { panic!("{case}") };
+        assert_eq!(finding["level"], if remedy.is_some() { "warn" } else { "ok" }, "{case}");
+        assert!(finding["command"].as_str().unwrap_or_default().contains(remedy.unwrap_or_default()), "{case}");
     }
 }
 

@@ -37,6 +37,22 @@ impl Record {
         self.facts[name].as_str().unwrap_or("?")
     }
 
+    /// A fact that the script of a table has noted.
+    pub fn note<'a>(&'a self, table: &'a str, name: &str) -> Option<&'a Value> {
+        notes(table, self).find_map(|about| about.get(name))
+    }
+
+    /// The pages of the frames behind the stand-in card. A record without this note gave huge pages only to DPDK.
+    pub fn huge_pages(&self) -> String {
+        match self.note("sustained", "shmem_enabled").and_then(Value::as_str) {
+            Some(setting) => format!(
+                "Both programs had huge pages: DPDK from a reserved pool, and sluice through the host's \
+                `shmem_enabled = {setting}`, as `sluice-tune` sets it."
+            ),
+            None => "Only DPDK had huge pages for its frames.".into(),
+        }
+    }
+
     /// A link to the record. `root` is the path from the page to the repository.
     pub fn link(&self, root: &str) -> String {
         format!("[{0}]({root}/bench/results/{0})", self.name)
@@ -78,11 +94,11 @@ impl Record {
             self.facts["steal_percent"].as_f64().unwrap_or(f64::NAN),
         );
         let ports = match name {
-            "sustained" => " Each side had its own port, except with the floor.",
-            _ if TAP_TABLES.contains(&name) => " Each side had its own port.",
-            _ => "",
+            "sustained" => format!(" Each side had its own port, except with the floor. {}", self.huge_pages()),
+            _ if TAP_TABLES.contains(&name) => " Each side had its own port.".into(),
+            _ => String::new(),
         };
-        format!("{}\n\n{}", text.trim_end(), wrapped(&(origin + ports)))
+        format!("{}\n\n{}", text.trim_end(), wrapped(&(origin + &ports)))
     }
 }
 

@@ -1,4 +1,6 @@
-//! The figures from behind the stand-in card: the README's table, the cases of docs/benchmarks.md, and a constant of `--explain`.
+//! The figures from behind the stand-in card: the README's table, parts of docs/benchmarks.md and docs/sizes.md, and a constant of `--explain`.
+
+use serde_json::Value;
 
 use super::feeds::{FEEDS, FORMAT_1, MESSAGE_RATE, TABLE};
 use super::page::{Record, grouped, rows, wrapped};
@@ -6,20 +8,26 @@ use super::summary::{RATE, Table};
 
 const LATE: &str = "sluice, late";
 const OPRA_LATE: &str = "sluice, opra_late";
+const SITE: &str = "sluice, site";
 const DPDK_HEAD: &str = "DPDK's pcapng capture";
+const RATIO_HEAD: &str = "DPDK ÷ sluice (range)";
+
+/// Messages in OPRA's busiest second and in an average one of its planned day, as in the table of docs/sizes.md.
+const OPRA_BUSIEST_RATE: f64 = 64e6;
+const OPRA_DAY_RATE: f64 = 13e6;
 
 /// The tool of a cell, and its words in a table.
 type Row = (&'static str, &'static str);
 
 /// These are compared with DPDK too, but the costs of `--explain` are not fitted to them.
-const MORE_FEEDS: &[Row] = &[("sluice, opra_small", "OPRA, small packets"), (OPRA_LATE, "OPRA, late line")];
+const MORE_FEEDS: &[Row] = &[("sluice, opra_small", "OPRA, small packets"), (OPRA_LATE, "OPRA, late side")];
 
 const CASES: &[Row] = &[
-    ("sluice", "clean lines"),
-    ("sluice, zstd", "clean lines, with `zstd = 1`"),
-    ("sluice, publish", "clean lines, with `publish`"),
-    (LATE, "late line"),
-    ("sluice, channels", "late line, 48 channels"),
+    ("sluice", "clean sides"),
+    ("sluice, zstd", "clean sides, with `zstd = 1`"),
+    ("sluice, publish", "clean sides, with `publish`"),
+    (LATE, "late side"),
+    ("sluice, channels", "late side, 48 channels"),
     ("sluice, lossy", "A lacks 2 %, and B is 200 packets late"),
     ("sluice, dead", "B is down, and A lacks one packet in 1,000"),
     ("sluice, dying", "the same, in the 3 s until B counts as down"),
@@ -55,34 +63,37 @@ fn store_format(table: &Table<'_>) -> f64 {
 
 pub fn readme(records: &[Record]) -> String {
     let Some(table) = Table::newest(records, TABLE) else { return String::new() };
-    let heads = ["feed", "merged messages a second on one core", "sluice", DPDK_HEAD, "DPDK ÷ sluice (range)"];
-    let lines = compared().map(|(tool, name)| {
-        vec![
-            name.to_string(),
-            millions(&table, &tool, MESSAGE_RATE),
-            time(&table, &tool, "process_ns"),
-            dpdk_time(&table, &tool),
-            dpdk_ratio(&table, &tool),
-        ]
+    let heads = ["feed", "merged messages a second on one core", "CPU time, DPDK ÷ sluice (range)"];
+    let lines = FEEDS.iter().map(|feed| {
+        let tool = feed.tool("sluice");
+        vec![feed.name.to_string(), millions(&table, &tool, MESSAGE_RATE), dpdk_ratio(&table, &tool)]
     });
 
     let cpu = table.record.word("cpu").split(',').next().unwrap_or_default();
     let method = format!(
-        "The times are each whole program's CPU time for a frame, including its writes to files in memory. The ratio is \
-        the median over pairs of neighbouring starts, so it can differ from the quotient of the times. sluice merges \
-        lines A and B into store format {}, while DPDK's capture writes both unchecked. The rate counts only the core's \
-        time in a burst. In this virtual machine ({cpu}), a thread stands in for the card and its driver.",
-        store_format(&table)
+        "The rate counts only the core's time in a burst. The ratio compares whole programs that write files in memory: above 1, \
+        sluice needs less. sluice merges sides A and B, while {DPDK_HEAD} writes both unchecked. In this virtual machine ({cpu}), \
+        a thread stands in for the card and its driver. {}",
+        table.record.huge_pages()
     );
     format!("\n{}{}\n\n", rows(&heads, lines), wrapped(&method))
+}
+
+/// The conditions of the comparison, and its record.
+fn origin(table: &Table<'_>) -> String {
+    let mut conditions = table.record.huge_pages();
+    let ratios = table.record.note(TABLE, "mean_ratios").and_then(|ratios| ratios[0].as_f64().zip(ratios[1].as_f64()));
+    if let Some((worse, better)) = ratios {
+        conditions += &format!(" This is the worse of two runs, whose mean ratios were {worse:.2} and {better:.2}.");
+    }
+    format!("{}\n{}", wrapped(&conditions), table.origin())
 }
 
 /// Each feed in both store formats and with DPDK, for docs/benchmarks.md.
 pub fn feeds(records: &[Record]) -> String {
     let Some(table) = Table::newest(records, TABLE) else { return String::new() };
     let sluice = format!("sluice, format {}", store_format(&table));
-    let heads =
-        ["feed", "sluice's core", sluice.as_str(), DPDK_HEAD, "DPDK ÷ sluice (range)", "the same with format 1"];
+    let heads = ["feed", "sluice's core", sluice.as_str(), DPDK_HEAD, RATIO_HEAD, "the same with format 1"];
     let lines = compared().map(|(tool, name)| {
         vec![
             name.to_string(),
@@ -93,18 +104,77 @@ pub fn feeds(records: &[Record]) -> String {
             dpdk_ratio(&table, &format!("{tool}{FORMAT_1}")),
         ]
     });
-    format!("\n{}{}\n\n", rows(&heads, lines), table.origin())
+    format!("\n{}{}\n\n", rows(&heads, lines), origin(&table))
 }
 
 /// The cases of IEX TOPS, for docs/benchmarks.md.
 pub fn cases(records: &[Record]) -> String {
     let Some(table) = Table::newest(records, TABLE) else { return String::new() };
-    let line = |&(tool, words): &Row| {
-        let core = format!("{} ({:.2} ×)", time(&table, tool, "core_ns"), table.median(tool, "cost_ratio")?);
-        Some(vec![words.to_string(), millions(&table, tool, RATE), core])
+    let compared_time = |tool: &str, figure: &str| {
+        let factor = table.median(tool, figure)? / table.median("sluice", figure)?;
+        Some(format!("{} ({factor:.2} ×)", time(&table, tool, figure)))
     };
-    let heads = ["case", "frames a second", "the core's time for a frame"];
-    format!("\n{}", rows(&heads, CASES.iter().filter_map(line)))
+    let line = |&(tool, words): &Row| {
+        let times = [compared_time(tool, "core_ns")?, compared_time(tool, "process_ns")?];
+        Some([[words.to_string(), millions(&table, tool, RATE)], times].concat())
+    };
+
+    let heads = ["case", "frames a second", "the core's time for a frame", "the whole program's"];
+    format!("\n{}{}", rows(&heads, CASES.iter().filter_map(line)), two_feeds(&table).unwrap_or_default())
+}
+
+fn two_feeds(table: &Table<'_>) -> Option<String> {
+    let factor = table.median("sluice, cboe_two_feeds", "process_ns")? / table.median("sluice, cboe", "process_ns")?;
+    Some(format!(
+        "With Cboe's channels in two feeds on one core, the whole program takes {factor:.1} times as long as with one.\n\n"
+    ))
+}
+
+/// The case with all of a site's work, for docs/benchmarks.md.
+pub fn site(records: &[Record]) -> String {
+    let text = Table::newest(records, TABLE).and_then(|table| site_text(&table));
+    format!("\n{}\n\n", text.unwrap_or_else(|| "The newest record lacks this case.".into()))
+}
+
+fn site_text(table: &Table<'_>) -> Option<String> {
+    let line = |(tool, name): Row| {
+        let bytes = table.median(tool, "message_bytes")?;
+        Some(vec![
+            name.to_string(),
+            time(table, tool, "core_ns"),
+            time(table, tool, "process_ns"),
+            format!("{bytes:.1}"),
+        ])
+    };
+    let heads = ["program", "the receiving core's time for a frame", "all CPU time", "stored bytes for a message"];
+    let lines =
+        [(SITE, "sluice"), ("DPDK, site", "DPDK's pcapng capture, then `zstd -1`")].into_iter().filter_map(line);
+
+    let factor = table.median(SITE, "process_ns")? / table.median("sluice, opra", "process_ns")?;
+    let disk = table.record.note(TABLE, "disk").and_then(Value::as_str).unwrap_or("?");
+    let summary = format!(
+        "sluice takes {factor:.1} times as long as with plain OPRA. DPDK ÷ sluice is {}. The file system was {disk}.",
+        dpdk_ratio(table, SITE)
+    );
+    Some(rows(&heads, lines) + &wrapped(&summary))
+}
+
+/// The site's time in the arithmetic of docs/sizes.md. It is empty if the record lacks that case.
+pub fn sizes(records: &[Record]) -> String {
+    let text = Table::newest(records, TABLE).and_then(|table| {
+        let process_ns = table.median(SITE, "process_ns")?;
+        let message_ns = process_ns * table.median(SITE, RATE)? / table.median(SITE, MESSAGE_RATE)?;
+        let [day_cpus, busiest_cpus] = [OPRA_DAY_RATE, OPRA_BUSIEST_RATE].map(|rate| (rate * message_ns / 1e9).ceil());
+
+        Some(format!(
+            "With [all of a site's work](benchmarks.md#what-a-site-pays), a packet took {} on its core, and {} in the whole \
+            program. That is {message_ns:.0} ns a message: without the driver, {day_cpus} CPUs for the day's average, and \
+            {busiest_cpus} for the busiest second.",
+            time(&table, SITE, "core_ns"),
+            time(&table, SITE, "process_ns")
+        ))
+    });
+    text.map_or(String::new(), |text| format!("\n{}\n\n", wrapped(&text)))
 }
 
 /// The end of the file with the costs of `--explain`.
@@ -113,9 +183,9 @@ pub fn constant(records: &[Record]) -> Result<String, String> {
         let opra = table.median(OPRA_LATE, "core_ns")? / table.median("sluice, opra", "core_ns")?;
         Some(table.median(LATE, "cost_ratio")?.max(opra))
     });
-    let factor = factor.ok_or("no record has a late line: run \"cargo xtask bench peers --only sustained\"")?;
+    let factor = factor.ok_or("no record has a late side: run \"cargo xtask bench peers --only sustained\"")?;
     Ok(format!(
-        "/// The core's time with a late, lossy line ÷ its time with clean lines: the worse of IEX TOPS and OPRA.\n\
+        "/// The core's time with a late, lossy side ÷ its time with clean sides: the worse of IEX TOPS and OPRA.\n\
          pub const LATE_LINE_FACTOR: f64 = {factor:.2};\n"
     ))
 }
@@ -126,31 +196,66 @@ mod tests {
 
     use super::*;
 
+    fn cell(tool: &str, process_ns: f64, ratio: [f64; 3]) -> Value {
+        let figures = json!({RATE: ([1e7; 3]), MESSAGE_RATE: ([4e7; 3]), "core_ns": ([100; 3]), "message_bytes": ([20; 3]),
+                             "process_ns": ([process_ns; 3]), "dpdk_ratio": ratio, "store_format": ([2; 3])});
+        json!({"table": TABLE, "case": "tops", "tool": tool, "command": "", "trials": 1, "valid": 1, "figures": figures})
+    }
+
+    /// All generated parts, on one line.
+    fn text_of(cells: &[Value], about: Value) -> String {
+        let facts = json!({"cells": cells, "controls": [], "about": [about]});
+        let records = [Record::of(facts, "a.json".into()).expect("a record")];
+        [readme, feeds, cases, site, sizes].map(|part| part(&records)).concat().replace('\n', " ")
+    }
+
     #[test]
     fn a_feed_has_the_times_of_both_whole_programs_and_the_range_of_their_ratio() {
-        let cell = |tool: &str, process_ns: f64, ratio: [f64; 3]| {
-            let figures = json!({RATE: ([1e7; 3]), MESSAGE_RATE: ([9e6; 3]), "core_ns": ([100; 3]), "cost_ratio": ([1; 3]),
-                                 "process_ns": ([process_ns; 3]), "dpdk_ratio": ratio, "store_format": ([2; 3])});
-            json!({"table": TABLE, "case": "tops", "tool": tool, "command": "", "trials": 1, "valid": 1, "figures": figures})
-        };
         let cells = [
             cell("sluice", 140.0, [1.0; 3]),
-            cell("sluice, opra_late", 600.0, [2.0, 1.5, 2.4]),
-            cell("sluice, opra_late, format 1", 1_500.0, [0.8, 0.7, 1.1]),
-            cell("DPDK, opra_late", 1_200.0, [1.0; 3]),
+            cell("sluice, zstd", 350.0, [1.0; 3]),
+            cell("sluice, opra", 600.0, [2.0, 1.5, 2.4]),
+            cell("sluice, opra, format 1", 1_500.0, [0.8, 0.7, 1.1]),
+            cell("sluice, cboe", 600.0, [1.0; 3]),
+            cell("sluice, cboe_two_feeds", 900.0, [1.0; 3]),
+            cell("DPDK, opra", 1_200.0, [1.0; 3]),
         ];
-        let facts = json!({"cells": cells, "controls": []});
-        let records = [Record::of(facts, "a.json".into()).expect("a record")];
-        let text = readme(&records) + &feeds(&records) + &cases(&records);
+
+        let text = text_of(&cells, json!({}));
         for part in [
             "| sluice, format 2 | DPDK's pcapng capture |",
-            "| OPRA, late line | 9.0 million | 600 ns | 1,200 ns | 2.0 (1.5 to 2.4) |",
-            "| OPRA, late line | 100 ns | 600 ns | 1,200 ns | 2.0 (1.5 to 2.4) | 0.8 (0.7 to 1.1) |",
+            "| OPRA | 40.0 million | 2.0 (1.5 to 2.4) |",
+            "| OPRA | 100 ns | 600 ns | 1,200 ns | 2.0 (1.5 to 2.4) | 0.8 (0.7 to 1.1) |",
             "| MIAX | – | – | – | – |",
-            "| clean lines | 10.0 million | 100 ns (1.00 ×) |",
+            "| clean sides, with `zstd = 1` | 10.0 million | 100 ns (1.00 ×) | 350 ns (2.50 ×) |",
+            "takes 1.5 times as long as with one.",
+            "Only DPDK had huge pages",
+            "The newest record lacks this case.",
         ] {
             assert!(text.contains(part), "{part:?} is not in {text}");
         }
-        assert!(!text.contains("48 channels"), "{text}");
+        assert!(!text.contains("48 channels") && !text.contains("busiest second"), "{text}");
+    }
+
+    #[test]
+    fn the_site_has_its_peer_the_hosts_setting_and_a_number_of_cpus() {
+        let cells = [
+            cell("sluice, opra", 500.0, [1.0; 3]),
+            cell(SITE, 2_000.0, [1.5, 1.4, 1.6]),
+            cell("DPDK, site", 3_000.0, [1.0; 3]),
+        ];
+        let about = json!({"table": TABLE, "shmem_enabled": "within_size", "disk": "ext4", "mean_ratios": [1.5, 1.75]});
+
+        let text = text_of(&cells, about);
+        for part in [
+            "`shmem_enabled = within_size`",
+            "mean ratios were 1.50 and 1.75.",
+            "| sluice | 100 ns | 2,000 ns | 20.0 |",
+            "then `zstd -1` | 100 ns | 3,000 ns | 20.0 |",
+            "4.0 times as long as with plain OPRA. DPDK ÷ sluice is 1.5 (1.4 to 1.6). The file system was ext4.",
+            "500 ns a message: without the driver, 7 CPUs for the day's average, and 32 for the busiest second.",
+        ] {
+            assert!(text.contains(part), "{part:?} is not in {text}");
+        }
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::cpu_list;
 use super::host::{
     Clock, Family, HostState, IdleState, Interrupt, Kernel, Limit, Memory, Network, Nic, Node, Process, Processor,
-    Processors, ReadError, Reading, unread,
+    Processors, ReadError, Reading, SharedTransparent, unread,
 };
 use super::snapshot::HostSnapshot;
 use super::syscalls::{HostRequests, InterfaceCalls, SyscallData};
@@ -18,6 +18,7 @@ const INTERRUPTS_MAX: usize = 4_096;
 /// Huge pages with the size that sluice uses.
 const HUGE_PAGES: &str = "sys/kernel/mm/hugepages/hugepages-2048kB";
 const HUGE_PAGE_BYTES: u64 = 2 << 20;
+const TRANSPARENT: &str = "sys/kernel/mm/transparent_hugepage";
 const CPUS: &str = "sys/devices/system/cpu";
 const NODES: &str = "sys/devices/system/node";
 
@@ -67,6 +68,7 @@ fn kernel(tree: &HostSnapshot, calls: &SyscallData) -> Kernel {
         multi_buffer: calls.multi_buffer,
         quotas: calls.quotas,
         family: family(tree),
+        shared_transparent: shared_transparent(tree).ok(),
     }
 }
 
@@ -160,18 +162,32 @@ fn memory(tree: &HostSnapshot) -> Memory {
     };
     let swaps = tree.text("proc/swaps");
     let area = |line: &str| line.split_whitespace().next().unwrap_or_default().to_owned();
-    let transparent = tree.text("sys/kernel/mm/transparent_hugepage/enabled");
     Memory {
         nodes: numbers.take(NODES_MAX).map(node).collect(),
         available_bytes: available(tree),
         huge_pages_free: tree.number(&format!("{HUGE_PAGES}/free_hugepages")),
         huge_pages: tree.number(&format!("{HUGE_PAGES}/nr_hugepages")),
-        // "always [madvise] never".
-        transparent: transparent.and_then(|text| {
-            let chosen = text.split_once('[').and_then(|(_, rest)| Some(rest.split_once(']')?.0.to_owned()));
-            chosen.ok_or(ReadError::Garbled)
-        }),
+        transparent: choice(tree, &format!("{TRANSPARENT}/enabled")),
         swaps: swaps.map(|text| text.lines().skip(1).map(area).collect()),
+    }
+}
+
+/// The marked word of a file such as "always [madvise] never".
+fn choice(tree: &HostSnapshot, file: &str) -> Reading<String> {
+    let text = tree.text(file)?;
+    let chosen = text.split_once('[').and_then(|(_, rest)| Some(rest.split_once(']')?.0.to_owned()));
+    chosen.ok_or(ReadError::Garbled)
+}
+
+/// Newer kernels also have a setting for each page size. It inherits the general one by default, and only "deny" overrules it
+/// (Linux, Documentation/admin-guide/mm/transhuge.rst).
+fn shared_transparent(tree: &HostSnapshot) -> Reading<SharedTransparent> {
+    let setting = |file: String| choice(tree, &file).map(|chosen| SharedTransparent { file, chosen });
+    let general = setting(format!("{TRANSPARENT}/shmem_enabled"))?;
+
+    match setting(format!("{TRANSPARENT}/hugepages-2048kB/shmem_enabled")) {
+        Ok(of_size) if of_size.chosen != "inherit" && general.chosen != "deny" => Ok(of_size),
+        _ => Ok(general),
     }
 }
 

@@ -89,6 +89,9 @@ pub struct Kernel {
     /// `None` for a distribution of another family.
     #[serde(default)]
     pub(crate) family: Option<Family>,
+    /// `None` if the host does not report it.
+    #[serde(default)]
+    pub(crate) shared_transparent: Option<SharedTransparent>,
 }
 
 /// The backend that the cores got in a trial.
@@ -198,6 +201,15 @@ pub struct Memory {
     /// `always`, `madvise` or `never`.
     pub transparent: Reading<String>,
     pub swaps: Reading<Vec<String>>,
+}
+
+/// The setting that decides whether shared anonymous memory, such as the frames of a queue, gets transparent huge pages.
+#[derive(Clone, PartialEq, Debug, Deserialize, Serialize)]
+pub(crate) struct SharedTransparent {
+    /// Its file, without the first slash.
+    pub file: String,
+    /// `never`, `advise`, `within_size`, …
+    pub chosen: String,
 }
 
 #[derive(Clone, PartialEq, Debug, Deserialize, Serialize)]

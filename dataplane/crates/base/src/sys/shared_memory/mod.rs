@@ -435,10 +435,8 @@ impl RingFile {
         if options.huge_pages && !mapping.has_huge_pages() {
             return Err(self.no_huge_pages(match mapping.len() < HUGE_PAGE_BYTES {
                 true => ": the ring is smaller than one page of 2 MiB",
-                false => {
-                    ": write \"advise\" to /sys/kernel/mm/transparent_hugepage/shmem_enabled, or mount the file system \
-                     with huge=advise"
-                }
+                // A mounted tmpfs follows its own option, and not `shmem_enabled`.
+                false => ": mount its file system with huge=advise, such as \"mount -o remount,huge=advise /dev/shm\"",
             }));
         }
         Ok(())

@@ -1,6 +1,8 @@
 //! Memory for buffers: free memory, the limit for locked memory, huge pages, swap.
 
-use super::{Report, Rule, bytes, xdp};
+use super::{Report, Rule, bytes};
+use crate::config::Through;
+use crate::doctor::host::SharedTransparent;
 use crate::needs::verdict::{self, Locking, Memory};
 use crate::needs::{self, Kind, shown};
 use crate::units::quoted;
@@ -60,30 +62,61 @@ fn room(report: &mut Report<'_>) {
     }
 }
 
-/// Recommends `huge_pages` for each interface in copy mode: they make the kernel's copy faster. Returns whether it found one.
-fn recommend_huge_pages(report: &mut Report<'_>) -> bool {
-    let mut slower = report.interfaces.clone();
-    slower.retain(|interface| !interface.section.huge_pages && xdp::is_in_copy_mode(interface));
-    for interface in &slower {
-        let seen = "the kernel copies each frame, and this is slower with pages of 4 KiB";
+/// Whether this setting gives the frames huge pages, with none reserved.
+///
+/// The frames are shared anonymous memory. xsk-rs fills them as it maps them, so "advise" comes too late. "within_size" gives only
+/// huge pages that lie fully within the mapping (Linux, Documentation/admin-guide/mm/transhuge.rst). So the frames take the same
+/// bytes of `MemAvailable` as with small pages, and the sums of [`room`] hold.
+fn covers_frames(setting: &SharedTransparent) -> bool {
+    ["within_size", "always", "force"].contains(&setting.chosen.as_str())
+}
+
+/// Judges the frames that no reserved pages hold. Returns whether that gave a finding.
+fn unreserved_frames(report: &mut Report<'_>) -> bool {
+    let setting = report.host.kernel.shared_transparent.as_ref();
+    let mut interfaces = report.interfaces.clone();
+    interfaces.retain(|interface| interface.section.through == Through::AfXdp);
+
+    if let Some(setting) = setting.filter(|setting| covers_frames(setting) && !interfaces.is_empty()) {
+        report.ok(&HUGE, "", format!("shmem_enabled is \"{}\", so the frames need no reserved pages", setting.chosen));
+        return true;
+    }
+
+    interfaces.retain(|interface| !interface.section.huge_pages);
+    if interfaces.is_empty() {
+        return false;
+    }
+
+    if let Some(SharedTransparent { file, chosen }) = setting {
+        let name = file.rsplit("transparent_hugepage/").next().unwrap_or(file);
+        let seen = format!("{name} is \"{chosen}\", so the frames get pages of 4 KiB");
+        report.warn(&HUGE, "", seen, format!("echo within_size > /{file}   # or sluice-tune apply"));
+        return true;
+    }
+
+    for interface in &interfaces {
+        let seen = "this host does not report shmem_enabled, so the frames may get pages of 4 KiB";
         let remedy = report.set(format_args!(
             "set huge_pages = true in [[interface]] \"{}\"; the doctor then shows how many pages to reserve",
             interface.section.name
         ));
         report.warn(&HUGE, interface.name(), seen, remedy);
     }
-    !slower.is_empty()
+    true
 }
 
 fn huge_pages(report: &mut Report<'_>) {
     let host = report.host;
     let Some(config) = report.config else { return };
-    let are_recommended = recommend_huge_pages(report);
+    let has_finding = unreserved_frames(report);
+
+    // A queue that finds too few reserved pages maps ordinary shared memory.
+    let are_frames_covered = host.kernel.shared_transparent.as_ref().is_some_and(covers_frames);
     let links = report.links();
     let umem: u64 = report
         .interfaces
         .iter()
-        .filter(|interface| interface.section.huge_pages)
+        .filter(|interface| interface.section.huge_pages && !are_frames_covered)
         .map(|interface| {
             links.sum(config, &interface.section, |queue| links.umem_bytes(queue).div_ceil(HUGE_PAGE_BYTES))
         })
@@ -96,7 +129,7 @@ fn huge_pages(report: &mut Report<'_>) {
         .sum();
     let needed = umem + demanded;
     if needed == 0 {
-        if !are_recommended {
+        if !has_finding {
             report.ok(&HUGE, "", "the configuration does not use them");
         }
         return;

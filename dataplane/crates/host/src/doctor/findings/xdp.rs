@@ -168,19 +168,6 @@ fn zero_copy(report: &mut Report<'_>, interface: &Captured<'_>, kernel: Option<R
     }
 }
 
-/// Whether it is certain that the kernel copies each frame into the buffers of an AF_XDP socket.
-pub(super) fn is_in_copy_mode(interface: &Captured<'_>) -> bool {
-    let section = &interface.section;
-    section.through == Through::AfXdp
-        && match (section.zero_copy, &interface.nic.told.trial) {
-            (ZeroCopy::Require, _) => false,
-            (ZeroCopy::Off, _) | (_, Some(Trial::Copy)) => true,
-            _ if section.mode == AttachMode::Generic => true,
-            (_, Some(Trial::ZeroCopy)) => false,
-            _ => can_zero_copy(interface, None) == Some(false),
-        }
-}
-
 /// From the data of the driver, or else from the list of known drivers. The kernel's number can only prove that it has zero-copy,
 /// because distributions put newer drivers into old kernels.
 fn can_zero_copy(interface: &Captured<'_>, kernel: Option<Release>) -> Option<bool> {
