@@ -3,18 +3,34 @@
 #![no_main]
 
 use std::fs::{self, File};
+use std::sync::Mutex;
 
 use libfuzzer_sys::fuzz_target;
 use sluice::store::Packer;
 use sluice::store::scan::{ScanMode, check_records, read_footer, scan, unpack};
 use sluice::wire::tri::columns::{self, Columns};
+use sluice::wire::tri::datagram::Datagram;
 use sluice::wire::tri::{
     BlockHeader, BlockIndex, CHUNK_ENTRY_BYTES, Codec, Format, HEADER_BYTES, MAGIC, Records, SECTOR_BYTES,
     SegmentIndex, SegmentInfo, StampSource, Trailer, chunk_checksum, for_each_indexed, pad,
 };
 
+/// Compressed records that begin with this are in columns.
+const COLUMNS_MARK: &[u8] = b"COLS";
 const INFO: SegmentInfo =
     SegmentInfo { uuid: [7; 16], number: 1, created_ns: 0, block_bytes: 8192, stamp_source: StampSource::File };
+
+/// Prints a goal once, when valid `records` begin with a datagram record. `cargo xtask deep fuzz` requires each goal.
+fn note_datagram(goal: &'static str, records: &[u8]) {
+    static REACHED: Mutex<Vec<&str>> = Mutex::new(Vec::new());
+
+    let mut reached = REACHED.lock().expect("one thread");
+    let is_valid = Records::new(records).next().is_some_and(|record| record.is_ok());
+    if is_valid && Datagram::parse(records).is_some() && !reached.contains(&goal) {
+        reached.push(goal);
+        eprintln!("reached: {goal}");
+    }
+}
 
 /// The bytes as a block of the segment: magic, version and UUID are put in, and checksums over what is there.
 fn forge(input: &[u8]) -> Vec<u8> {
@@ -46,6 +62,7 @@ fn forge(input: &[u8]) -> Vec<u8> {
 fn walk(input: &[u8]) {
     let mut records = Records::new(input);
     assert!(records.count() <= input.len());
+    note_datagram("a datagram record", input);
 
     let mut count = 0;
     let counted = for_each_indexed(input, |record| count += record.count).map(|()| count);
@@ -76,10 +93,35 @@ fn pack_and_unpack(input: &[u8]) {
         }
     }
 
+    restore_changed(&records, &input[valid..]);
+
     let mut stored = Vec::new();
     if valid > 0 && Packer::new(1, Format::V2).expect("a context").pack(&records, &mut stored) {
-        assert_eq!(unpacked(&stored, records.len()), Some(records));
+        assert_eq!(unpacked(&stored, records.len()).as_ref(), Some(&records));
+        if stored.starts_with(COLUMNS_MARK) {
+            note_datagram("a datagram record through compressed columns", &records);
+        }
     }
+}
+
+/// Random bytes are rarely sections that fit together. So this changes single bytes in the sections of valid records.
+fn restore_changed(records: &[u8], changes: &[u8]) -> Option<()> {
+    let mut sections = Columns::default().arrange(records)?.map(<[u8]>::to_vec);
+    let mut is_changed = false;
+    for &[section, at, bits] in changes.as_chunks().0.iter().take(4) {
+        let section = usize::from(section) % sections.len();
+        if let Some(byte) = sections[section].get_mut(usize::from(at)) {
+            *byte ^= bits;
+            is_changed |= bits != 0;
+        }
+    }
+    is_changed.then_some(())?;
+
+    let mut restored = vec![0; records.len()];
+    columns::restore(sections.each_mut().map(Vec::as_mut_slice), &mut restored)?;
+    note_datagram("a datagram record from forged columns", &restored);
+    walk(&restored);
+    Some(())
 }
 
 fn unpacked(stored: &[u8], raw_bytes: usize) -> Option<Vec<u8>> {
@@ -98,7 +140,7 @@ fn unpacked(stored: &[u8], raw_bytes: usize) -> Option<Vec<u8>> {
 fn restore(input: &[u8]) -> Option<()> {
     let (&[heads, times, lengths, low, high], rest) = input.split_first_chunk()?;
     let raw_bytes = usize::from(u16::from_le_bytes([low, high]));
-    unpacked(&[b"COLS", rest].concat(), raw_bytes);
+    unpacked(&[COLUMNS_MARK, rest].concat(), raw_bytes);
 
     let mut bytes = rest.to_vec();
     let mut tables = &mut bytes[..];

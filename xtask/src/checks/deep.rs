@@ -1,4 +1,4 @@
-//! `cargo xtask deep [PART]`: tests that take long or need nightly Rust. Each run gets a row in bench/results/deep-runs.md.
+//! `cargo xtask deep [PART]`: tests that take long or need nightly Rust. The last run of each part has a row in bench/results/deep-runs.md.
 //!
 //! | part | runs |
 //! | --- | --- |
@@ -9,7 +9,7 @@
 //! | `delivery` | deliveries over a slow link, through an outage, and to a command that hangs |
 //! | `rollback` | the accounting test, in which the program of an earlier release continues the store |
 //! | `pairs` | the nightly job of two live hosts: each incident for each kind of numbering, and some beside the last release |
-//! | `repairs` | each reader of a repaired store: each loss and each kind of store, for each kind of numbering |
+//! | `repairs` | each reader of a repaired store: each loss and each kind of store, for each kind of numbering, and 400 seeds with several faults |
 //! | `twins` | each built-in description under another name, without any flag |
 //! | `outages` | 8 and 16 multicast mirrors behind one link: each kind of outage, with a release build and a limit on the time to catch up |
 //! | `features` | a check of the library with the feature `runtime` alone, and with `store` alone |
@@ -18,10 +18,10 @@
 //! | `soak` | many rounds of load and faults, to find leaks of memory and file descriptors |
 
 mod fuzz;
+mod record;
 mod rollback;
 mod seeds;
 
-use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
 
@@ -32,7 +32,7 @@ use crate::shell;
 
 #[derive(clap::Args)]
 pub struct Args {
-    /// Run only the parts with this in their name.
+    /// Run only this part.
     part: Option<String>,
     /// Minutes for each fuzz target. A slow simulation runs only the seeds that fit into about this time.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=100_000))]
@@ -67,7 +67,7 @@ const PARTS: [Part; 14] = [
 /// Runs all selected parts, also after a failed one.
 pub fn run(args: Args) -> Result<(), String> {
     let wanted: Vec<&Part> =
-        PARTS.iter().filter(|(name, _)| args.part.as_deref().is_none_or(|part| name.contains(part))).collect();
+        PARTS.iter().filter(|(name, _)| args.part.as_deref().is_none_or(|part| *name == part)).collect();
     if wanted.is_empty() {
         return Err(format!("deep: the parts are {}", PARTS.map(|(name, _)| name).join(", ")));
     }
@@ -83,7 +83,7 @@ pub fn run(args: Args) -> Result<(), String> {
             Err(why) => format!("FAILED: {why}"),
         };
         println!("deep {name}: {line}, {minutes:.1} min");
-        record(name, &line, minutes)?;
+        record::save(&PARTS.map(|(name, _)| name), name, &line, minutes)?;
         if result.is_err() {
             failed.push(*name);
         }
@@ -159,7 +159,7 @@ fn pairs(_: &Args) -> Result<String, String> {
 }
 
 fn repairs(_: &Args) -> Result<String, String> {
-    accounting(&["--backtests".into(), "*:*".into()]).map(|()| "all stories".into())
+    accounting(&["--backtests".into(), "*:*".into()]).map(|()| "all stories and seeds".into())
 }
 
 fn twins(_: &Args) -> Result<String, String> {
@@ -222,26 +222,4 @@ fn tests(cargo: &mut Command) -> Result<String, String> {
         true => Ok(message),
         false => Err(message),
     }
-}
-
-/// Adds a row to bench/results/deep-runs.md.
-fn record(part: &str, result: &str, minutes: f64) -> Result<(), String> {
-    let path = shell::root().join("bench/results/deep-runs.md");
-    let head = "# Deep runs\n\nWritten by `cargo xtask deep`: what takes too long for every change.\n\n\
-                | date | part | result | minutes | commit | host |\n| --- | --- | --- | --- | --- | --- |\n";
-    let mut text = std::fs::read_to_string(&path).unwrap_or_else(|_| head.into());
-    let one_line = |text: String| text.trim().replace(['|', '\n'], " ");
-    let date = one_line(shell::output(shell::command("date").args(["-u", "+%Y-%m-%d"]))?);
-    let commit =
-        one_line(shell::output(shell::command("git").args(["rev-parse", "--short", "HEAD"])).unwrap_or_default());
-    let result = one_line(result.to_string());
-    text.push_str(&format!("| {date} | {part} | {result} | {minutes:.1} | {commit} | {} |\n", host()));
-    shell::write(&path, &text)
-}
-
-/// CPUs and kernel of this host.
-fn host() -> String {
-    let cpus = std::thread::available_parallelism().map_or(0, usize::from);
-    let release = std::fs::read_to_string(Path::new("/proc/sys/kernel/osrelease")).unwrap_or_default();
-    format!("{cpus} CPUs, Linux {}", release.trim())
 }
