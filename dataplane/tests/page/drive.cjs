@@ -195,7 +195,7 @@ async function looks(browser) {
     const nodes = await page.$$eval("[data-node]", (all) => all.map((node) => node.dataset.node));
     assert.deepEqual(new Set(nodes), new Set(status.appliance.nodes.map((node) => node.id)));
     assert.equal(await page.locator("#lines path").count(), status.appliance.edges.length);
-    assert.equal(await page.locator(".chart").count(), 5);
+    await until("each chart has its first rate", async () => assert.equal(await page.locator(".chart").count(), 5));
     const labels = await page.$$eval(".chart", (all) => all.map((chart) => [".x", ".y"].map((axis) => chart.querySelectorAll(axis).length)));
     assert.ok(labels.flat().every((count) => count >= 2), `axes: ${labels}`);
     assert.doesNotMatch(await page.innerHTML("main"), /NaN|undefined|Infinity/);
@@ -378,8 +378,9 @@ async function reader(browser) {
   await until("all is well", async () => {
     assert.equal(await page.textContent("#verdict"), "Nothing is lost, and nothing is wrong.");
     assert.match(await row.textContent(), /keeps up lag 256 in a ring of 1,024;/);
+    // The chart comes with the process's first rate, which can be later than the browser.
+    assert.deepEqual(await visibleSections(page), ["followers", "charts", "topology", "counters", "host"]);
   });
-  assert.deepEqual(await visibleSections(page), ["followers", "charts", "topology", "counters", "host"]);
   console.log("ok keeps up");
   await until("the loss is shown", async () => {
     assert.equal(await page.textContent("#verdict"), 'Losing data: reader "<b>risk</b>": at least 256 records overwritten unread.');
