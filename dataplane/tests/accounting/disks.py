@@ -24,8 +24,8 @@ from readers import CODES
 from repairs import SMALL_MEMORY
 from same_answers import Asker
 from sandbox import DISK_BYTES, ProgramError, get, require, wait
-from schedules import TUESDAY
-from traffic import Packet, Sender, capture_file
+from schedules import MONDAY, TUESDAY
+from traffic import Packet, Sender, capture_file, traffic
 from trial import FAILURES, Faults
 from twins import Days, import_as
 from venues import BEAT, DATA, END
@@ -244,6 +244,27 @@ def _only_ends(host: Host) -> None:
         site.require_whole()
 
 
+class _SiteWithoutEndMarks(Site):
+    def _packets(self) -> Iterator[Packet]:
+        return iter(traffic(self.feed, (MONDAY, TUESDAY), [0] * len(CHANNELS), HOUR))
+
+
+def _newest_day(host: Host) -> None:
+    """Lose a day and all later segments. No record ends that damage, but the hours must show that the day is over."""
+    site = _SiteWithoutEndMarks(host, "b3-umdf", late_until="11:02")
+    site.until("23:00")
+    site.capture.stop()
+
+    first = site.blocks("00:00", "23:00")[0].path
+    for path in site.store.glob("*.tri"):
+        if path >= first:
+            os.truncate(path, 0)
+    site.capture.start()
+
+    site.job()
+    site.require_whole()
+
+
 def _no_room(host: Host) -> None:
     """Leave no room for the copy: neither the job nor the upload may change the segment, or wait for it."""
     site = Site(host, "moldudp64")
@@ -356,6 +377,7 @@ DISK_CASES: dict[str, Callable[[Host], None]] = {
     "upload:bit": partial(_upload, is_unreadable=False),
     "upload:sector": partial(_upload, is_unreadable=True),
     "only-ends": _only_ends,
+    "newest-day": _newest_day,
     "no-room": _no_room,
     "frames:both": partial(_lost_frames, record="both", code=0),
     "frames:unplaced": partial(_lost_frames, record="merged", code=0),

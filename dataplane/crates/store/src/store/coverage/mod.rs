@@ -34,6 +34,8 @@ pub use verdict::empty_files::remove_refilled;
 pub use verdict::query_warnings::{Warnings, pruned_start, verdict_command, warnings};
 pub(super) use verdict::query_warnings::{losses_among, not_restored, warnings_of};
 #[cfg(feature = "cli")]
+pub(super) use verdict::store_facts::is_closed_at;
+#[cfg(feature = "cli")]
 #[doc(hidden)]
 pub use verdict::store_facts::kept_from;
 pub(super) use verdict::store_facts::scopes;

@@ -108,6 +108,17 @@ pub(super) fn answer_with_notes(path: &Path, notes: &FileNotes, question: &Quest
     Ok(report)
 }
 
+/// Whether the trading hours are closed at this time. Damage does not count, because that of the newest segments has no known end.
+#[cfg(feature = "cli")]
+pub(crate) fn is_closed_at(path: &Path, time_ns: i64) -> Result<bool, StoreError> {
+    let question = Question::of_reader((time_ns, time_ns));
+    let mut all = StoreFacts::read(path, &FileNotes::default())?;
+    let mut judge = all.judge(&question)?;
+
+    judge.facts.spans.retain(|span| span.cause != Cause::Damaged);
+    Ok(all.into_report(judge).is_closed)
+}
+
 /// The streams and the asked time of each channel, and the asked day of all.
 pub(crate) fn scopes(
     path: &Path,

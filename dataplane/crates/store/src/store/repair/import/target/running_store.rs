@@ -258,11 +258,7 @@ impl Present<'_> {
     fn verdict(&mut self) -> Result<&(Report, bool), StoreError> {
         let verdict = match self.verdict.take() {
             Some(verdict) => verdict,
-            None => {
-                let is_closed =
-                    coverage::answer(self.store, &Question::of_reader((self.now_ns, self.now_ns)))?.is_closed;
-                (coverage::read(self.store, None)?, is_closed)
-            }
+            None => (coverage::read(self.store, None)?, coverage::is_closed_at(self.store, self.now_ns)?),
         };
         Ok(self.verdict.insert(verdict))
     }
