@@ -16,6 +16,8 @@ const PUBLIC: &str = "Public Global Stellar Network ; September 2015";
 /// In ledger 998: the balance of a new account, and the fee in the first result.
 const AMOUNT_AT: usize = 668;
 const FEE_AT: usize = 4043;
+/// It turns the meta's extension 0 into the unknown 2.
+const EXTENSION_BIT: usize = 7 * 8 + 1;
 const SEED: u64 = 0x5eed;
 
 fn read(site: &Site, name: &str) -> Vec<u8> {
@@ -125,12 +127,18 @@ fn wrong_stored_ledgers_are_replaced_as_the_messages_say() {
     let lacking = "import right/ledger-997.xdr --data-dir data --start 997 --end 998 --network-passphrase PASSPHRASE";
     has(&ledger(&site, 3, lacking), "ledger 998 is wrong, and the source has no copy");
 
-    // One is between two stored ledgers, and one is the latest.
+    // This copy has the same fault, and an unknown extension that hides it.
+    write_files(&site, "hidden", |_| flipped(&wrong(998), EXTENSION_BIT));
+    let replace = "--data-dir data --start 998 --end 998 --network-passphrase PASSPHRASE";
+    has(&ledger(&site, 3, &format!("import hidden {replace}")), "does not replace the wrong stored copy");
+
+    // One is between two stored ledgers, and one is the latest. Their server had no passphrase, but the source has one.
+    import(0, &site.path("right"), &site.path("other"), &[]);
     let report = ledger(&site, 3, "gaps data --verify");
     let commands: Vec<&str> = report.split('`').filter_map(|text| text.strip_prefix("sluice ledger ")).collect();
     assert_eq!(commands.len(), 2, "{report}");
-    for command in commands {
-        has(&ledger(&site, 0, &command.replace("SOURCE", "right")), "is replaced");
+    for (command, source) in commands.into_iter().zip(["other", "right"]) {
+        has(&ledger(&site, 0, &command.replace("SOURCE", source)), "is replaced");
     }
     has(&ledger(&site, 0, "gaps data --verify"), "3 ledgers from 997 to 999, no gap");
     for sequence in 997..=999 {
@@ -194,6 +202,15 @@ fn an_unknown_version_is_not_checked_but_hides_no_wrong_ledger() {
     has(&import(0, &site.path("newer"), &site.path("data"), &[]), named);
     has(&ledger(&site, 0, "gaps data --verify"), named);
     has(&ledger(&site, 0, "gaps data --verify --json"), "\"not_checked\":1");
+    has(&ledger(&site, 0, "gaps data --verify"), "or damage in a version field");
+
+    // A newer form can have more events, so it stays. The warning says how to prefer the other copy.
+    write_files(&site, "right", <[u8]>::to_vec);
+    let said = import(0, &site.path("right/ledger-998.xdr"), &site.path("data"), &[]);
+    has(&said, "ledger 998 stays, but has a form that this build cannot check");
+    import(0, &site.path("right"), &site.path("new"), &["--end", "998"]);
+    import(0, &site.path("data"), &site.path("new"), &[]);
+    assert_eq!(ledger(&site, 0, "gaps new --verify"), "new: 3 ledgers from 997 to 999, no gap\n");
 
     for version in [0, 2, 3, 5] {
         let folder = format!("version-{version}");

@@ -45,7 +45,8 @@ fn made_up(sequence: u32, ledger: &[u8]) -> Option<Contents> {
 
 #[cfg(not(feature = "check-xdr"))]
 pub(crate) fn check_with_events(sequence: u32, _ledger: &[u8]) -> (Contents, Emitted) {
-    let why = format!("ledger {sequence} is not decoded: this program was built without the feature \"check-xdr\"");
+    let cause = "this program was built without the feature \"check-xdr\"";
+    let why = format!("ledger {sequence} is not decoded, nor compared with a passphrase: {cause}");
     (Contents::NotChecked(why), Emitted::default())
 }
 
@@ -72,8 +73,9 @@ mod decoding {
         let read = |meta: &LedgerCloseMeta| (compare(sequence, ledger, meta), Emitted::of_meta(meta));
         let contents = match check_xdr::read_meta(sequence, ledger, read) {
             Ok(found) => return found,
-            Err(error @ XdrError::Newer { .. }) => {
-                with_another_version(sequence, ledger).unwrap_or_else(|| Contents::Newer(error.to_string()))
+            Err(error @ XdrError::Newer { protocol, .. }) => {
+                let doubt = if protocol <= PROTOCOL_MAX { ", or damage in a version field" } else { "" };
+                with_another_version(sequence, ledger).unwrap_or_else(|| Contents::Newer(format!("{error}{doubt}")))
             }
             Err(error) => Contents::Undecodable(error.to_string()),
         };

@@ -37,7 +37,7 @@ pub(crate) fn compare(sequence: u32, held: &[u8], new: &[u8]) -> Copies {
     }
 }
 
-/// Warns once if a command chooses the copy with fewer events.
+/// Warns once if a command chooses the copy with fewer events, or the one that it cannot decode.
 #[cfg(feature = "ledger")]
 pub(crate) struct PoorerCopy(Once);
 
@@ -69,13 +69,15 @@ impl PoorerCopy {
         self.0.call_once(|| crate::log::warn!("{text}; more ledgers can differ in this way"));
     }
 
-    /// The events that the `chosen` copy lacks, as a text.
+    /// What is worse in the `chosen` copy, as a text.
     fn lack(&self, sequence: u32, chosen: &[u8], other: &[u8]) -> Option<String> {
         if self.has_warned() || chosen == other || Link::of(sequence, chosen)? != Link::of(sequence, other)? {
             return None;
         }
-        let chosen = Emitted::of(sequence, chosen)?;
         let other = Emitted::of(sequence, other)?;
+        let Some(chosen) = Emitted::of(sequence, chosen) else {
+            return Some("a form that this build cannot check, unlike the other copy".into());
+        };
         if chosen.events < other.events {
             let cause = if chosen.lacks_classic { " (no EMIT_CLASSIC_EVENTS)" } else { "" };
             return Some(format!("{} of the other copy's {} events{cause}", chosen.events, other.events));

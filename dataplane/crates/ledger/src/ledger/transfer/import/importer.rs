@@ -3,6 +3,7 @@
 use super::known::{ImportedBefore, Ledgers};
 use super::{ImportError, ImportSettings, Imported, UnreadRest};
 use crate::ledger::archive::fill::FillError;
+use crate::ledger::archive::format::network_of;
 use crate::ledger::archive::{RecordError, Recorder};
 use crate::ledger::meta_stream::contents::{self, Contents};
 use crate::ledger::meta_stream::emitted::without_classic_events;
@@ -47,6 +48,8 @@ pub(super) struct Importer<'a, T> {
     /// The first stretch that was taken back because it reached no stored ledger.
     unlinked: Option<ImportError>,
     passphrase: Option<PassphraseCheck>,
+    /// That of the passphrase. The directory names none if its server had no passphrase.
+    pub(super) network: [u8; 8],
     /// The first ledger of the source, if none was taken yet.
     seen: Option<u32>,
     not_checked: NotChecked,
@@ -72,6 +75,7 @@ impl<'a, T: FnMut(u32, u64)> Importer<'a, T> {
         let older = known.missing(first, last, has_range);
         // Real ledgers never get a neighbour that is not checked.
         let settings = ImportSettings { opaque: settings.opaque && !known.is_real(), ..settings };
+        let network = passphrase.map_or(recorder.run().network, |text| network_of(Some(text)));
         let (rest, seen) = (None, None);
         Importer {
             recorder,
@@ -84,6 +88,7 @@ impl<'a, T: FnMut(u32, u64)> Importer<'a, T> {
             stretch: None,
             unlinked: None,
             passphrase: passphrase.map(PassphraseCheck::new),
+            network,
             seen,
             not_checked: NotChecked::default(),
             lacks_classic: false,
@@ -310,6 +315,10 @@ impl<'a, T: FnMut(u32, u64)> Importer<'a, T> {
         let (contents, emitted) = contents::check_with_events(sequence, bytes);
         match contents {
             Contents::Proved => {}
+            // It could have the same fault, and no later check would find that.
+            Contents::Newer(reason) if self.known.is_wrong(sequence) => {
+                return Err(format!("{reason}; so it does not replace the wrong stored copy: import another source"));
+            }
             Contents::Newer(reason) | Contents::NotChecked(reason) => self.not_checked.note(sequence, reason),
             Contents::Wrong(what) | Contents::Undecodable(what) => return Err(what),
         }

@@ -72,9 +72,14 @@ impl ImportedBefore {
         missing
     }
 
+    /// Whether the stored copy of this ledger was found to contradict its header.
+    pub(super) fn is_wrong(&self, sequence: u32) -> bool {
+        self.wrong.contains(sequence)
+    }
+
     /// A good copy of this ledger was stored. Returns whether it has replaced a wrong one.
     pub(super) fn note_stored(&mut self, sequence: u32) -> bool {
-        let was_wrong = self.wrong.contains(sequence);
+        let was_wrong = self.is_wrong(sequence);
         if was_wrong {
             crate::log::warn!("the stored ledger {sequence} contradicted its header, and is replaced");
             self.wrong.remove(sequence);

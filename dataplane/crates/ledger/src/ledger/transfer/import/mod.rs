@@ -305,8 +305,8 @@ fn from_kept<T: FnMut(u32, u64)>(intake: &mut Importer<'_, T>, directory: &Path)
     if ranges.is_empty() {
         return Err(ImportError::Nothing(format!("{name}: its segments have no complete ledger")));
     }
-    let (found, asked) = (reader.run().map_or([0; 8], |run| run.network), intake.recorder.run().network);
-    if found != [0; 8] && found != asked {
+    let found = reader.run().map_or([0; 8], |run| run.network);
+    if found != [0; 8] && found != intake.network {
         let what = "has ledgers of another network than --network-passphrase";
         return Err(ImportError::Nothing(format!("{name}: {what}")));
     }
