@@ -297,7 +297,7 @@ struct ChannelPlan<'a, 'b> {
     sessions: HashMap<SessionKey, SessionKey>,
     /// The times in which the verdict misses something.
     missing: TimeSet,
-    /// Those of them with a known loss.
+    /// Those of them with a known loss. A late start is none, because a run looks the same if its beginning is pruned.
     lost: TimeSet,
     /// Those of them between two runs. A heartbeat or an end mark can prove a part of them.
     unproved: TimeSet,
@@ -325,7 +325,8 @@ impl<'a, 'b> ChannelPlan<'a, 'b> {
 
         let spans = || wanted.verdict.spans.iter().chain(pair.spans_in(wanted.verdict)).filter(|span| is_missing(span));
         let missing = TimeSet::of(spans(), wanted.offset_ns);
-        let lost = TimeSet::of(spans().filter(|span| span.cause.is_incomplete()), wanted.offset_ns);
+        let is_loss = |span: &&Span| span.cause.is_incomplete() && span.cause != Cause::LateStart;
+        let lost = TimeSet::of(spans().filter(is_loss), wanted.offset_ns);
         let unproved = TimeSet::of(spans().filter(|span| span.first.is_none_or(|first| first <= 1)), wanted.offset_ns);
         ChannelPlan {
             pair,

@@ -116,6 +116,37 @@ fn one_job_mends_a_late_start_whose_first_block_is_damaged() {
 }
 
 #[test]
+fn a_salvage_of_the_oldest_segment_is_no_retention() {
+    let (folder, segment) = stores("");
+    let folder = folder.path();
+    fs::remove_file(&segments(&folder.join("own"))[0]).unwrap();
+    let kept = messages(folder, "own");
+    flip_bit(&segment, 4_300);
+
+    let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    expect(folder, &format!("store repair own http://{closed} {TIME}"), 4);
+    expect(folder, "store query own", 3);
+
+    expect(folder, &format!("store repair own other {TIME}"), 1);
+    assert!(messages(folder, "own") == kept);
+}
+
+#[test]
+fn a_repair_of_imports_stores_no_pruned_message_again() {
+    let folder = tempfile::tempdir().unwrap();
+    let (folder, store) = (folder.path(), folder.path().join("own"));
+    import_segments(folder, "other", "", &[0..100, 100..300]);
+    expect(folder, "store export other --out whole.pcap", 0);
+    import_segments(folder, "own", "", &[0..100, 101..300]);
+    fs::remove_file(&segments(&store)[0]).unwrap();
+    let kept = messages(folder, "own").len();
+
+    // The lost packet has five messages. An archive or a backup still has the pruned ones.
+    expect(folder, "store repair own whole.pcap --time 2024-01-08T01:00:00..01:00:29 --check", 1);
+    assert_eq!(messages(folder, "own").len(), kept + 5);
+}
+
+#[test]
 fn a_run_that_began_with_a_gap_gets_its_lost_beginning_back() {
     let folder = tempfile::tempdir().unwrap();
     let (folder, store) = (folder.path(), folder.path().join("own"));

@@ -201,7 +201,25 @@ impl Part {
     /// The end of the last segment that retention has taken, if it is known.
     pub(crate) fn start(&self) -> Option<SegmentEnd> {
         let known = self.found.whole().into_iter().flat_map(|manifest| [manifest.pruned, manifest.newest]);
-        known.chain([SegmentEnd::default()]).find(|edge| edge.number.checked_add(1) == Some(self.floor))
+        let noted = known.chain([SegmentEnd::default()]).find(|edge| edge.number.checked_add(1) == Some(self.floor));
+        noted.or_else(|| self.start_at_seal())
+    }
+
+    /// Where the oldest segment began at its seal. If a salvage has taken its first records, they must not count as pruned.
+    fn start_at_seal(&self) -> Option<SegmentEnd> {
+        let (spans, mut bytes) = (self.spans()?, Vec::new());
+        let is_oldest = |head: &&Head| {
+            let (number, _) = head.subject.edge.name();
+            head.subject.is_segment() && number == self.floor && self.files.contains_key(&head.subject.edge.name())
+        };
+        let first_record = |head| {
+            let facts = spans.facts(head, &mut bytes)?;
+            facts.iter().find(|fact| fact.kind == Kind::Records).map(|fact| (fact.numbers.0, fact.times.0))
+        };
+        let (arrival, time_ns) = spans.heads.all.iter().filter(is_oldest).filter_map(first_record).min()?;
+
+        let number = if arrival == 0 { 0 } else { self.floor.saturating_sub(1) };
+        Some(SegmentEnd { number, arrival_next: arrival, to_ns: time_ns.saturating_sub(1), ..SegmentEnd::default() })
     }
 
     /// The spans, unless they are of another store.

@@ -154,9 +154,13 @@ impl Target {
         Target::open_with(path, settings, format, mornings, settings.codec)
     }
 
-    /// For one batch of a repair. Its temporary file has a limit, and so need not be compressed.
+    /// For one batch of a repair, which stores no pruned time again. Its temporary file has a limit, and so need not be compressed.
     pub fn open_for_batch(path: &Path, settings: SyncSettings, mornings: Mornings) -> Result<Opened, StoreError> {
-        Target::open_with(path, settings, None, mornings, Codec::None)
+        let mut opened = Target::open_with(path, settings, None, mornings, Codec::None)?;
+        if let Some(importer) = &mut opened.importer {
+            importer.snapshot.kept_from_ns = coverage::kept_from(path)?;
+        }
+        Ok(opened)
     }
 
     /// `codec` is that of the temporary file.

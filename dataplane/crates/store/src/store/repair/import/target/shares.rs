@@ -10,7 +10,7 @@ use super::routes::Routes;
 use super::{Mornings, Opened, Place, Target, TemporaryFolder, files_without_lock, is_writable, whole_parts};
 use crate::store::repair::inbox::{Repair, act_as_writer_of};
 use crate::store::segments::lock::lock_directory;
-use crate::store::{Codec, StampSource, StoreError, SyncSettings, coverage, parts, session_key, stream_key};
+use crate::store::{Codec, StoreError, SyncSettings, coverage, parts, session_key, stream_key};
 use crate::sys::file;
 use crate::wire::framing::segment::SessionKey;
 use crate::wire::tri::Format;
@@ -35,7 +35,6 @@ pub struct SharedStore {
     format: Format,
     /// As the field of the importer's snapshot, when the repair began.
     kept_from_ns: Option<i64>,
-    is_of_live_capture: bool,
     /// Dropped before the locks.
     folder: TemporaryFolder,
     /// Keeps a capture from starting in a stopped store.
@@ -58,10 +57,8 @@ impl SharedStore {
         let lock = repair.served().is_empty().then(|| lock_directory(store)).transpose()?;
 
         let mut routes = Routes::default();
-        let mut is_of_live_capture = lock.is_none();
         for part in whole_parts(store)? {
             let files = files_without_lock(&part)?;
-            is_of_live_capture |= files.others.iter().any(|(_, summary)| summary.stamp_source != StampSource::File);
             let is_writable = is_writable(store, &part, &files, &repair);
             routes.add(part, files, is_writable);
         }
@@ -75,8 +72,7 @@ impl SharedStore {
         let shared = SharedStore {
             store: store.into(),
             format: parts::newest_format(store),
-            kept_from_ns: if is_of_live_capture { coverage::kept_from(store)? } else { None },
-            is_of_live_capture,
+            kept_from_ns: coverage::kept_from(store)?,
             folder: TemporaryFolder::create_in(store)?,
             _lock: lock,
             repair,
@@ -95,7 +91,7 @@ impl SharedStore {
 
         // Retention can delete more segments while the repair runs. So each batch reads again where the kept time begins,
         // and does not store deleted messages a second time.
-        if let Some(importer) = opened.importer.as_mut().filter(|_| self.is_of_live_capture) {
+        if let Some(importer) = &mut opened.importer {
             let later =
                 |from_ns: Option<i64>, part: &PathBuf| coverage::kept_from(part).map(|own_ns| from_ns.max(own_ns));
             importer.snapshot.kept_from_ns = share.parts.iter().try_fold(self.kept_from_ns, later)?;
