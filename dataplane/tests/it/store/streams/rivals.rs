@@ -83,6 +83,25 @@ fn the_other_side_under_another_name_is_left_out() {
 }
 
 #[test]
+fn the_other_side_of_several_days_is_recognised_by_its_messages() {
+    let day = |unit: u8, number: u8| run_of(unit, number, i64::from(number) * 86_400 * SECOND, 10 * SECOND);
+    let on_group = |group: u8, frames: Frames| frames.into_iter().map(move |(ns, own)| (ns, frame(group, &own[42..])));
+
+    for (stored, imported) in [(0..2, 0..2), (0..5, 0..5), (1..2, 0..2), (1..2, 0..4)] {
+        let folder = Folder::new();
+        let days = |unit| Vec::from_iter(imported.clone().flat_map(|number| day(unit, number)));
+        folder.store_frames("arbitrate", "cboe-pitch", stored.clone().flat_map(|number| day(1, number)));
+
+        folder.store_frames("arbitrate", "cboe-pitch", on_group(2, days(1)));
+        let sent = imported.len() as u64 * MESSAGES;
+        assert_eq!(folder.messages(), sent, "side B of {imported:?} after {stored:?}");
+
+        folder.store_frames("arbitrate", "cboe-pitch", on_group(3, days(2)));
+        assert_eq!(folder.messages(), 2 * sent, "another channel of {imported:?}");
+    }
+}
+
+#[test]
 fn other_messages_at_the_time_of_a_stored_run_are_left_out() {
     let folder = Folder::new();
     folder.store_frames("arbitrate", "cboe-pitch", run_of(1, 1, 0, 10 * SECOND));

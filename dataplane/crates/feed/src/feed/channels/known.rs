@@ -44,6 +44,10 @@ pub trait StoredMessages: fmt::Debug + Send + Sync {
     fn has(&self, session: &SessionKey) -> bool;
     /// The numbers of the channels that have these messages of a session. A sample is a sequence and a fingerprint, lowest first.
     fn copies_of(&self, session: &SessionKey, samples: &[(u64, u64)]) -> BTreeSet<u16>;
+    /// As [`StoredMessages::copies_of`], for an input with several runs. A sample has the fingerprints of two of them.
+    fn copies_of_any_run(&self, _session: &SessionKey, _samples: &[(u64, [u64; 2])]) -> BTreeSet<u16> {
+        BTreeSet::new()
+    }
     /// The numbers of the channels with a stream of this session whose last message comes just before `sequence`.
     #[doc(hidden)]
     fn ending_before(&self, _session: &SessionKey, _sequence: u64) -> BTreeSet<u16> {

@@ -388,12 +388,20 @@ impl Heard {
 
     /// For each session, sequences and fingerprints, lowest first. Cut packets and numbers with several messages are left out.
     pub fn samples(&self) -> impl Iterator<Item = (SessionKey, Vec<(u64, u64)>)> {
-        self.spans.iter().map(|span| {
-            let clear = self.early.iter().chain(&self.spread).filter(|(_, (low, high))| low == high && low & 1 == 1);
-            let samples = clear.map(|(number, (print, _))| (number.wrapping_sub(span.salt), *print));
-            let own: BTreeSet<_> = samples.filter(|(sequence, _)| (span.low..span.high).contains(sequence)).collect();
-            (span.session, own.into_iter().collect())
-        })
+        let single = |(sequence, [low, high]): (u64, [u64; 2])| (low == high).then_some((sequence, low));
+        self.spans.iter().map(move |span| (span.session, self.samples_in(span).filter_map(single).collect()))
+    }
+
+    /// The same for the numbers with several messages. Each has two of their fingerprints.
+    pub fn samples_of_several_runs(&self) -> impl Iterator<Item = (SessionKey, Vec<(u64, [u64; 2])>)> {
+        let has_several = |(_, [low, high]): &(u64, [u64; 2])| low != high;
+        self.spans.iter().map(move |span| (span.session, self.samples_in(span).filter(has_several).collect()))
+    }
+
+    fn samples_in(&self, span: &Span) -> impl Iterator<Item = (u64, [u64; 2])> {
+        let uncut = self.early.iter().chain(&self.spread).filter(|(_, (low, high))| low & high & 1 == 1);
+        let samples = uncut.map(|(number, &(low, high))| (number.wrapping_sub(span.salt), [low, high]));
+        BTreeSet::from_iter(samples.filter(|(sequence, _)| (span.low..span.high).contains(sequence))).into_iter()
     }
 
     pub fn has_messages(&self) -> bool {

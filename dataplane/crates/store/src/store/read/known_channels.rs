@@ -10,13 +10,17 @@ use crate::feed::channels::known::{GroupSet, Known, KnownChannel, StoredMessages
 use crate::feed::fingerprint::fingerprint;
 use crate::store::segments::scan::ScanMode;
 use crate::store::streams::channels::recorded;
-use crate::store::{QueryResult, Reader, RecordKind, Select, StoreError, parse_key, parts_of};
+use crate::store::{Reader, RecordKind, Select, StoreError, parse_key, parts_of};
 use crate::wire::framing::segment::SessionKey;
 
 /// The most messages that are compared with one stream. Each costs one read.
 const COMPARED_MAX: usize = 16;
 /// The least equal messages that prove a copy. Different channels can begin their day with the same few messages.
 const EQUAL_MIN: usize = 4;
+/// The most messages that are compared if the input has several runs, because a sample can be of other runs than the stored one.
+const OF_SEVERAL_RUNS_MAX: usize = 64;
+/// A stream is given up if so many of these, from the first one on, all differ.
+const FIRST_MISSES_MAX: usize = 8;
 
 /// All channels of a store, from its file and its records. Empty for a new store. Changes nothing, and takes no lock.
 ///
@@ -141,6 +145,17 @@ impl StoredMessages for Messages {
         copies.map(|stream| stream.number).collect()
     }
 
+    fn copies_of_any_run(&self, session: &SessionKey, samples: &[(u64, [u64; 2])]) -> BTreeSet<u16> {
+        let mut readers = self.readers.lock().expect("no thread panics while it holds this lock");
+        let mut numbers = BTreeSet::new();
+        for stream in self.streams(session) {
+            if !numbers.contains(&stream.number) && is_one_of_runs(&mut readers[stream.part], stream.index, samples) {
+                numbers.insert(stream.number);
+            }
+        }
+        numbers
+    }
+
     fn ending_before(&self, session: &SessionKey, sequence: u64) -> BTreeSet<u16> {
         let readers = self.readers.lock().expect("no thread panics while it holds this lock");
         let next = |stream: &Stream| readers[stream.part].streams()[stream.index].sequences?.1.checked_add(1);
@@ -154,15 +169,38 @@ fn is_copy(reader: &mut Reader, stream: usize, samples: &[(u64, u64)]) -> bool {
     let inside: Vec<_> = samples.iter().filter(|(sequence, _)| (first..=last).contains(sequence)).collect();
     let mut equal = 0;
     for &&(sequence, print) in inside.iter().rev().step_by(inside.len().div_ceil(COMPARED_MAX).max(1)) {
-        let mut query = reader.query(Select::Sequence { stream, first: sequence, last: sequence });
-        while let Ok(Some(result)) = query.step() {
-            match result {
-                QueryResult::Record(found) if found.header.kind != RecordKind::Message => {}
-                QueryResult::Record(found) if fingerprint(found.body) != print => return false,
-                QueryResult::Record(_) => equal += 1,
-                _ => {}
-            }
+        match stored_print(reader, stream, sequence) {
+            Some(stored) if stored != print => return false,
+            Some(_) => equal += 1,
+            None => {}
         }
     }
     equal >= samples.len().clamp(1, EQUAL_MIN)
+}
+
+/// Whether a stream has enough of the samples of several runs. No sample can contradict it, so only the later half counts:
+/// different channels can begin their day with the same messages.
+fn is_one_of_runs(reader: &mut Reader, stream: usize, samples: &[(u64, [u64; 2])]) -> bool {
+    let Some((first, last)) = reader.streams()[stream].sequences else { return false };
+    let highest = samples.last().map_or(0, |(sequence, _)| last.min(*sequence));
+    let later =
+        Vec::from_iter(samples.iter().filter(|(sequence, _)| (first.midpoint(highest)..=last).contains(sequence)));
+    let compared = later.iter().rev().step_by(later.len().div_ceil(OF_SEVERAL_RUNS_MAX).max(1));
+
+    let mut equal = 0;
+    for (tried, (sequence, prints)) in (1..).zip(compared) {
+        equal += usize::from(stored_print(reader, stream, *sequence).is_some_and(|stored| prints.contains(&stored)));
+        if equal == EQUAL_MIN || (equal == 0 && tried == FIRST_MISSES_MAX) {
+            break;
+        }
+    }
+    equal == EQUAL_MIN
+}
+
+/// The fingerprint of a stored message; `None` if the stream lacks it, or if it cannot be read.
+fn stored_print(reader: &mut Reader, stream: usize, sequence: u64) -> Option<u64> {
+    let select = Select::Sequence { stream, first: sequence, last: sequence };
+    let print =
+        reader.find_record(select, |found| (found.header.kind == RecordKind::Message).then(|| fingerprint(found.body)));
+    print.ok().flatten()
 }

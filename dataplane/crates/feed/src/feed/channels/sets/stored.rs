@@ -118,9 +118,15 @@ impl Sets<'_> {
         };
         let continued = self.handovers_from_store(&**messages, by_group);
         let proved = |at: usize| {
-            let samples = sets[at].0.iter().flat_map(|&member| self.heard(member).samples());
-            let numbers: BTreeSet<u16> =
-                samples.flat_map(|(session, own)| messages.copies_of(&session, &own)).collect();
+            let members = || sets[at].0.iter().map(|&member| self.heard(member));
+            let samples = members().flat_map(|heard| heard.samples());
+            let mut numbers =
+                BTreeSet::from_iter(samples.flat_map(|(session, own)| messages.copies_of(&session, &own)));
+            if numbers.is_empty() {
+                let samples = members().flat_map(|heard| heard.samples_of_several_runs());
+                numbers.extend(samples.flat_map(|(session, own)| messages.copies_of_any_run(&session, &own)));
+            }
+
             match numbers.len() {
                 0 => continued.get(&sets[at].0[0]).copied(),
                 1 => numbers.first().copied(),
