@@ -102,6 +102,29 @@ fn the_other_side_of_several_days_is_recognised_by_its_messages() {
 }
 
 #[test]
+fn a_channel_that_gets_another_number_is_not_stored_twice() {
+    let folder = Folder::new();
+    let session = |group: u8, name: &str, second: i64| {
+        let packet = |number: u64| {
+            let mut payload = mold::packet(number, 1, |number| mold::body(number + 1_000 * u64::from(group)));
+            payload[..10].copy_from_slice(name.as_bytes());
+            (second * SECOND + number as i64 * MILLI, frame(group, &payload))
+        };
+        Vec::from_iter((1..=40).map(packet))
+    };
+    // Their later sessions have different names, so both channels get the same number.
+    let later = [session(1, "TUESDAY-01", 100), session(2, "TUESDAY-02", 101)].concat();
+    folder.store_frames("arbitrate", "moldudp64", later.clone());
+
+    // Their earlier sessions share a name, so one of them needs a new number.
+    folder.capture("all.pcap", [session(1, "MONDAY-ALL", 0), session(2, "MONDAY-ALL", 1), later].concat());
+    let output = folder.store("arbitrate", "moldudp64", ["all.pcap"; 2]);
+    let said = text(&output.stderr);
+    assert!(output.status.code() == Some(3) && said.contains("into a new store"), "{said}");
+    assert_eq!(folder.messages(), 4 * 40);
+}
+
+#[test]
 fn other_messages_at_the_time_of_a_stored_run_are_left_out() {
     let folder = Folder::new();
     folder.store_frames("arbitrate", "cboe-pitch", run_of(1, 1, 0, 10 * SECOND));
