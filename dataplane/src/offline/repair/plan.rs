@@ -447,9 +447,11 @@ impl<'a, 'b> ChannelPlan<'a, 'b> {
         let has_proof =
             marks.as_ref().is_none_or(|marks| marks.end.is_some() || (marks.last_heartbeat.is_some() && !is_loop));
         // A power cut can keep the messages of a repair, and lose their marks. Only the verdict of that one day shows it.
+        // And by a clock that is behind, the source's end mark can lie before the store's unproved time.
+        let lacks_end = |key: &str| self.wanted.marks.get(key).is_none_or(|own| own.end.is_none());
         let has_lost_end = marks.as_ref().and_then(|marks| marks.end).is_some_and(|end| {
             let mut overlaps = last_overlap.iter().flat_map(|window| &window.overlaps);
-            self.is_asked((end.at_ns, end.at_ns)) && overlaps.any(|own| !self.wanted.marks.contains_key(&*own.key))
+            self.is_asked((end.at_ns, end.at_ns)) && overlaps.any(|own| lacks_end(&own.key))
         });
         let needs_marks =
             has_proof && !fills_only && (self.unproved.touches(provable) || has_lost_end) && last_overlap.is_some();
