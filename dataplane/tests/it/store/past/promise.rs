@@ -59,6 +59,27 @@ fn repaired_messages_without_the_flag_come_in_the_place_of_their_gap() {
     assert_eq!(export(&site).0, Some(0));
 }
 
+#[test]
+fn a_refilled_run_does_not_hide_the_beginning_of_the_run_before_it() {
+    let site = Site::new();
+    let repair = |stream: Stream| {
+        let mut segment = site.segment(stream);
+        segment.store.set_clock(StampSource::File, 0);
+        segment
+    };
+    site.segment(FIRST_DAY).messages(1..=3).close();
+    add(site.segment(SECOND_DAY), &[(SECOND_DAY, 10..=12)], StampSource::Software).close();
+
+    // A repair begins the stream again at the time of its first fill, which can lie before the capture's first message.
+    repair(FIRST_DAY).record(RecordKind::StreamBegin, 0, (4, 0), &[]).messages(4..=6).close();
+    let after_restart = Stream { key: "moldudp64/SESSION001/r1", ..FIRST_DAY };
+    (7..=9).fold(repair(after_restart), |segment, sequence| segment.late(sequence, sequence)).close();
+
+    site.expect(NO_RING, &["--from", "oldest"], 0, "1..12");
+    assert_eq!(replay(&site, &[]), (Some(0), "1..12".into()));
+    assert_eq!(export(&site).0, Some(0));
+}
+
 /// Three days of five records, each in its own segment. A cursor reads `read` records. Then the second day is lost and repaired.
 fn cursor_before_a_loss(read: &str, names_ended: bool) -> Site {
     let site = Site::new();
