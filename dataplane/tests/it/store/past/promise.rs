@@ -80,6 +80,20 @@ fn a_refilled_run_does_not_hide_the_beginning_of_the_run_before_it() {
     assert_eq!(export(&site).0, Some(0));
 }
 
+#[test]
+fn a_cursor_gets_a_refilled_beginning_that_looks_like_pruned_time() {
+    let site = Site::new();
+    site.segment(FIRST_DAY).messages(1..=3).close();
+    site.segment(FIRST_DAY).messages(4..=9).close();
+    refill(&site, 1..=3);
+    site.delete(0..1);
+    std::fs::remove_file(site.store.join("segments.manifest")).expect("deleted");
+
+    site.expect(NO_RING, &["--from", "oldest", "--cursor", &site.cursor, "--limit", "2"], 0, "1..2");
+    site.expect(NO_RING, &["--cursor", &site.cursor], 0, "3..9");
+    assert_eq!(replay(&site, &[]), (Some(0), "1..9".into()));
+}
+
 /// Three days of five records, each in its own segment. A cursor reads `read` records. Then the second day is lost and repaired.
 fn cursor_before_a_loss(read: &str, names_ended: bool) -> Site {
     let site = Site::new();
