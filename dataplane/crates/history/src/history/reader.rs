@@ -171,7 +171,7 @@ pub struct Reader<H: Host> {
     /// The confirmed position from before the feed got parts, until the next confirmation.
     inherited: Option<Option<Position>>,
     pub(super) not_held: u64,
-    pub(super) fills_left_out: u64,
+    fills_left_out: u64,
     pub(super) warnings: Vec<String>,
     pub(super) store_warnings: Vec<String>,
     /// The record that is ready to be returned.
@@ -389,6 +389,12 @@ impl<H: Host> Reader<H> {
     /// Adds to a position how far the reader has returned or reported the store's repairs.
     pub(super) fn with_repairs(&self, position: Position) -> Position {
         self.later_repairs.mark(position)
+    }
+
+    /// The late fills that it does not return, because their gap is before its first record.
+    pub(super) fn late_fills_left_out(&self) -> u64 {
+        // Both numbers can have the same fills.
+        self.fills_left_out.max(self.audit.skipped_fills)
     }
 
     /// Whether it has warned of repaired messages that it does not return, or could not search for.

@@ -214,7 +214,7 @@ impl HistoryReader {
 
     /// Late fills that the reader has left out, because their gap is before its first record.
     pub fn late_fills_left_out(&self) -> u64 {
-        self.0.fills_left_out
+        self.0.late_fills_left_out()
     }
 
     /// Arguments of [`HistoryReader::open`] that are probably mistakes, such as a ring that does not exist. One line for each.

@@ -145,3 +145,36 @@ fn messages_that_a_reader_cannot_put_in_their_place_give_3() {
         assert!(code == Some(3) && errors.contains(&format!("message 1 of {MONDAY} has come")), "{errors}");
     }
 }
+
+#[test]
+fn a_cursor_that_stops_inside_a_run_reports_a_beginning_that_it_cannot_put_in_its_place() {
+    for part in ["", "part-0"] {
+        let mut site = Site::new();
+        let store = site.store.clone();
+        site.store.push(part);
+        site.segment(FIRST_DAY).messages(4..=9).flush().messages(1..=3).close();
+        site.store = store;
+
+        let (code, _, errors) = site.tail(NO_RING, &["--from", "oldest", "--cursor", &site.cursor, "--limit", "1"]);
+        assert_eq!(code, 3, "{part}: {errors}");
+        assert!(errors.contains(&format!("at least 3 of the 9 stored messages of {MONDAY}")), "{errors}");
+
+        site.expect(NO_RING, &["--cursor", &site.cursor], 0, "5..9");
+    }
+}
+
+#[test]
+fn a_cursor_that_stops_inside_a_run_reports_the_late_fills_of_a_pruned_gap() {
+    let site = Site::new();
+    site.segment(FIRST_DAY).messages(1..=3).gap(4, 6).messages(7..=9).close();
+    site.segment(FIRST_DAY).messages(10..=15).close();
+    refill(&site, 4..=5);
+    site.delete(0..1);
+
+    let whole = site.expect(NO_RING, &["--from", "oldest"], 3, "10..15");
+    let first_step = site.expect(NO_RING, &["--from", "oldest", "--cursor", &site.cursor, "--limit", "2"], 3, "10..11");
+    for errors in [whole, first_step] {
+        assert!(errors.contains("2 late fills left out"), "{errors}");
+    }
+    site.expect(NO_RING, &["--cursor", &site.cursor], 0, "12..15");
+}

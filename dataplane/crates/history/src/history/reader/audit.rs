@@ -1,18 +1,33 @@
-//! Checks the reader's promise when it has passed the last segment of a run: it has returned each stored message that was asked for.
+//! Checks the reader's promise where it enters and where it leaves a run: it returns each stored message that was asked for.
 //!
-//! The check compares the number of returned messages with the totals that the store had when the reader was opened. It does not
-//! use the code that finds late fills and repaired runs, so a fault there is reported. Never does: read a file.
+//! The checks compare what is returned with the totals that the store had when the reader was opened. They do not use the code
+//! that finds late fills and repaired runs, so a fault there is reported. They read a file only if a run's beginning is left out.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use super::part::Part;
 use super::{Host, Reader};
-use crate::history::streams::Returned;
+use crate::history::streams::{Extent, Returned, Verdict};
+use crate::history::{HistoryError, fills};
+use crate::store::{RecordKind, Select, StoreError};
+use crate::wire::feed_record::FeedRecord;
 
-/// The runs that the reader has not passed yet. The one that ends first is the last one.
 #[derive(Default)]
-pub(super) struct Audit(Vec<StoredRun>);
+pub(super) struct Audit {
+    /// The runs that the reader has not passed yet. The one that ends first is the last one.
+    runs: Vec<StoredRun>,
+    /// The late fills below the first returned sequence of their runs. The reader need not have reached them in the store.
+    pub skipped_fills: u64,
+}
+
+/// The stored messages that come before the first returned record of a run.
+#[derive(Default)]
+struct Skipped {
+    messages: u64,
+    /// Those of them that are late fills.
+    late_fills: u64,
+}
 
 /// What the store had of a run when the reader was opened.
 struct StoredRun {
@@ -54,6 +69,14 @@ impl StoredRun {
         let lacks_highest = returned.next <= Some(self.highest);
         asked.saturating_sub(returned.messages).max(lacks_highest.into())
     }
+
+    fn loss_text(&self, left_out: u64) -> String {
+        format!(
+            "the reader has left out at least {left_out} of the {} stored messages of {}: \
+             run \"sluice store verify\". A query gives all records in the order of arrival",
+            self.messages, self.key
+        )
+    }
 }
 
 impl<H: Host> Reader<H> {
@@ -77,7 +100,7 @@ impl<H: Host> Reader<H> {
         }
 
         runs.sort_by_key(|run| Reverse(run.times.1));
-        self.audit = Audit(runs);
+        self.audit.runs = runs;
     }
 
     fn stored_runs(&self) -> Vec<StoredRun> {
@@ -115,16 +138,61 @@ impl<H: Host> Reader<H> {
         runs.into_values().collect()
     }
 
+    /// Checks a record before it is offered, if its stream has not begun. A reader with a cursor can stop inside the run, and the
+    /// next one cannot tell where this one began.
+    ///
+    /// # Errors
+    /// A loss, once for each run. The reader can continue with the same record.
+    #[cold]
+    pub(super) fn audit_beginning(&mut self, record: &Extent) -> Result<(), HistoryError> {
+        let has_number = record.has_sequence() || record.kind == FeedRecord::StreamBegin;
+        if !has_number || self.streams.next(record.stream).is_some() || self.judge(record) != Verdict::Next {
+            return Ok(());
+        }
+
+        let key = self.key(record.stream);
+        if self.store.sequences(&key).is_none_or(|(lowest, _)| lowest >= record.first) {
+            return Ok(());
+        }
+        let Some(index) = self.audit.runs.iter().rposition(|run| run.key == key) else { return Ok(()) };
+        let Some(start) = self.audit.runs[index].start.filter(|start| *start < record.first) else { return Ok(()) };
+
+        // Retention can delete a gap and leave its late fills. A reader that begins there counts them, and has no loss.
+        let skipped = self.stored_between(&key, start, record.first - 1)?;
+        let counted = if self.wants_all_fills { skipped.late_fills } else { 0 };
+        self.audit.skipped_fills += counted;
+        if skipped.messages == counted || self.is_loss_explained() {
+            return Ok(());
+        }
+
+        self.has_lost_records = true;
+        let run = self.audit.runs.remove(index);
+        Err(HistoryError::loss(&self.store.path, run.loss_text(skipped.messages - counted)))
+    }
+
+    fn stored_between(&mut self, key: &str, first: u64, last: u64) -> Result<Skipped, StoreError> {
+        let mut skipped = Skipped::default();
+        for records in self.store.parts.iter_mut().filter_map(|part| part.records.as_mut()) {
+            let Some((stream, _)) = records.stream(key) else { continue };
+            records.find(Select::Sequence { stream, first, last }, |found| {
+                skipped.messages += u64::from(found.header.kind == RecordKind::Message);
+                skipped.late_fills += u64::from(fills::is_late(&found.header));
+                None::<()>
+            })?;
+        }
+        Ok(skipped)
+    }
+
     /// Checks the runs that the reader has passed, as far as they follow each other in time.
     pub(super) fn audit_passed_runs(&mut self) {
-        while let Some(run) = self.audit.0.pop_if(|run| run.is_passed(&self.store.parts)) {
+        while let Some(run) = self.audit.runs.pop_if(|run| run.is_passed(&self.store.parts)) {
             self.audit_run(&run);
         }
     }
 
     /// The reader leaves the store. The ring gives the rest of the runs that it has not passed.
     pub(super) fn end_audit(&mut self) {
-        for run in std::mem::take(&mut self.audit.0) {
+        for run in std::mem::take(&mut self.audit.runs) {
             if run.is_passed(&self.store.parts) {
                 self.audit_run(&run);
             }
@@ -134,22 +202,18 @@ impl<H: Host> Reader<H> {
     /// The reader has forgotten some streams, and with them what it has returned.
     pub(super) fn forget_audited(&mut self) {
         let is_known = |run: &StoredRun| self.streams.returned(&run.key).next.is_some();
-        self.audit.0.retain(|run| is_known(run) || run.is_unread(&self.store.parts));
+        self.audit.runs.retain(|run| is_known(run) || run.is_unread(&self.store.parts));
     }
 
     fn audit_run(&mut self, run: &StoredRun) {
-        // Damage explains missing messages, and the caller knows of it.
-        let is_explained = self.has_lost_records || self.not_held > 0 || self.fills_left_out > 0;
         let left_out = run.left_out(self.streams.returned(&run.key));
-        if left_out == 0 || is_explained || !self.is_ours(&run.key) {
-            return;
+        if left_out > 0 && !self.is_loss_explained() && self.is_ours(&run.key) {
+            self.note_loss(self.store.path.clone(), run.loss_text(left_out));
         }
+    }
 
-        let text = format!(
-            "the reader has left out at least {left_out} of the {} stored messages of {}: \
-             run \"sluice store verify\". A query gives all records in the order of arrival",
-            run.messages, run.key
-        );
-        self.note_loss(self.store.path.clone(), text);
+    /// Whether the caller knows of damage or of other missing messages.
+    fn is_loss_explained(&self) -> bool {
+        self.has_lost_records || self.not_held > 0 || self.fills_left_out > 0
     }
 }
