@@ -77,8 +77,7 @@ fn the_other_side_under_another_name_is_left_out() {
     let day = run_of(1, 1, 0, 10 * SECOND);
     folder.store_frames("arbitrate", "first.toml", day.clone());
 
-    // Ethernet, IPv4 and UDP have 42 bytes of headers.
-    folder.capture("b.pcap", day.iter().map(|(at_ns, own)| (at_ns + 20_000, frame(2, &own[42..]))));
+    folder.capture("b.pcap", side_b(&day));
     folder.refuses("side B", || folder.store("arbitrate", "renamed.toml", ["b.pcap"; 2]));
 }
 
@@ -220,4 +219,65 @@ fn a_repair_gives_added_messages_the_stores_clock_also_below_a_second() {
     let times = stored.iter().filter(|row| row["kind"] == "message").map(|row| row["capture_ns"].as_i64().unwrap());
     let sent = day.iter().map(|(at_ns, _)| START_NS + at_ns);
     assert_eq!(BTreeSet::from_iter(times), sent.collect());
+}
+
+/// The same datagrams on side B. Ethernet, IPv4 and UDP have 42 bytes of headers.
+fn side_b(frames: &[(i64, Vec<u8>)]) -> Frames {
+    frames.iter().map(|(at_ns, own)| (at_ns + 20_000, frame(2, &own[42..]))).collect()
+}
+
+#[test]
+fn a_day_that_the_store_has_from_the_other_side_is_not_stored_twice() {
+    let folder = Folder::new();
+    let [monday, tuesday] =
+        [0, 1].map(|number: u8| run_of(1, number, i64::from(number) * 86_400 * SECOND, 10 * SECOND));
+
+    // Nothing shows yet that the two groups are one channel.
+    folder.store_frames("arbitrate", "cboe-pitch", monday.clone());
+    folder.store_frames("arbitrate", "cboe-pitch", side_b(&tuesday));
+
+    for (what, frames) in [("Tuesday from side A", tuesday), ("Monday from side B", side_b(&monday))] {
+        folder.capture("other.pcap", frames);
+        folder.refuses(what, || folder.store("arbitrate", "cboe-pitch", ["other.pcap"; 2]));
+    }
+}
+
+#[test]
+fn an_afternoon_that_the_store_has_from_the_other_side_is_not_stored_twice() {
+    let folder = Folder::new();
+    let day = run_of(1, 1, 0, 10 * SECOND);
+    folder.store_frames("arbitrate", "cboe-pitch", day[..15].to_vec());
+    folder.store_frames("arbitrate", "cboe-pitch", side_b(&day[25..]));
+
+    for (what, frames) in [("side B", side_b(&day)), ("side A", day)] {
+        folder.capture("whole.pcap", frames);
+        folder.refuses(what, || folder.store("arbitrate", "cboe-pitch", ["whole.pcap"; 2]));
+    }
+}
+
+#[test]
+fn a_stored_run_is_not_continued_with_what_the_store_has_under_another_name() {
+    let folder = Folder::new();
+    folder.describe("first.toml", "own", "messages = 'u8@0'");
+    folder.describe("renamed.toml", "quotes", "messages = 'u8@0'");
+    let day = run_of(1, 1, 0, 10 * SECOND);
+    folder.store_frames("arbitrate", "first.toml", day[..15].to_vec());
+    folder.store_frames("arbitrate", "renamed.toml", day[25..].to_vec());
+
+    folder.capture("whole.pcap", day);
+    for protocol in ["first.toml", "renamed.toml"] {
+        folder.refuses(protocol, || folder.store("arbitrate", protocol, ["whole.pcap"; 2]));
+    }
+}
+
+#[test]
+fn a_stored_run_in_a_gap_of_the_import_is_continued() {
+    let folder = Folder::new();
+    let day = run_of(1, 1, 0, 10 * SECOND);
+    folder.store_frames("arbitrate", "cboe-pitch", day[15..20].to_vec());
+    folder.store_frames("arbitrate", "cboe-pitch", [&day[..15], &day[20..]].concat());
+    assert_eq!((folder.messages(), folder.gaps()), (MESSAGES, Vec::new()));
+
+    folder.store_frames("arbitrate", "cboe-pitch", later(&day, 3 * MILLI));
+    assert_eq!(folder.messages(), MESSAGES);
 }

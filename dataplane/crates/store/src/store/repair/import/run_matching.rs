@@ -85,8 +85,10 @@ impl SourceRun {
         }
         all.sort_by_key(|found| (found.shift_ns, session.matched.contains(&found.run)));
         for found in &all {
-            let is_piece =
-                self.proved.contains(&found.run) || found.is_mixed() || self.is_copy(found, (&first, &last), session);
+            let is_piece = self.proved.contains(&found.run)
+                || found.is_mixed()
+                || self.is_copy(found, (&first, &last), session)
+                || (!session.matched.contains(&found.run) && self.surrounds(&found.extent, &messages));
             if found.is_divided_otherwise && (is_piece || i64::try_from(found.shift_ns).is_ok_and(is_in_tai)) {
                 self.divided_otherwise = Some(found.run);
                 return Ok(());
@@ -215,6 +217,19 @@ impl SourceRun {
             && found.different == 0
             && (self.session.protocol.names_session() || (self.is_joined() && shift_ns <= NEAR_NS as u64));
         found.equal > found.different && (shift_ns == 0 || (is_free && (is_same_time || has_other_clock)))
+    }
+
+    /// Whether a stored run lies in a gap of this one, by its numbers and by its times. One sender has one run at a time.
+    fn surrounds(&self, extent: &Extent, messages: &[&Held]) -> bool {
+        let behind = messages.partition_point(|held| held.meta.sequence < extent.base);
+        let before = behind.checked_sub(1).map_or(&self.last, |at| &messages[at].meta);
+        let Some(after) = messages.get(behind).map(|held| &held.meta) else { return false };
+
+        [before.kind, extent.first.kind] == [RecordKind::Message; 2]
+            && before.sequence < extent.base
+            && extent.next <= after.sequence
+            && since(&extent.first, before) < 0
+            && since(&extent.last, after) > 0
     }
 
     /// Whether the capture began in the middle of this run.
