@@ -9,7 +9,7 @@ use super::{Args, Ended, First, Out, WRITER_EVERY, is_feed, is_over, print_feed}
 use crate::cli::ring::{history_failure, inspect_first};
 use crate::cli::store::interrupt::Interrupt;
 use crate::cli::{Exit, Failure};
-use crate::history::{Begin, CursorReader, HistoryError, HistorySettings, ReturnedGaps, Save};
+use crate::history::{Begin, CursorReader, HistoryError, HistoryReader, HistorySettings, ReturnedGaps, Save};
 use crate::ring::{ConsumerSettings, Received, StartAt, Wait};
 use crate::sys::clock;
 use crate::units::{NANOS_PER_SECOND, counted};
@@ -122,7 +122,12 @@ pub(super) fn feed(args: &Args, store: &Path, out: &mut Out<'_>) -> Result<(), E
     let interrupt = Interrupt::watch().map_err(Ended::Ring)?;
     let (mut records, mut idle_since, mut saved_at) = (0, clock::monotonic_ns(), clock::monotonic_ns());
     let (mut gaps, mut losses) = (ReturnedGaps::default(), 0);
-    while args.count.is_none_or(|count| records < count) && !interrupt.came() {
+    // A cursor has no place before the first message, so each start would print the same beginnings.
+    let lacks_place =
+        |reader: &HistoryReader| args.cursor.is_some() && reader.position().is_none() && reader.is_behind();
+    while (args.count.is_none_or(|count| records < count) || (records > 0 && lacks_place(reader.reader())))
+        && !interrupt.came()
+    {
         // Before each save, because a saved position counts the warning as given.
         warnings.print_new(&reader);
         let now = clock::monotonic_ns();

@@ -178,3 +178,53 @@ fn a_cursor_that_stops_inside_a_run_reports_the_late_fills_of_a_pruned_gap() {
     }
     site.expect(NO_RING, &["--cursor", &site.cursor], 0, "12..15");
 }
+
+/// Each record of a reading in steps of `limit` records, as its kind and its sequence.
+fn steps(site: &Site, limit: usize) -> Vec<(String, u64)> {
+    let _ = std::fs::remove_file(&site.cursor);
+    let step = |_| {
+        let limits = ["--from", "oldest", "--cursor", &site.cursor, "--limit", &limit.to_string()];
+        let output = sluice(&[&["ring", "tail", NO_RING, "--json", "--store", site.path()], &limits[..]].concat());
+        assert_eq!(output.status.code(), Some(0), "{}", text(&output.stderr));
+        text(&output.stdout)
+    };
+    let printed = String::from_iter((0..30).map(step).take_while(|lines| !lines.is_empty()));
+
+    let rows = printed.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
+    rows.map(|row| (row["kind"].to_string(), row["sequence"].as_u64().expect("a number"))).collect()
+}
+
+#[test]
+fn a_reading_in_small_steps_repeats_no_beginning_and_no_end() {
+    let site = Site::new();
+    for (first, last) in [(1, 2), (3, 4)] {
+        let begun = |segment: Segment, next| segment.record(RecordKind::StreamBegin, 0, (next, next), &[]);
+        let with_messages = begun(site.segment(FIRST_DAY), first).messages(first..=last).end(last);
+        let without = with_messages.record(RecordKind::StreamBegin, 0, (last + 1, last), &[]).end(last);
+        without.close();
+    }
+
+    let whole = steps(&site, 100);
+    assert_eq!(whole.len(), 12, "{whole:?}");
+    for limit in [1, 2, 3] {
+        assert_eq!(steps(&site, limit), whole, "steps of {limit}");
+    }
+}
+
+#[test]
+fn a_cursor_that_stops_inside_a_run_reports_the_loss_of_its_repaired_beginning() {
+    for is_deleted in [true, false] {
+        let site = Site::new();
+        site.segment(FIRST_DAY).messages(4..=9).close();
+        refill(&site, 1..=3);
+        add(site.segment(SECOND_DAY), &[(SECOND_DAY, 10..=12)], StampSource::Software).close();
+        if is_deleted {
+            site.delete(1..2)
+        } else {
+            site.zero(1)
+        }
+
+        let errors = site.expect(NO_RING, &["--from", "oldest", "--cursor", &site.cursor, "--limit", "2"], 3, "? 4..5");
+        assert!(errors.contains("records are missing"), "{errors}");
+    }
+}

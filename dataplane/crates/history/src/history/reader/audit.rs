@@ -1,7 +1,7 @@
 //! Checks the reader's promise where it enters and where it leaves a run: it returns each stored message that was asked for.
 //!
 //! The checks compare what is returned with the totals that the store had when the reader was opened. They do not use the code
-//! that finds late fills and repaired runs, so a fault there is reported. They read a file only if a run's beginning is left out.
+//! that finds late fills and repaired runs, so a fault there is reported. They read a file only if a run's beginning is missing.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -10,6 +10,7 @@ use super::part::Part;
 use super::{Host, Reader};
 use crate::history::streams::{Extent, Returned, Verdict};
 use crate::history::{HistoryError, fills};
+use crate::store::scan::Damage;
 use crate::store::{RecordKind, Select, StoreError};
 use crate::wire::feed_record::FeedRecord;
 
@@ -151,11 +152,18 @@ impl<H: Host> Reader<H> {
         }
 
         let key = self.key(record.stream);
-        if self.store.sequences(&key).is_none_or(|(lowest, _)| lowest >= record.first) {
-            return Ok(());
+        let is_stored_before = self.store.sequences(&key).is_some_and(|(lowest, _)| lowest < record.first);
+        let index = is_stored_before.then(|| self.audit.runs.iter().rposition(|run| run.key == key)).flatten();
+        let start = index.and_then(|index| self.audit.runs[index].start).filter(|start| *start < record.first);
+
+        // The next reader takes damage below its position for messages that this one has returned.
+        if !self.is_loss_explained()
+            && let Some(damage) = self.damage_before(&key, start, record.first)?
+        {
+            self.has_lost_records = true;
+            return Err(HistoryError::loss(&self.store.path, format!("records are missing: {damage}")));
         }
-        let Some(index) = self.audit.runs.iter().rposition(|run| run.key == key) else { return Ok(()) };
-        let Some(start) = self.audit.runs[index].start.filter(|start| *start < record.first) else { return Ok(()) };
+        let Some((index, start)) = index.zip(start) else { return Ok(()) };
 
         // Retention can delete a gap and leave its late fills. A reader that begins there counts them, and has no loss.
         let skipped = self.stored_between(&key, start, record.first - 1)?;
@@ -168,6 +176,23 @@ impl<H: Host> Reader<H> {
         self.has_lost_records = true;
         let run = self.audit.runs.remove(index);
         Err(HistoryError::loss(&self.store.path, run.loss_text(skipped.messages - counted)))
+    }
+
+    /// Damage ahead of the reader that has taken messages below `end`, as in a repaired morning. `start`: as [`StoredRun::start`].
+    fn damage_before(&mut self, key: &str, start: Option<u64>, end: u64) -> Result<Option<Box<Damage>>, StoreError> {
+        for records in self.store.parts.iter_mut().filter_map(|part| part.records.as_mut()) {
+            let lost_ahead = records.lost(key).filter(|lost| lost.ends.0 > records.next_arrival());
+            let first = start.into_iter().chain(lost_ahead.map(|lost| lost.numbers.0)).min();
+            let Some((first, (stream, _))) = first.filter(|first| *first < end).zip(records.stream(key)) else {
+                continue;
+            };
+
+            let damage = records.first_damage(Select::Sequence { stream, first, last: end - 1 })?;
+            if damage.is_some() {
+                return Ok(damage);
+            }
+        }
+        Ok(None)
     }
 
     fn stored_between(&mut self, key: &str, first: u64, last: u64) -> Result<Skipped, StoreError> {

@@ -3,6 +3,9 @@
 //! The last returned record then shows the reader's place in both. So the order between streams is exact too, and a reader in the
 //! ring uses no file. It leaves the store at the oldest record of the ring, and goes back after each loss.
 
+use std::collections::HashMap;
+use std::sync::Arc;
+
 use super::head::Head;
 use super::part::OWN;
 use super::{EDITION_RECORDS, Host, Reader, Step};
@@ -27,6 +30,8 @@ pub(super) struct Order {
     pub head_ns: Option<i64>,
     /// The arrival index after the position that the reader began at. That position can lack ended streams, but the ring can have them.
     pub resumed_at: Option<u64>,
+    /// The arrival index of each stream's last beginning or end between the position's last message and its place.
+    pub last_marks: HashMap<Arc<str>, u64>,
     /// See [`Reader::read_to`], for a reader in the ring.
     pub read_to: Option<u64>,
     /// The text of a recorder's lap after the reader's beginning. As damage, it would come only at the end of the store.
@@ -52,6 +57,14 @@ impl<H: Host> Reader<H> {
     pub(super) fn has_reached_ring(&self, record: &Extent) -> bool {
         let is_reached = |oldest: Extent| record.stream == oldest.stream && record.first >= oldest.first;
         !self.has_parts() && record.has_sequence() && self.live.oldest().is_some_and(is_reached)
+    }
+
+    /// Whether the next record of the store is a beginning or an end that the reader of the position has returned.
+    /// The position has the stream's state after the last of them, so the earlier ones would look new.
+    #[cold]
+    pub(super) fn is_returned_mark(&self, record: &Extent) -> bool {
+        let Some((order, key)) = self.order.as_ref().zip(self.streams.key(record.stream)) else { return false };
+        order.last_marks.get(key).is_some_and(|&last| self.store.parts[OWN].offset() < last)
     }
 
     /// Whether the rest of the store has messages that the ring never had. A repair can extend a run after the next one has begun.
