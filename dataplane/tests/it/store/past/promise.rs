@@ -228,3 +228,18 @@ fn a_cursor_that_stops_inside_a_run_reports_the_loss_of_its_repaired_beginning()
         assert!(errors.contains("records are missing"), "{errors}");
     }
 }
+
+/// Damage had taken only the last packet of the first segment. The repair's source got it some milliseconds later than this host.
+#[test]
+fn second_copies_with_a_slightly_later_time_give_3() {
+    let site = Site::new();
+    site.segment(FIRST_DAY).messages(1..=6).close();
+    site.segment(FIRST_DAY).messages(7..=9).close();
+    site.segment(FIRST_DAY).late(5, 30).late(6, 30).close();
+
+    for command in ["query", "verify"] {
+        let output = sluice(&["store", command, site.path()]);
+        let printed = text(&output.stdout) + &text(&output.stderr);
+        assert!(output.status.code() == Some(3) && printed.contains("can come twice"), "{command}: {printed}");
+    }
+}

@@ -4,7 +4,7 @@
 //! A store has them twice if such a segment is put back. Nothing has tested that file, so there the copies are only reported.
 
 use std::cell::LazyCell;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::ops::Bound;
 
 use crate::store::StoreError;
@@ -18,7 +18,11 @@ use crate::store::segments::holes::{Extent, Hole, whole_file};
 use crate::store::segments::scan::{Damage, LostSequences, read_footer, read_info};
 use crate::store::segments::segment::{open, read_summary};
 use crate::store::streams::number_set::NumberSet;
+use crate::units::NANOS_PER_SECOND;
 use crate::wire::tri::{RangeClass, SegmentIndex, StampSource};
+
+/// A repair keeps the time of its source, which can have got a packet so much later than this host.
+const SOURCE_LATER_NS: i64 = NANOS_PER_SECOND;
 
 /// The earlier segment must go, because the repair's segment is part of the store's proof. As a source it then gives back the rest.
 /// Without its name, the time of an oldest segment would count as pruned, and no repair fills that.
@@ -33,6 +37,8 @@ struct Duplicate {
     arrival_first: u64,
     /// The earliest capture time of these copies.
     from_ns: Option<i64>,
+    /// Whether only a repair can have written them. Late fills among ordinary messages of their stream can be a program's retransmissions.
+    is_surely_repair: bool,
     /// By the key of their stream.
     numbers: HashMap<String, NumberSet>,
 }
@@ -80,6 +86,9 @@ impl Duplicates {
         is_imported: impl Fn(&Fact<'_>) -> bool,
         streams: &mut HashMap<String, SeenMessages>,
     ) {
+        let stored = facts.iter().filter(|fact| fact.kind == Kind::Stored);
+        let ordinary_streams = LazyCell::new(|| stored.map(|fact| &*fact.key).collect::<HashSet<_>>());
+
         let mut arrivals = (0, 0);
         for fact in facts {
             if fact.kind == Kind::Records {
@@ -95,6 +104,7 @@ impl Duplicates {
                     let duplicate = self.0.entry(arrivals.1).or_default();
                     duplicate.arrival_first = arrivals.0;
                     duplicate.from_ns = Some(duplicate.from_ns.map_or(fact.times.0, |ns| ns.min(fact.times.0)));
+                    duplicate.is_surely_repair |= fact.kind == Kind::Stored || !ordinary_streams.contains(&*fact.key);
                     duplicate.numbers.entry(fact.key.to_string()).or_default().add(numbers);
                 } else {
                     // A new run has taken the key of a lost one.
@@ -142,7 +152,8 @@ pub(crate) fn returned_segments(part: &Part, readable: &BTreeSet<u64>) -> Result
         let Some(records) = facts.iter().rfind(|fact| fact.kind == Kind::Records) else { return };
 
         let later = duplicates.range((Bound::Excluded(records.numbers.1), Bound::Unbounded));
-        let extents = later.filter_map(|(&arrival_last, duplicate)| duplicate.extent(arrival_last, facts));
+        let is_captured = !is_of_files(part, number);
+        let extents = later.filter_map(|(&arrival_last, duplicate)| duplicate.extent(arrival_last, facts, is_captured));
         if let Some(extent) = extents.reduce(joined).filter(|_| readable.contains(&number)) {
             let what = format!("{STORED_TWICE}: {REMEDY}");
             holes.push(Hole { at: (number, 0), extent, damage: vec![whole_file(&file.path, 0, what)] });
@@ -175,13 +186,17 @@ impl Damage {
 
 impl Duplicate {
     /// Where a query meets those of these messages that the facts of an earlier segment name too.
-    fn extent(&self, arrival_last: u64, earlier: &[Fact<'_>]) -> Option<Extent> {
+    fn extent(&self, arrival_last: u64, earlier: &[Fact<'_>], is_captured: bool) -> Option<Extent> {
+        // A program that writes retransmissions has written the earlier segment too, and as a file.
+        let source_later_ns = if is_captured || self.is_surely_repair { SOURCE_LATER_NS } else { 0 };
+
         let is_doubled = |fact: &&Fact<'_>| {
             let Some(numbers) = self.numbers.get(&*fact.key).filter(|_| has_messages(fact)) else { return false };
             let only_once = numbers.absent(fact.numbers);
 
             // A program may write a later retransmission as a late fill. A repair keeps the time, and takes whole ranges if it can.
-            let has_same_time = self.from_ns.is_some_and(|from_ns| from_ns <= fact.times.1);
+            let latest_ns = fact.times.1.saturating_add(source_later_ns);
+            let has_same_time = self.from_ns.is_some_and(|from_ns| from_ns <= latest_ns);
             only_once.is_empty() || (has_same_time && only_once != [fact.numbers])
         };
         let extent = |fact: &Fact<'_>| {
