@@ -117,8 +117,9 @@ fn a_client_that_reads_nothing_holds_one_place_and_one_ledger() {
     // An answer of more than 200 MB.
     slow.ask(&format!("[{}]", [page; 100].join(",")));
     assert!(slow.head().starts_with("HTTP/1.1 200 "));
-    slow.bytes(40 << 20);
-    assert!(resident_kib() < before + (24 << 10), "{before} KiB, then {}", resident_kib());
+    (0..160).for_each(|_| drop(slow.bytes(1 << 20)));
+    // The start of the server can still have been filling about 50 MiB of buffers.
+    assert!(resident_kib() < before + (96 << 10), "{before} KiB, then {}", resident_kib());
     server.follow(0, 93, 94);
 
     // More clients wait than there are connections, and other calls still get their answers.
