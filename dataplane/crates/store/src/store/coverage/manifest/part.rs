@@ -1,6 +1,7 @@
 //! One directory of a store: its segment files beside its manifest and its spans.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use super::fact::{Fact, Kind};
@@ -73,7 +74,12 @@ pub(crate) fn name_of(path: &Path) -> Option<Name> {
 }
 
 pub(crate) fn info_of(path: &Path) -> Option<SegmentInfo> {
-    read_info(&open(path).ok()?, path).ok()
+    read_info(&open_listed(path).ok()?, path).ok()
+}
+
+/// Opens a segment of a listing. Its writer can have sealed it since then, which removes the last ending of its name.
+pub(crate) fn open_listed(path: &Path) -> Result<File, StoreError> {
+    open(path).or_else(|error| open(&path.with_extension("")).map_err(|_| error))
 }
 
 impl Part {
@@ -303,7 +309,7 @@ impl Part {
         if self.fetched_spans.is_some() {
             return Err(StoreError::Unsupported(format!("{} has another size than at its seal", path.display())));
         }
-        let file = match open(path).or_else(|error| open(&path.with_extension("")).map_err(|_| error)) {
+        let file = match open_listed(path) {
             Err(error) if error.is_not_found() && self.is_live && listed.bytes > 0 => return Ok(None),
             file => file?,
         };

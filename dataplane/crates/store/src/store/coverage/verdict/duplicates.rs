@@ -9,14 +9,14 @@ use std::ops::Bound;
 
 use crate::store::StoreError;
 use crate::store::coverage::manifest::fact::{Fact, Kind};
-use crate::store::coverage::manifest::part::{Part, Source, info_of};
+use crate::store::coverage::manifest::part::{Part, Source, info_of, open_listed};
 use crate::store::coverage::ranges::{around, meet};
 use crate::store::coverage::report::STORED_TWICE;
 use crate::store::coverage::verdict::missing::is_other_run;
 use crate::store::segments::copies::Overlaps;
 use crate::store::segments::holes::{Extent, Hole, whole_file};
 use crate::store::segments::scan::{Damage, LostSequences, read_footer, read_info};
-use crate::store::segments::segment::{open, read_summary};
+use crate::store::segments::segment::read_summary;
 use crate::store::streams::number_set::NumberSet;
 use crate::units::NANOS_PER_SECOND;
 use crate::wire::tri::{RangeClass, SegmentIndex, StampSource};
@@ -66,7 +66,7 @@ impl Duplicates {
             if let Source::Segment { number, .. } = source
                 && counts(number)
             {
-                let is_of_files = LazyCell::new(|| is_of_files(part, number));
+                let is_of_files = LazyCell::new(|| clock_of(part, number) == Some(StampSource::File));
                 let footer = LazyCell::new(|| footer_of(part, number));
                 let is_imported =
                     |fact: &Fact<'_>| *is_of_files || footer.as_ref().is_some_and(|index| is_of_repair(index, fact));
@@ -152,7 +152,7 @@ pub(crate) fn returned_segments(part: &Part, readable: &BTreeSet<u64>) -> Result
         let Some(records) = facts.iter().rfind(|fact| fact.kind == Kind::Records) else { return };
 
         let later = duplicates.range((Bound::Excluded(records.numbers.1), Bound::Unbounded));
-        let is_captured = !is_of_files(part, number);
+        let is_captured = clock_of(part, number).is_some_and(|clock| clock != StampSource::File);
         let extents = later.filter_map(|(&arrival_last, duplicate)| duplicate.extent(arrival_last, facts, is_captured));
         if let Some(extent) = extents.reduce(joined).filter(|_| readable.contains(&number)) {
             let what = format!("{STORED_TWICE}: {REMEDY}");
@@ -223,15 +223,15 @@ fn is_of_archive(part: &Part) -> bool {
     part.restored.is_some() || part.found.whole().is_some_and(|manifest| manifest.archive.is_some())
 }
 
-/// With the times of a device, only the header shows that a segment is from files.
-fn is_of_files(part: &Part, number: u64) -> bool {
-    let info = part.files.range((number, 0)..).next().and_then(|(_, file)| info_of(&file.path));
-    info.is_some_and(|info| info.stamp_source == StampSource::File)
+/// With the times of a device, only the header shows that a segment is from files. `None` if retention has just taken it, for example.
+fn clock_of(part: &Part, number: u64) -> Option<StampSource> {
+    let (_, file) = part.files.range((number, 0)..).next()?;
+    info_of(&file.path).map(|info| info.stamp_source)
 }
 
 fn footer_of(part: &Part, number: u64) -> Option<SegmentIndex> {
     let path = &part.files.range((number, 0)..).next()?.1.path;
-    let file = open(path).ok()?;
+    let file = open_listed(path).ok()?;
     read_footer(&file, path, &read_info(&file, path).ok()?).ok()?
 }
 
