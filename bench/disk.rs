@@ -10,9 +10,9 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
 
-use sluice::store::{RecordMeta, SyncPolicy, SyncSettings, SyncStore};
-use sluice::units::{Side, StreamId};
-use sluice::wire::framing::segment::Framing;
+use sluice::internal::store::{RecordMeta, SyncPolicy, SyncSettings, SyncStore};
+use sluice::internal::units::{Side, StreamId};
+use sluice::internal::wire::framing::segment::Framing;
 
 /// Pairs of runs: the disk of a virtual machine wanders by tens of percent from minute to minute.
 const PAIRS: usize = 7;

@@ -14,9 +14,9 @@ use std::time::Duration;
 
 use common::{figure, is_test};
 use serde_json::Value;
-use sluice::ledger::source::generator::{PayloadKind, write};
-use sluice::sys::clock;
-use sluice::sys::process::cpu;
+use sluice::internal::ledger::source::generator::{PayloadKind, write};
+use sluice::internal::sys::clock;
+use sluice::internal::sys::process::cpu;
 
 mod common;
 #[path = "../dataplane/tests/support/data_folder.rs"]
@@ -363,7 +363,7 @@ fn file_of_descriptor_3() -> std::fs::File {
 fn framed_meta(sequence: u32, bytes: usize) -> Vec<u8> {
     let header: Vec<u32> = [vec![0], vec![7; 27], vec![0, 0], vec![8; 16], vec![sequence]].concat();
     let header: Vec<u8> = header.into_iter().flat_map(u32::to_be_bytes).collect();
-    let mut record = sluice::ledger::meta_stream::mark(bytes).to_vec();
+    let mut record = sluice::internal::ledger::meta_stream::mark(bytes).to_vec();
     record.resize(4 + bytes, 0);
     write(sequence, PayloadKind::Compressible, &mut record[4..]);
     record[4..4 + header.len()].copy_from_slice(&header);

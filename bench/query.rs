@@ -13,10 +13,10 @@ use std::time::{Duration, Instant};
 
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
-use sluice::store::{Closed, Codec, QueryResult, Reader, RecordMeta, Select, SyncSettings, SyncStore};
-use sluice::units::{Side, StreamId};
-use sluice::wire::framing::segment::Framing;
-use sluice::wire::tri::RECORD_HEADER_BYTES;
+use sluice::internal::store::{Closed, Codec, QueryResult, Reader, RecordMeta, Select, SyncSettings, SyncStore};
+use sluice::internal::units::{Side, StreamId};
+use sluice::internal::wire::framing::segment::Framing;
+use sluice::internal::wire::tri::RECORD_HEADER_BYTES;
 
 /// The last segment is nearly full. This is the slowest case for opening, because it has no footer yet.
 const STORE_BYTES: u64 = (10 << 30) - (64 << 20);

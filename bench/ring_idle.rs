@@ -13,8 +13,8 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use common::Running;
-use sluice::ring::{RingProducer, RingSettings};
-use sluice::wire::mirror::{GEOMETRY_BYTES, HEADER_BYTES, Hello, hello_flag};
+use sluice::internal::ring::{RingProducer, RingSettings};
+use sluice::internal::wire::mirror::{GEOMETRY_BYTES, HEADER_BYTES, Hello, hello_flag};
 
 const MIRRORS: usize = 200;
 const ROUNDS: usize = 7;

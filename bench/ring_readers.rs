@@ -19,13 +19,13 @@ use std::process::{ChildStdin, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use common::Running;
-use sluice::feed::arbiter::publish::{PublishedMessage, Publisher};
-use sluice::ring::feed::follow::FeedFollower;
-use sluice::ring::feed::publish::{FeedPublisher, PublishSettings};
-use sluice::ring::{ConsumerSettings, Received, RingConsumer, RingProducer, RingSettings, StartAt, Wait};
-use sluice::units::{CaptureClock, Side, StreamId};
-use sluice::wire::feed_record::StampOrigin;
-use sluice::wire::framing::segment::{Protocol, SessionId, SessionKey};
+use sluice::internal::feed::arbiter::publish::{PublishedMessage, Publisher};
+use sluice::internal::ring::feed::follow::FeedFollower;
+use sluice::internal::ring::feed::publish::{FeedPublisher, PublishSettings};
+use sluice::internal::ring::{ConsumerSettings, Received, RingConsumer, RingProducer, RingSettings, StartAt, Wait};
+use sluice::internal::units::{CaptureClock, Side, StreamId};
+use sluice::internal::wire::feed_record::StampOrigin;
+use sluice::internal::wire::framing::segment::{Protocol, SessionId, SessionKey};
 
 /// Number of records that are published in a round.
 const RECORDS: u64 = 50_000;

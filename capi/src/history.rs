@@ -5,11 +5,11 @@ use std::ffi::{CString, c_char, c_int};
 use std::path::Path;
 use std::time::Duration;
 
-use sluice::history::{Begin, CursorReader, HistoryError, HistorySettings, Save};
-use sluice::ring::{ConsumerSettings, Received, RingError, StartAt, Wait};
-use sluice::store::StoreError;
-use sluice::wire::feed_record::FeedMeta;
-use sluice::wire::ring::LayoutError;
+use sluice::internal::history::{Begin, CursorReader, HistoryError, HistorySettings, Save};
+use sluice::internal::ring::{ConsumerSettings, Received, RingError, StartAt, Wait};
+use sluice::internal::store::StoreError;
+use sluice::internal::wire::feed_record::FeedMeta;
+use sluice::internal::wire::ring::LayoutError;
 
 use crate::message::Message;
 use crate::{Failure, call, code, path, text};

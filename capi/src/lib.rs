@@ -100,5 +100,5 @@ unsafe fn path<'a>(path: *const c_char) -> Result<&'a Path, Failure> {
     }
     // SAFETY: not NULL; the rest is this function's own condition.
     let path = Path::new(OsStr::from_bytes(unsafe { CStr::from_ptr(path) }.to_bytes()));
-    sluice::values::local(path).map_err(Failure::argument)
+    sluice::internal::values::local(path).map_err(Failure::argument)
 }

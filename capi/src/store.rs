@@ -2,10 +2,10 @@
 
 use std::ffi::{CString, c_char, c_int};
 
-use sluice::store::{
+use sluice::internal::store::{
     Answer, FLAG_LATE_FILL, LateWatch, NO_TIME, QueryResult, RecordKind, Selection, StoreError, clock_name,
 };
-use sluice::wire::feed_record::{FeedMeta, StampOrigin};
+use sluice::internal::wire::feed_record::{FeedMeta, StampOrigin};
 
 use crate::message::Message;
 use crate::{Failure, call, code, path, text};
@@ -90,7 +90,7 @@ unsafe fn select(store: *mut Store, stream: *const c_char, mut selection: Select
             StoreError::Stream { .. } | StoreError::Unsupported(_) => Failure::argument(error),
             _ => Failure::system(error),
         })?;
-        let name = |stream: &sluice::store::StreamInfo| CString::new(stream.key.as_str()).unwrap_or_default();
+        let name = |stream: &sluice::internal::store::StreamInfo| CString::new(stream.key.as_str()).unwrap_or_default();
         (store.is_selected, store.names) = (true, store.answer.streams().iter().map(name).collect());
         store.late_watch = LateWatch::new(store.answer.streams().iter().map(|stream| stream.key.as_str()));
         store.late = None;

@@ -2,7 +2,7 @@
 
 use std::ffi::{c_char, c_void};
 
-use sluice::ring::{BytesProducer, RecordType, RingSettings};
+use sluice::internal::ring::{BytesProducer, RecordType, RingSettings};
 
 use crate::{Failure, call, path, text};
 

@@ -7,11 +7,11 @@ use std::time::Duration;
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
-use sluice::feed::arbiter::{Arbiter, ArbiterSettings, Arrival, Sink};
-use sluice::feed::gap::{GapDetector, GapScanner, GapSettings};
-use sluice::feed::session_runs::PacketRange;
-use sluice::units::{Side, StreamId};
-use sluice::wire::framing::segment::{Framing, Protocol, Segment, SegmentKind, SessionId, SessionKey};
+use sluice::internal::feed::arbiter::{Arbiter, ArbiterSettings, Arrival, Sink};
+use sluice::internal::feed::gap::{GapDetector, GapScanner, GapSettings};
+use sluice::internal::feed::session_runs::PacketRange;
+use sluice::internal::units::{Side, StreamId};
+use sluice::internal::wire::framing::segment::{Framing, Protocol, Segment, SegmentKind, SessionId, SessionKey};
 
 /// Packets per measured pass and side.
 const PACKETS: usize = 8192;

@@ -10,13 +10,13 @@ use std::io;
 use std::net::Ipv4Addr;
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use sluice::capture::source::file::FileSource;
-use sluice::feed::messages::{Message, Value};
-use sluice::feed::rows::{Decoder, RowFormat};
-use sluice::wire::framing::segment::Protocol;
-use sluice::wire::framing::{iextp, moldudp64};
-use sluice::wire::packet::{LinkType, UdpHeader, VLAN_NONE, fast, general, udp};
-use sluice::wire::pcap::PcapWriter;
+use sluice::internal::capture::source::file::FileSource;
+use sluice::internal::feed::messages::{Message, Value};
+use sluice::internal::feed::rows::{Decoder, RowFormat};
+use sluice::internal::wire::framing::segment::Protocol;
+use sluice::internal::wire::framing::{iextp, moldudp64};
+use sluice::internal::wire::packet::{LinkType, UdpHeader, VLAN_NONE, fast, general, udp};
+use sluice::internal::wire::pcap::PcapWriter;
 
 /// Frames of a batch that stays in the cache: 1,024 of about 190 bytes.
 const BATCH_FRAMES: usize = 1_024;

@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
-use sluice::store::{
+use sluice::internal::store::{
     Op, QueryResult, Reader, RecordMeta, SegmentGrant, Select, StampSource, StoreWriter, SyncPolicy, SyncSettings,
     SyncStore, WriterSettings, coverage,
 };
-use sluice::units::{Side, StreamId};
-use sluice::wire::framing::segment::Framing;
-use sluice::wire::tri::SegmentInfo;
+use sluice::internal::units::{Side, StreamId};
+use sluice::internal::wire::framing::segment::Framing;
+use sluice::internal::wire::tri::SegmentInfo;
 
 const KEY: &str = "iex-tp/0x8004/1/0x43810000/r0";
 /// Record bodies of the figures, and the mean message of a real capture.

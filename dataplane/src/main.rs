@@ -2,6 +2,11 @@
 
 #[cfg(feature = "appliance")]
 mod allocator;
+mod appliance;
+mod cli;
+mod offline;
+
+use sluice::internal::*;
 
 /// Addresses that are reserved at the start, and no memory: what the allocator maps piece by piece would begin and end inside of huge
 /// pages, and those parts would lie on small ones. Twice what the pools of one server hold (256 MiB).
@@ -12,5 +17,5 @@ fn main() -> std::process::ExitCode {
     // Where so much is not allowed, memory comes in pieces after all.
     let _ = reserved.try_reserve_exact(RESERVED_BYTES);
     drop(std::hint::black_box(reserved));
-    sluice::cli::main_with_version(sluice_commit::version!())
+    cli::main(sluice_commit::version!())
 }

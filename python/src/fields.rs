@@ -8,7 +8,7 @@ use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 use pyo3::types::{PyBytes, PyDict, PyList, PyMemoryView, PyString, PyType};
-use sluice::history::{Decoder, Fields, Value};
+use sluice::internal::history::{Decoder, Fields, Value};
 
 use crate::message::Message;
 use crate::wrong;
@@ -22,7 +22,7 @@ pub struct Schemas {
     /// The files.
     #[pyo3(get)]
     paths: Vec<PathBuf>,
-    pub all: sluice::history::Schemas,
+    pub all: sluice::internal::history::Schemas,
     /// A decoder is taken out while it works, because Python can run another thread meanwhile.
     idle: Mutex<Vec<Decoder>>,
 }
@@ -32,10 +32,10 @@ impl Schemas {
     #[new]
     #[pyo3(signature = (*paths))]
     fn new(py: Python<'_>, paths: Vec<PathBuf>) -> PyResult<Schemas> {
-        let mut all = sluice::history::Schemas::default();
+        let mut all = sluice::internal::history::Schemas::default();
         paths.iter().try_for_each(|path| all.add_file(path)).map_err(wrong)?;
         let absolute = |path: &PathBuf| {
-            let (owner, file) = sluice::history::Schemas::owner_and_file(path);
+            let (owner, file) = sluice::internal::history::Schemas::owner_and_file(path);
             let mut whole = std::ffi::OsString::from(owner.map_or(String::new(), |owner| format!("{owner}=")));
             whole.push(std::path::absolute(file)?);
             PyResult::Ok(PathBuf::from(whole))

@@ -3,7 +3,7 @@
 use pyo3::exceptions::PyAttributeError;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict, PyString, PyTuple};
-use sluice::wire::feed_record::FeedMeta;
+use sluice::internal::wire::feed_record::FeedMeta;
 
 use crate::fields::{Schemas, value};
 use crate::wrong;
@@ -162,6 +162,6 @@ pub fn side_name(side: u8) -> &'static str {
 
 /// The send time of a ring or a store, if the protocol has one.
 pub fn send_time(send_ns: i64) -> Option<i64> {
-    const { assert!(FeedMeta::NO_SEND_TIME == sluice::store::NO_TIME) };
+    const { assert!(FeedMeta::NO_SEND_TIME == sluice::internal::store::NO_TIME) };
     (send_ns != FeedMeta::NO_SEND_TIME).then_some(send_ns)
 }

@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use numpy::PyArray1;
 use pyo3::prelude::*;
-use sluice::ring::{BytesConsumer, ConsumerSettings, RawReader, Received, RecordLayout, RingError, StartAt, Wait};
-use sluice::wire::feed_record::FeedMeta;
+use sluice::internal::ring::{
+    BytesConsumer, ConsumerSettings, RawReader, Received, RecordLayout, RingError, StartAt, Wait,
+};
+use sluice::internal::wire::feed_record::FeedMeta;
 
 use crate::source::{exception, start_at};
 use crate::wait::seconds;
@@ -84,7 +86,7 @@ impl Records {
     /// Whether it is the ring of a feed.
     #[getter]
     fn is_feed(&self) -> bool {
-        self.has_bodies && self.signature == sluice::wire::ring::signature::<FeedMeta>()
+        self.has_bodies && self.signature == sluice::internal::wire::ring::signature::<FeedMeta>()
     }
 
     /// Waits for a record, at most `timeout` seconds, then reads all that are there, at most `size`. Each is followed by its body.

@@ -28,7 +28,7 @@ impl Reports {
 
 /// The text of the warning for a gap.
 pub fn gap_text(stream: &str, first: u64, last: u64, not_held: bool) -> String {
-    let messages = sluice::units::message_range(first, last);
+    let messages = sluice::internal::units::message_range(first, last);
     match not_held {
         true => format!("neither the ring nor the store has the {messages} of {stream}"),
         false => format!("the feed has a gap: the capture lost the {messages} of {stream}"),

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use pyo3::exceptions::PyFileNotFoundError;
 use pyo3::prelude::*;
-use sluice::history::{Begin, CursorReader, HistoryError, HistorySettings, Save};
-use sluice::ring::feed::follow::{FeedFollower, Followed};
-use sluice::ring::feed::part_files::ring_files;
-use sluice::ring::{ConsumerSettings, RawReader, Received, RingError, StartAt, Wait};
+use sluice::internal::history::{Begin, CursorReader, HistoryError, HistorySettings, Save};
+use sluice::internal::ring::feed::follow::{FeedFollower, Followed};
+use sluice::internal::ring::feed::part_files::ring_files;
+use sluice::internal::ring::{ConsumerSettings, RawReader, Received, RingError, StartAt, Wait};
 
 use crate::{failed, wrong};
 

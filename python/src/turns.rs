@@ -7,7 +7,7 @@ use std::time::Duration;
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
 use pyo3::sync::MutexExt;
-use sluice::sys::clock;
+use sluice::internal::sys::clock;
 
 use crate::wait::{PART, since};
 

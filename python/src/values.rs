@@ -1,7 +1,7 @@
 //! The parsers of the commands, so that a text has the same meaning in Python.
 
 use pyo3::prelude::*;
-use sluice::values;
+use sluice::internal::values;
 
 use crate::wrong;
 
@@ -26,5 +26,5 @@ pub fn check_local(path: std::path::PathBuf) -> PyResult<()> {
 /// The signature of a record type in a ring's header.
 #[pyfunction]
 pub fn signature(name: &str, size: usize, align: usize) -> u64 {
-    sluice::wire::ring::signature_of(name, size, align)
+    sluice::internal::wire::ring::signature_of(name, size, align)
 }

@@ -4,7 +4,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::time::Duration;
 
 use pyo3::prelude::*;
-use sluice::sys::clock;
+use sluice::internal::sys::clock;
 
 use crate::{failed, wrong};
 

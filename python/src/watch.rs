@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use pyo3::prelude::*;
-use sluice::ring::feed::follow::FeedFollower;
-use sluice::ring::{ConsumerSettings, Producer, RawReader, StartAt, Wait};
-use sluice::sys::{clock, futex};
+use sluice::internal::ring::feed::follow::FeedFollower;
+use sluice::internal::ring::{ConsumerSettings, Producer, RawReader, StartAt, Wait};
+use sluice::internal::sys::{clock, futex};
 
 use crate::wait::{PART, since};
 

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use pyo3::prelude::*;
-use sluice::ring::{BytesProducer, RecordType, RingError, RingSettings};
+use sluice::internal::ring::{BytesProducer, RecordType, RingError, RingSettings};
 
 use crate::{failed, wrong};
 

@@ -54,7 +54,7 @@ pub fn run(args: Args) -> Result<(), String> {
 
 /// The test that compares the output writes it if this variable is set.
 fn rewrite(test: &str) -> Result<(), String> {
-    let mut cargo = shell::cargo_test(&["-p", "sluice", "--test", "it", test, "--", "--include-ignored"]);
+    let mut cargo = shell::cargo_test(&["-p", "sluice", "--bins", "--test", "it", test, "--", "--include-ignored"]);
     shell::run(cargo.env("SLUICE_WRITE_GOLDENS", "1"))
 }
 

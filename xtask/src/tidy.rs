@@ -138,7 +138,7 @@ fn rust_file(name: &str, text: &str, used: &mut Vec<String>) -> Findings {
     if inside.ends_with("tests.rs") || inside.contains("/tests/") {
         return findings;
     }
-    let paths = source::paths(&circles::without_old_paths(&source::without_tests(&all)));
+    let paths = source::paths(&source::without_tests(&all));
     findings.extend(borders(name, inside, &paths));
     findings.extend(kernel_crates(name, module_of(inside), &paths));
     if is_pure(inside) {

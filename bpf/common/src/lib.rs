@@ -12,29 +12,21 @@ pub const MAP_SOCKETS: &str = "SOCKETS";
 /// Name of the per-CPU array of counters, indexed by [`counter_index`].
 pub const MAP_COUNTERS: &str = "COUNTERS";
 /// Name of the array of 64-bit words that user space maps.
-#[doc(hidden)]
 pub const MAP_SHARED: &str = "SHARED";
 /// The program no longer reads this word of [`MAP_SHARED`]. The libraries of earlier releases name it.
-#[doc(hidden)]
 pub const SHARED_TAI_AHEAD: u32 = 0;
 /// Index in [`MAP_SHARED`] of a word that is not 0 once the sockets must get no more frames.
-#[doc(hidden)]
 pub const SHARED_RELEASED: u32 = 1;
 /// Index in [`MAP_SHARED`] of UTC minus the monotonic clock, in ns.
-#[doc(hidden)]
 pub const SHARED_UTC_AHEAD: u32 = 2;
 /// Index in [`MAP_SHARED`] of two words for [`nearest_scale_ns`].
-#[doc(hidden)]
 pub const SHARED_TAI_SCALES: u32 = 3;
 /// Index in [`MAP_SHARED`] of the smallest distance between a NIC's timestamp and the host's clock, in ns with a sign.
 /// User space takes it, and leaves [`NO_DISTANCE`].
-#[doc(hidden)]
 pub const SHARED_NIC_DISTANCE: u32 = 5;
 /// Index in [`MAP_SHARED`] of the host's UTC, as the program has read it last. It does so once in each timer tick with frames.
-#[doc(hidden)]
 pub const SHARED_RECENT_UTC: u32 = 6;
 /// Index in [`MAP_SHARED`] of the counters, which replace [`MAP_COUNTERS`]. They begin on their own cache line.
-#[doc(hidden)]
 pub const SHARED_COUNTERS: u32 = 8;
 /// Name of the global variable that selects the timestamps: a `STAMP_…` value.
 pub const GLOBAL_STAMP: &str = "STAMP";
@@ -50,7 +42,6 @@ pub const STAMP_SOFTWARE: u32 = 1;
 /// The loader must have resolved [`CALL_RX_TIMESTAMP`].
 pub const STAMP_NIC: u32 = 2;
 /// As [`STAMP_SOFTWARE`], for kernels before 6.1: the program uses [`SHARED_COUNTERS`] and [`SHARED_RELEASED`].
-#[doc(hidden)]
 pub const STAMP_MONOTONIC: u32 = 3;
 /// Placeholder for the kernel function `bpf_xdp_metadata_rx_timestamp`. Each kernel has another number for this function, and the
 /// loader writes it here. No kernel has a helper with the number below. The verifier checks the call only with [`STAMP_NIC`].
@@ -167,16 +158,13 @@ pub const fn counter_index(queue: u32, reason: Reason) -> u32 {
 }
 
 /// No frame has had a timestamp of the NIC.
-#[doc(hidden)]
 pub const NO_DISTANCE: i64 = i64::MAX;
 /// Up to this distance from the host's clock, a NIC's timestamp is used. Either of the two clocks can be the wrong one.
-#[doc(hidden)]
 pub const NIC_DISTANCE_NS_MAX: u64 = 1_000_000_000;
 
 /// The time scale of a clock that is `minus_utc_ns` ahead of UTC: 0 for UTC, or the nearer of two values of TAI − UTC.
 /// There are two, because the kernel's offset is often not set, and sluice's list of leap seconds can be old.
 #[inline(always)]
-#[doc(hidden)]
 pub fn nearest_scale_ns(minus_utc_ns: i64, tai_scales_ns: [i64; 2]) -> i64 {
     let distance_ns = |scale_ns: i64| minus_utc_ns.wrapping_sub(scale_ns).unsigned_abs();
     let nearer = |one: i64, other: i64| if distance_ns(other) < distance_ns(one) { other } else { one };

@@ -13,17 +13,17 @@ use std::time::{Duration, Instant};
 
 use criterion::{Criterion, Throughput};
 use nix::time::{ClockId, clock_gettime};
-use sluice::capture::plan::{CapturePlan, PlannedQueue, plan};
-use sluice::capture::queue_worker::FrameQueue;
-use sluice::capture::stats::{ArbiterCounter, QueueCounter};
-use sluice::config::{self, Config, Idle};
-use sluice::runtime::launch::{CorePlan, Launched, launch};
-use sluice::runtime::link::Doorbell;
-use sluice::store::StampSource;
-use sluice::store::plan::{StoreParts, StoreView, store_worker};
-use sluice::sync::prefetch::prefetch;
-use sluice::sys::process::cpu;
-use sluice::sys::xdp::frame::{FrameArea, FramePool, FrameToken};
+use sluice::internal::capture::plan::{CapturePlan, PlannedQueue, plan};
+use sluice::internal::capture::queue_worker::FrameQueue;
+use sluice::internal::capture::stats::{ArbiterCounter, QueueCounter};
+use sluice::internal::config::{self, Config, Idle};
+use sluice::internal::runtime::launch::{CorePlan, Launched, launch};
+use sluice::internal::runtime::link::Doorbell;
+use sluice::internal::store::StampSource;
+use sluice::internal::store::plan::{StoreParts, StoreView, store_worker};
+use sluice::internal::sync::prefetch::prefetch;
+use sluice::internal::sys::process::cpu;
+use sluice::internal::sys::xdp::frame::{FrameArea, FramePool, FrameToken};
 
 use super::traffic::{ADDRESSES, PORT, Template, Traffic, templates};
 use super::{FRAME_BYTES, Medium, PATIENCE, assert_complete, is_test, store_section, thread_cpu};

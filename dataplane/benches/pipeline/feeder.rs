@@ -2,14 +2,14 @@
 
 use std::os::fd::RawFd;
 
-use sluice::feed::arbiter::output::{MessageSpan, StoreItem};
-use sluice::runtime::link::{LinkReceiver, LinkSender};
-use sluice::runtime::worker::{Turn, Worker};
-use sluice::sys::xdp::frame::{Areas, FramePool, FrameToken};
-use sluice::units::{AreaId, Side, StreamId};
-use sluice::wire::framing::iextp;
-use sluice::wire::framing::segment::{Framing, Protocol, SessionId, SessionKey};
-use sluice::wire::tri::RECORD_HEADER_BYTES;
+use sluice::internal::feed::arbiter::output::{MessageSpan, StoreItem};
+use sluice::internal::runtime::link::{LinkReceiver, LinkSender};
+use sluice::internal::runtime::worker::{Turn, Worker};
+use sluice::internal::sys::xdp::frame::{Areas, FramePool, FrameToken};
+use sluice::internal::units::{AreaId, Side, StreamId};
+use sluice::internal::wire::framing::iextp;
+use sluice::internal::wire::framing::segment::{Framing, Protocol, SessionId, SessionKey};
+use sluice::internal::wire::tri::RECORD_HEADER_BYTES;
 
 use super::{FRAME_BYTES, FRAMES, SEND_STEP_NS, Source};
 

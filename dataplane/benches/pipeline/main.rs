@@ -23,14 +23,14 @@ use std::time::{Duration, Instant};
 
 use criterion::{Criterion, Throughput, criterion_group};
 use nix::time::{ClockId, clock_gettime};
-use sluice::config::{self, Idle};
-use sluice::runtime::launch::{CorePlan, Launched, launch};
-use sluice::runtime::link::{Doorbell, link};
-use sluice::runtime::worker::Worker;
-use sluice::store::StampSource;
-use sluice::store::plan::{StoreParts, StoreView, store_worker};
-use sluice::sys::process::cpu;
-use sluice::sys::xdp::frame::{Areas, FramePool, FrameToken};
+use sluice::internal::config::{self, Idle};
+use sluice::internal::runtime::launch::{CorePlan, Launched, launch};
+use sluice::internal::runtime::link::{Doorbell, link};
+use sluice::internal::runtime::worker::Worker;
+use sluice::internal::store::StampSource;
+use sluice::internal::store::plan::{StoreParts, StoreView, store_worker};
+use sluice::internal::sys::process::cpu;
+use sluice::internal::sys::xdp::frame::{Areas, FramePool, FrameToken};
 
 use self::feeder::{Feeder, Kind};
 

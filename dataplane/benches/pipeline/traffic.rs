@@ -3,9 +3,9 @@
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use sluice::capture::source::file::FileSource;
-use sluice::wire::framing::iextp;
-use sluice::wire::packet::{UdpHeader, VLAN_NONE, fast};
+use sluice::internal::capture::source::file::FileSource;
+use sluice::internal::wire::framing::iextp;
+use sluice::internal::wire::packet::{UdpHeader, VLAN_NONE, fast};
 
 use super::{SEND_STEP_NS, data_folder};
 

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use sluice::sys::process::cpu;
+use sluice::internal::sys::process::cpu;
 
 use super::capture::{Layout, Rig, frames};
 use super::traffic::{Template, templates};

@@ -1,14 +1,14 @@
 //! The git commit that the program `sluice` is built from.
 //!
 //! This is a macro, because cargo rebuilds a complete package when its build script runs again. With the macro, a new commit
-//! rebuilds only `main.rs`.
+//! rebuilds only the program, and neither the library nor the tests.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use proc_macro::TokenStream;
 
-/// The sources of the program, from the project's root. After a change in them cargo builds `main.rs` again.
+/// The sources of the program, from the project's root. After a change in them cargo builds the program again.
 const SOURCES: [&str; 6] =
     ["Cargo.lock", "Cargo.toml", "bpf/sluice.bpf.o", "dataplane/Cargo.toml", "dataplane/crates", "dataplane/src"];
 

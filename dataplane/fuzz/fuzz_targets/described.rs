@@ -7,8 +7,8 @@ mod both_readers;
 use std::sync::LazyLock;
 
 use libfuzzer_sys::fuzz_target;
-use sluice::config::capture::protocols;
-use sluice::wire::framing::segment::PlanId;
+use sluice::internal::config::capture::protocols;
+use sluice::internal::wire::framing::segment::PlanId;
 
 static PLANS: LazyLock<Vec<PlanId>> =
     LazyLock::new(|| protocols::built_in().iter().map(|form| protocols::plan(&form.name).expect("a plan")).collect());

@@ -2,7 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use sluice::wire::framing::iextp::{HEADER_BYTES, Header, parse};
+use sluice::internal::wire::framing::iextp::{HEADER_BYTES, Header, parse};
 
 fuzz_target!(|payload: &[u8]| {
     let Ok(segment) = parse(payload) else { return };

@@ -3,10 +3,10 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use sluice::ledger::client::flows::{FlowOffer, Merge, Verdict};
-use sluice::ledger::server::flows as share;
-use sluice::ledger::server::flows::FlowRequest;
-use sluice::wire::ledger::{Begin, ChunkHeader, Codec, End, Message};
+use sluice::internal::ledger::client::flows::{FlowOffer, Merge, Verdict};
+use sluice::internal::ledger::server::flows as share;
+use sluice::internal::ledger::server::flows::FlowRequest;
+use sluice::internal::wire::ledger::{Begin, ChunkHeader, Codec, End, Message};
 
 fuzz_target!(|bytes: &[u8]| {
     if let Ok(text) = std::str::from_utf8(bytes) {

@@ -2,7 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use sluice::wire::websocket::{Event, FrameError, FrameReader, Sender};
+use sluice::internal::wire::websocket::{Event, FrameError, FrameReader, Sender};
 
 const LIMIT: usize = 1 << 12;
 

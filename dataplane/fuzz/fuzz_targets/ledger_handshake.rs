@@ -2,13 +2,13 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use sluice::ledger::buffer::LedgerBuffer;
-use sluice::ledger::client::Client;
-use sluice::ledger::client::assemble::Limits;
-use sluice::ledger::client::query;
-use sluice::ledger::client::query::Range;
-use sluice::ledger::client::url::Url;
-use sluice::ledger::server::subscriber::{Connection, Server, Step};
+use sluice::internal::ledger::buffer::LedgerBuffer;
+use sluice::internal::ledger::client::Client;
+use sluice::internal::ledger::client::assemble::Limits;
+use sluice::internal::ledger::client::query;
+use sluice::internal::ledger::client::query::Range;
+use sluice::internal::ledger::client::url::Url;
+use sluice::internal::ledger::server::subscriber::{Connection, Server, Step};
 
 fuzz_target!(|bytes: &[u8]| {
     let mut hub = LedgerBuffer::default();

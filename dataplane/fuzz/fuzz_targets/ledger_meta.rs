@@ -2,7 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use sluice::ledger::meta_stream::ledger_sequence;
+use sluice::internal::ledger::meta_stream::ledger_sequence;
 
 fuzz_target!(|bytes: &[u8]| {
     let whole = ledger_sequence(bytes);

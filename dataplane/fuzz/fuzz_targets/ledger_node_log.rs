@@ -2,7 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use sluice::ledger::node::log_parser::{Line, RecentLines, Severity};
+use sluice::internal::ledger::node::log_parser::{Line, RecentLines, Severity};
 
 fuzz_target!(|bytes: &[u8]| {
     let mut recent = RecentLines::default();

@@ -2,7 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use sluice::ledger::meta_stream::{Part, RecordError, RecordReader, mark};
+use sluice::internal::ledger::meta_stream::{Part, RecordError, RecordReader, mark};
 
 fn read(stream: &[u8], piece: usize) -> (Vec<Vec<u8>>, Option<RecordError>) {
     let mut reader = RecordReader::default();

@@ -2,7 +2,9 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use sluice::ledger::archive::format::{Run, SEGMENT_HEADER_BYTES, ScanMode, SegmentHeader, open, read_record};
+use sluice::internal::ledger::archive::format::{
+    Run, SEGMENT_HEADER_BYTES, ScanMode, SegmentHeader, open, read_record,
+};
 
 fuzz_target!(|bytes: &[u8]| {
     let Some((&kind, bytes)) = bytes.split_first() else { return };

@@ -3,9 +3,9 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use sluice::ledger::client::assemble::{Assembler, Limits};
-use sluice::ledger::client::query::Range;
-use sluice::wire::ledger::{Message, decode};
+use sluice::internal::ledger::client::assemble::{Assembler, Limits};
+use sluice::internal::ledger::client::query::Range;
+use sluice::internal::wire::ledger::{Message, decode};
 
 fuzz_target!(|bytes: &[u8]| {
     let limits = Limits { chunk_bytes_max: 1 << 16, ledger_bytes_max: 1 << 20 };

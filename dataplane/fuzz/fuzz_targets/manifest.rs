@@ -4,7 +4,7 @@
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|input: &[u8]| {
-    sluice::store::coverage::parse_any(input);
-    sluice::store::archive::parse_any(input);
-    sluice::store::repair::inbox::parse_any(input);
+    sluice::internal::store::coverage::parse_any(input);
+    sluice::internal::store::archive::parse_any(input);
+    sluice::internal::store::repair::inbox::parse_any(input);
 });

@@ -2,8 +2,8 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use sluice::feed::messages::Message;
-use sluice::feed::rows::{RowFormat, RowWriter};
+use sluice::internal::feed::messages::Message;
+use sluice::internal::feed::rows::{RowFormat, RowWriter};
 
 fuzz_target!(|body: &[u8]| {
     let Ok(message) = Message::decode(body) else { return };

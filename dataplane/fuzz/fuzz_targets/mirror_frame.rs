@@ -2,11 +2,11 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use sluice::wire::mirror::reports::{Ended, Head, Position};
-use sluice::wire::mirror::{
+use sluice::internal::wire::mirror::reports::{Ended, Head, Position};
+use sluice::internal::wire::mirror::{
     Accept, Announce, EndReason, Ext, Gap, Greeting, HEADER_BYTES, Header, Hello, Nak, Proof, Records, file_bytes, kind,
 };
-use sluice::wire::ring::Geometry;
+use sluice::internal::wire::ring::Geometry;
 
 /// The bytes of a frame that carry meaning come back; those that no field has (padding) may differ.
 fn same(frame: &[u8], written: &[u8], meaningful: &[core::ops::Range<usize>]) {

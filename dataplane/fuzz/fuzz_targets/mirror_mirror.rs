@@ -4,14 +4,14 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use libfuzzer_sys::fuzz_target;
-use sluice::ring::mirror::auth::PresharedKey;
-use sluice::ring::mirror::receiver::{
+use sluice::internal::ring::mirror::auth::PresharedKey;
+use sluice::internal::ring::mirror::receiver::{
     MirrorHost, MirrorSettings, OpenFailed, OpenMode, Receiver, ResumePoint, StreamStep,
 };
-use sluice::ring::raw::RawWriter;
-use sluice::wire::mirror::reports::FEATURE_REPORTS;
-use sluice::wire::mirror::{Announce, Ext, Greeting, Header, geometry_flag, kind};
-use sluice::wire::ring::{Geometry, flag};
+use sluice::internal::ring::raw::RawWriter;
+use sluice::internal::wire::mirror::reports::FEATURE_REPORTS;
+use sluice::internal::wire::mirror::{Announce, Ext, Greeting, Header, geometry_flag, kind};
+use sluice::internal::wire::ring::{Geometry, flag};
 
 struct Host;
 

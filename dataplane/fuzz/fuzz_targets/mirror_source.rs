@@ -4,12 +4,12 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 
 use libfuzzer_sys::fuzz_target;
-use sluice::ring::mirror::auth::PresharedKey;
-use sluice::ring::mirror::sender::{MulticastSettings, Sender, ServeSettings};
-use sluice::ring::mirror::{Datagrams, Destination, SendOutcome, StreamPoll};
-use sluice::ring::raw::RawWriter;
-use sluice::wire::mirror::{Hello, WANT_OLDEST};
-use sluice::wire::ring::{Geometry, flag};
+use sluice::internal::ring::mirror::auth::PresharedKey;
+use sluice::internal::ring::mirror::sender::{MulticastSettings, Sender, ServeSettings};
+use sluice::internal::ring::mirror::{Datagrams, Destination, SendOutcome, StreamPoll};
+use sluice::internal::ring::raw::RawWriter;
+use sluice::internal::wire::mirror::{Hello, WANT_OLDEST};
+use sluice::internal::wire::ring::{Geometry, flag};
 
 struct Nowhere(usize);
 

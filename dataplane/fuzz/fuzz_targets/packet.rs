@@ -2,7 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use sluice::wire::packet::{LinkType, fast, general, udp, udp_checksum_ok};
+use sluice::internal::wire::packet::{LinkType, fast, general, udp, udp_checksum_ok};
 
 fuzz_target!(|data: &[u8]| {
     let Some((link, frame)) = data.split_first_chunk::<2>() else { return };

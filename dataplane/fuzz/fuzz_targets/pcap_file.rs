@@ -2,7 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use sluice::capture::source::file::{DAMAGE_MAX, FileSource};
+use sluice::internal::capture::source::file::{DAMAGE_MAX, FileSource};
 
 fuzz_target!(|data: &[u8]| {
     let reader = Box::new(std::io::Cursor::new(data.to_vec()));

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use libfuzzer_sys::fuzz_target;
-use sluice::ring::raw::{RawReader, RawWriter};
-use sluice::ring::{BlobConsumer, ConsumerSettings, RingConsumer, StartAt, Wait};
-use sluice::wire::ring::{HEADER_BYTES, Header, MAGIC, VERSION};
+use sluice::internal::ring::raw::{RawReader, RawWriter};
+use sluice::internal::ring::{BlobConsumer, ConsumerSettings, RingConsumer, StartAt, Wait};
+use sluice::internal::wire::ring::{HEADER_BYTES, Header, MAGIC, VERSION};
 
 /// Records asked of each reader.
 const READS: u64 = 64;
@@ -34,7 +34,7 @@ fuzz_target!(|input: &[u8]| {
     assert_eq!(geometry.mirrored().check(), Ok(()));
     let path = path();
     fs::write(&path, &bytes).expect("space for a small file");
-    let _ = sluice::ring::inspect::inspect(&path);
+    let _ = sluice::internal::ring::inspect::inspect(&path);
     if let Ok(reader) = RawReader::open(&path, true) {
         let mut out = Vec::new();
         for sequence in reader.oldest()..reader.oldest().saturating_add(READS) {

@@ -6,11 +6,11 @@ use std::fs::{self, File};
 use std::sync::Mutex;
 
 use libfuzzer_sys::fuzz_target;
-use sluice::store::Packer;
-use sluice::store::scan::{ScanMode, check_records, read_footer, scan, unpack};
-use sluice::wire::tri::columns::{self, Columns};
-use sluice::wire::tri::datagram::Datagram;
-use sluice::wire::tri::{
+use sluice::internal::store::Packer;
+use sluice::internal::store::scan::{ScanMode, check_records, read_footer, scan, unpack};
+use sluice::internal::wire::tri::columns::{self, Columns};
+use sluice::internal::wire::tri::datagram::Datagram;
+use sluice::internal::wire::tri::{
     BlockHeader, BlockIndex, CHUNK_ENTRY_BYTES, Codec, Format, HEADER_BYTES, MAGIC, Records, SECTOR_BYTES,
     SegmentIndex, SegmentInfo, StampSource, Trailer, chunk_checksum, for_each_indexed, pad,
 };
@@ -154,7 +154,7 @@ fuzz_target!(|input: &[u8]| {
     walk(input);
     pack_and_unpack(input);
     restore(input);
-    sluice::store::count_envelopes(input);
+    sluice::internal::store::count_envelopes(input);
     let block = forge(input);
     let _ = SegmentIndex::parse_footer(&block);
     if let Ok(header) = BlockHeader::parse(&block)

@@ -87,17 +87,6 @@ pub struct Reporter {
 pub struct ReportSource(Arc<Shared>, TimeLimit);
 
 impl Reporter {
-    /// Reads the files that the directory already has of the day, and starts the thread.
-    pub fn start(
-        config: &Config,
-        capture: Arc<CaptureStatus>,
-        vitals: Arc<ProcessMetrics>,
-    ) -> Result<Reporter, Failure> {
-        let mut jobs = Sources::default();
-        jobs.add(capture.clone());
-        Reporter::of_jobs(config, capture, vitals, Arc::default(), jobs)
-    }
-
     /// As [`Reporter::start`], with the losses of all these jobs.
     pub(super) fn of_jobs(
         config: &Config,

@@ -27,10 +27,6 @@ pub struct OutputDirectory {
     is_of_mirrored_part: bool,
 }
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::OutputDirectory as Place;
-
 impl OutputDirectory {
     pub(super) fn new(key: impl Into<String>, directory: &Path) -> OutputDirectory {
         OutputDirectory {

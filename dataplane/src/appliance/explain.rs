@@ -378,4 +378,25 @@ mod tests {
         }
         assert!(!text.contains("publishes in"), "{text}");
     }
+
+    /// `cargo xtask golden --explain` writes them again.
+    #[test]
+    fn each_example_is_drawn_as_its_golden_says() {
+        let package = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
+        for entry in std::fs::read_dir(package.join("../config")).expect("config/") {
+            let path = entry.expect("an entry").path();
+            let config = crate::config::parse(&std::fs::read_to_string(&path).expect("reads")).expect("parses");
+            let drawing = explain(&config);
+
+            let golden = package.join("fixtures/explain").join(path.file_name().expect("a name")).with_extension("txt");
+            if std::env::var_os("SLUICE_WRITE_GOLDENS").is_some() {
+                std::fs::write(&golden, &drawing).expect("writes");
+            }
+            let wanted = std::fs::read_to_string(&golden).unwrap_or_default();
+            assert_eq!(drawing, wanted, "{}: \"cargo xtask golden --explain\" writes it again", golden.display());
+            for core in &config.cores {
+                assert!(drawing.contains(&format!("core {} (cpu {}", core.name, core.cpu)), "{drawing}");
+            }
+        }
+    }
 }

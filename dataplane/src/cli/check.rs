@@ -36,28 +36,17 @@ pub struct Args {
     /// Print the JSON Schema of the configuration, for editors. Check nothing.
     #[arg(long, conflicts_with_all = ["config", "json", "here"])]
     pub schema: bool,
-}
-
-/// The private copy of the frozen [`Args`]. New flags go here.
-#[derive(clap::Args, Debug)]
-pub(super) struct Flags {
-    #[command(flatten)]
-    args: Args,
     #[arg(long = "as", value_name = "START", requires = "config", conflicts_with = "schema", help = start_flag::HELP)]
     start: Option<As>,
 }
 
 pub fn run(args: Args) -> Outcome {
-    run_flags(Flags { args, start: None })
-}
-
-pub(super) fn run_flags(Flags { args, start: given }: Flags) -> Outcome {
     if args.schema {
         println!("{}", schema_text());
         return Ok(Exit::Done);
     }
     let path = from_stdin(args.config.unwrap_or_default());
-    let start = start_flag::start(given, &path)?;
+    let start = start_flag::start(args.start, &path)?;
     let loaded = start.load(&path);
     // A directory such as `.` often has a capture somewhere, but the user has only forgotten the file's name.
     if loaded.is_err() && !args.json && !folder::has_captures(&path) {
@@ -82,7 +71,8 @@ pub(super) fn run_flags(Flags { args, start: given }: Flags) -> Outcome {
         checked.warnings.extend(super::doctor::failures(&path, &config, &start));
     }
     // A plain check of a file without a unit has no choice to report.
-    let judged = if args.here || given.is_some() || start.service().is_some() { start.line() } else { String::new() };
+    let judged =
+        if args.here || args.start.is_some() || start.service().is_some() { start.line() } else { String::new() };
     let explained = if args.explain { explain::explain(&config) } else { String::new() };
     let message = match args.json {
         true => format!("{}\n", as_json(&config, &checked, &start)),

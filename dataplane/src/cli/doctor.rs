@@ -42,26 +42,15 @@ pub struct Args {
     /// One JSON object instead of text.
     #[arg(long)]
     pub json: bool,
-}
-
-/// The private copy of the frozen [`Args`]. New flags go here.
-#[derive(clap::Args, Debug)]
-pub(super) struct Flags {
-    #[command(flatten)]
-    args: Args,
     #[arg(long = "as", value_name = "START", requires = "config", conflicts_with = "from", help = start_flag::HELP)]
     start: Option<As>,
 }
 
 pub fn run(args: Args) -> Outcome {
-    run_flags(Flags { args, start: None })
-}
-
-pub(super) fn run_flags(Flags { args, start: given }: Flags) -> Outcome {
     let path = args.config.clone().map(start_flag::from_stdin);
     let (findings, judged) = match &args.from {
         Some(from) => captured(from, path.or_else(|| captured_config(from)).as_deref())?,
-        None => of_this_host(&args, path.as_deref(), given)?,
+        None => of_this_host(&args, path.as_deref())?,
     };
     let (word, line) = judged.unzip();
     let report = match args.json {
@@ -76,14 +65,14 @@ pub(super) fn run_flags(Flags { args, start: given }: Flags) -> Outcome {
 /// The findings, and the start that they are for: its word in JSON, and its line.
 type Report = (Vec<Finding>, Option<(&'static str, String)>);
 
-fn of_this_host(args: &Args, path: Option<&Path>, given: Option<As>) -> Result<Report, Failure> {
+fn of_this_host(args: &Args, path: Option<&Path>) -> Result<Report, Failure> {
     let Some(path) = path else {
         return Ok((judge_start(&live(args, None, None, &Start::Caller)?, None, CAPTURED_CONFIG, false), None));
     };
-    let start = start_flag::start(given, path)?;
+    let start = start_flag::start(args.start, path)?;
     let config = start.load(path).map_err(|error| Failure::usage(error.to_string()))?;
     let host = live(args, Some(path), Some(&config), &start)?;
-    let shown = given.map_or(quoted_path(path), |_| format!("{} --as {}", quoted_path(path), start.word()));
+    let shown = args.start.map_or(quoted_path(path), |_| format!("{} --as {}", quoted_path(path), start.word()));
     let mut findings = judge_start(&host, Some(&config), &path.display().to_string(), start.service().is_some());
     let preflight::Judged { checked, mut of_sluice, mut doubts, missing } = preflight::judge(path, &config, &start);
     // The doctor may run beside a capture. But the service does not start beside a sluice that was started by hand.

@@ -35,12 +35,6 @@ pub mod steer;
 pub mod store;
 pub mod top;
 
-mod old_args;
-mod old_paths;
-pub use old_args::{Cli, Command};
-#[doc(hidden)]
-pub use old_paths::*;
-
 /// Check, capture and store market data feeds. Share messages in shared-memory rings, also between hosts. Stream Stellar ledgers.
 #[derive(Parser, Debug)]
 #[command(name = "sluice", version)]
@@ -58,13 +52,13 @@ enum Noun {
     /// Write a configuration that captures the feed of a capture file on this host. Needs no root.
     Init(init::Args),
     /// Check a configuration file for errors. Needs no root.
-    Check(check::Flags),
+    Check(check::Args),
     /// Check whether this host, or a saved copy of its settings, is ready for a configuration. Changes nothing.
-    Doctor(doctor::Flags),
+    Doctor(doctor::Args),
     /// Print the ethtool commands that send each group to a receive queue on the core of its arbiter. Changes nothing.
     Steer(steer::Args),
     /// Show whether a running process is healthy, and what it has received and lost.
-    Stat(stat::Flags),
+    Stat(stat::Args),
     /// Print the data-quality report of a day, for each feed.
     Report(report::Args),
     /// Watch a running process in this terminal: rates, counters, sides, stores, rings, ledgers, health.
@@ -80,7 +74,7 @@ enum Noun {
     Ring(ring::Command),
     /// Serve, follow, measure, export and import ledgers.
     #[command(subcommand)]
-    Ledger(ledger::Verb),
+    Ledger(ledger::Command),
     /// Print the script that completes commands and flags in a shell.
     Completions(completions::Args),
     /// Print the version.
@@ -90,18 +84,13 @@ enum Noun {
     Reference(reference::Args),
 }
 
-/// Reads the arguments, runs the command, and prints its failure.
-pub fn main() -> ExitCode {
-    main_with_version(env!("CARGO_PKG_VERSION"))
-}
-
-/// Like [`main`], and `--version` prints `version`. Only the program knows its commit, so a commit does not rebuild the library.
-pub fn main_with_version(version: &'static str) -> ExitCode {
+/// Reads the arguments, runs the command, and prints its failure. `--version` prints `version`.
+pub fn main(version: &'static str) -> ExitCode {
     crate::sys::process::signal::end_as_first_process();
     let Program { command } = arguments::parse(version);
     crate::appliance::panic::install();
     crate::appliance::log::start_with(match &command {
-        Noun::Ledger(ledger::Verb::Serve(args)) => args.log_filter(),
+        Noun::Ledger(ledger::Command::Serve(args)) => args.log_filter(),
         _ => None,
     });
     let outcome = run_command(command, version);
@@ -120,16 +109,16 @@ fn run_command(command: Noun, version: &str) -> Outcome {
     match command {
         Noun::Run(args) => run::run(args),
         Noun::Init(args) => init::run(args),
-        Noun::Check(args) => check::run_flags(args),
-        Noun::Doctor(args) => doctor::run_flags(args),
+        Noun::Check(args) => check::run(args),
+        Noun::Doctor(args) => doctor::run(args),
         Noun::Steer(args) => steer::run(args),
-        Noun::Stat(args) => stat::run_flags(args),
+        Noun::Stat(args) => stat::run(args),
         Noun::Report(args) => report::run(args),
         Noun::Top(args) => top::run(args),
         Noun::Feed(command) => feed::run(command),
         Noun::Ring(command) => ring::run(command),
         Noun::Store(command) => store::run(command),
-        Noun::Ledger(command) => ledger::run_verb(command),
+        Noun::Ledger(command) => ledger::run(command),
         Noun::Completions(args) => completions::run(&args),
         Noun::Version => crate::appliance::output::print(&format!("sluice {version}\n")).map(|()| Exit::Done),
         Noun::Reference(args) => reference::run(args),

@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use super::{Exit, Failure, Outcome, stat};
+use super::{Exit, Failure, Outcome};
 use crate::appliance::daily_report;
 use crate::appliance::report_verdicts::LiveStores;
 use crate::capture::quality::Day;
@@ -87,7 +87,7 @@ fn of_file(day: Day, directory: &Path) -> Result<(String, String), Failure> {
 }
 
 fn of_appliance(address: SocketAddr) -> Result<(String, String), Failure> {
-    let text = stat::get(address, "/report").map_err(|error| match error.kind() {
+    let text = crate::metrics::client::get(address, "/report").map_err(|error| match error.kind() {
         ErrorKind::NotFound if error.to_string() == NO_REPORT => {
             Failure::usage(format!("the sluice process at {address} has no feed: reports need a [[feed]] in its configuration"))
         }

@@ -17,7 +17,6 @@ pub mod inputs;
 pub mod known_paths;
 pub mod marks;
 pub(crate) mod own_files;
-#[doc(hidden)]
 pub mod path_kind;
 pub mod protocol;
 pub mod repair;

@@ -9,9 +9,9 @@ use std::process::{Command, Output};
 
 use nix::sys::signal::Signal;
 use serde_json::Value;
-use sluice::sys::clock;
-use sluice::sys::net::interface::Interface;
-use sluice::sys::process::cpu;
+use sluice::internal::sys::clock;
+use sluice::internal::sys::net::interface::Interface;
+use sluice::internal::sys::process::cpu;
 
 use crate::support::command::{json, text, tied_in};
 use crate::support::frames::Udp;
@@ -186,7 +186,7 @@ pub fn get(path: &str) -> std::io::Result<String> {
 
 /// One GET from any server. The client of `stat` gives up after 5 s, which a busy host can exceed.
 pub fn get_from(address: SocketAddr, path: &str) -> std::io::Result<String> {
-    until_ok(path, || match sluice::cli::stat::get(address, path) {
+    until_ok(path, || match sluice::internal::metrics::client::get(address, path) {
         Err(error) if error.kind() == ErrorKind::TimedOut => Err(error),
         answer => Ok(answer),
     })

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use serde_json::Value;
-use sluice::sys::net::interface::Interface;
-use sluice::sys::xdp::program::{Destination, XdpMode, XdpProgram, XdpSettings};
+use sluice::internal::sys::net::interface::Interface;
+use sluice::internal::sys::xdp::program::{Destination, XdpMode, XdpProgram, XdpSettings};
 
 use crate::support::answers::{Answers, Outcome};
 use crate::support::netns::{self, Veth, command, ip};

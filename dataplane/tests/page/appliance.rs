@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use serde_json::Value;
-use sluice::cli::stat::get;
-use sluice::store::Reader;
+use sluice::internal::metrics::client::get;
+use sluice::internal::store::Reader;
 
 use crate::support::command::sluice_in;
 use crate::support::ring::mirrors::{Shm, tcp_address};
@@ -65,7 +65,11 @@ impl Appliance {
             all.then_some(())
         });
         until("the import has ended", || {
-            sluice::store::Answer::open(&store, &Default::default()).ok()?.known_damage().is_empty().then_some(())
+            sluice::internal::store::Answer::open(&store, &Default::default())
+                .ok()?
+                .known_damage()
+                .is_empty()
+                .then_some(())
         });
         appliance
     }
@@ -82,7 +86,7 @@ impl Appliance {
 }
 
 fn config(folder: &Path, [feed, copy]: &[Shm; 2], control: &str, search: &str) -> String {
-    let (cpu, bind, ledger) = (sluice::sys::process::cpu::allowed()[0], tcp_address(), tcp_address());
+    let (cpu, bind, ledger) = (sluice::internal::sys::process::cpu::allowed()[0], tcp_address(), tcp_address());
     let (folder, feed, copy) = (folder.display(), feed.text(), copy.text());
     let side = |name: &str, file: &str| {
         format!("{{ name = \"{name}\", source = \"file\", core = \"one\", file = \"{folder}/{file}\" }}")

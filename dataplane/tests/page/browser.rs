@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use serde_json::Value;
-use sluice::cli::stat::get;
-use sluice::ring::{ConsumerSettings, RingConsumer, RingProducer, RingSettings, StartAt};
-use sluice::store::{Reader, RecordKind, RecordMeta, SyncSettings, SyncStore};
-use sluice::units::{Side, StreamId};
-use sluice::wire::framing::marks::{Marks, Point};
+use sluice::internal::metrics::client::get;
+use sluice::internal::ring::{ConsumerSettings, RingConsumer, RingProducer, RingSettings, StartAt};
+use sluice::internal::store::{Reader, RecordKind, RecordMeta, SyncSettings, SyncStore};
+use sluice::internal::units::{Side, StreamId};
+use sluice::internal::wire::framing::marks::{Marks, Point};
 
 use super::appliance::{Appliance, NAME};
 use crate::support::ring::mirrors::{Shm, Tick, serve, tcp_address, tick};
@@ -87,7 +87,7 @@ fn the_page_marks_a_reader_that_loses_records() {
     let settings = RingSettings { capacity: CAPACITY, readers_max: Some(4), ..RingSettings::default() };
     let mut producer = RingProducer::<Tick>::create(&ring, &settings).expect("makes the ring");
     let _server = serve(&ring, &source, &[]);
-    let (folder, cpu) = (tempfile::tempdir().expect("a directory"), sluice::sys::process::cpu::allowed()[0]);
+    let (folder, cpu) = (tempfile::tempdir().expect("a directory"), sluice::internal::sys::process::cpu::allowed()[0]);
     let section = support::control(&format!("listen = \"{control}\""));
     let text = format!(
         "core = [{{ name = \"one\", cpu = {cpu} }}]\n\

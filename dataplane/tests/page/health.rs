@@ -27,7 +27,7 @@ fn a_mirror_and_a_relay_are_unhealthy_until_their_sources_come() {
     let (control, source, upstream) = (tcp_address(), tcp_address(), tcp_address());
     let (ring, copy) = (Shm::new("health-source"), Shm::new("health-copy"));
     let folder = tempfile::tempdir().expect("a directory");
-    let cpu = sluice::sys::process::cpu::allowed()[0];
+    let cpu = sluice::internal::sys::process::cpu::allowed()[0];
     let section = support::control(&format!("listen = \"{control}\""));
     let text = format!(
         "core = [{{ name = \"one\", cpu = {cpu} }}]\n\

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
-use sluice::cli::stat::get;
+use sluice::internal::metrics::client::get;
 
 use super::appliance::Appliance;
 use crate::support::ring::mirrors::tcp_address;
@@ -60,7 +60,7 @@ fn keys_are_found_in_source_code() {
 fn status_of_a_relay() -> Value {
     let (folder, control) = (tempfile::tempdir().expect("a directory"), tcp_address());
     let [listen, upstream, rpc] = [(); 3].map(|()| tcp_address());
-    let (cpu, data) = (sluice::sys::process::cpu::allowed()[0], folder.path().join("relay"));
+    let (cpu, data) = (sluice::internal::sys::process::cpu::allowed()[0], folder.path().join("relay"));
     let section = support::control(&format!("listen = \"{control}\""));
     let text = format!(
         "core = [{{ name = \"one\", cpu = {cpu} }}]\n\

@@ -88,7 +88,7 @@ impl Drop for Terminal {
 }
 
 fn grouped(value: u64) -> String {
-    sluice::metrics::number_text::grouped(value)
+    sluice::internal::metrics::number_text::grouped(value)
 }
 
 #[test]

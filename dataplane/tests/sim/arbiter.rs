@@ -8,10 +8,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
-use sluice::feed::arbiter::{Arbiter, ArbiterSettings, InjectedBug};
-use sluice::feed::session_runs::RESTART_NS_MIN;
-use sluice::units::{NANOS_PER_SECOND, Side};
-use sluice::wire::framing::segment::SessionKey;
+use sluice::internal::feed::arbiter::{Arbiter, ArbiterSettings, InjectedBug};
+use sluice::internal::feed::session_runs::RESTART_NS_MIN;
+use sluice::internal::units::{NANOS_PER_SECOND, Side};
+use sluice::internal::wire::framing::segment::SessionKey;
 
 use crate::support::feed::{EPOCH_NS, Merged, Packet, Publisher, Recorder};
 

@@ -7,10 +7,10 @@ use std::collections::{BTreeSet, HashMap};
 
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
-use sluice::feed::arbiter::{Arbiter, ArbiterSettings};
-use sluice::feed::session_runs::{PacketRange, RESTART_NS_MIN, RunList, RunMatch};
-use sluice::units::Side;
-use sluice::wire::framing::segment::{Framing, SegmentKind};
+use sluice::internal::feed::arbiter::{Arbiter, ArbiterSettings};
+use sluice::internal::feed::session_runs::{PacketRange, RESTART_NS_MIN, RunList, RunMatch};
+use sluice::internal::units::Side;
+use sluice::internal::wire::framing::segment::{Framing, SegmentKind};
 
 use crate::support::feed::{EPOCH_NS, Packet, Recorder, body, session};
 

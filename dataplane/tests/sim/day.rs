@@ -6,15 +6,15 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use sluice::feed::arbiter::{Arbiter, ArbiterSettings, Arrival, Sink};
-use sluice::feed::generate::{Generator, Product, Settings};
-use sluice::feed::split::{SideSplit, Splitter};
-use sluice::feed::truth::compare;
-use sluice::sys::clock;
-use sluice::units::{Side, StreamId};
-use sluice::wire::framing::iextp;
-use sluice::wire::framing::segment::{Segment, SessionKey};
-use sluice::wire::packet::{self, LinkType};
+use sluice::internal::feed::arbiter::{Arbiter, ArbiterSettings, Arrival, Sink};
+use sluice::internal::feed::generate::{Generator, Product, Settings};
+use sluice::internal::feed::split::{SideSplit, Splitter};
+use sluice::internal::feed::truth::compare;
+use sluice::internal::sys::clock;
+use sluice::internal::units::{Side, StreamId};
+use sluice::internal::wire::framing::iextp;
+use sluice::internal::wire::framing::segment::{Segment, SessionKey};
+use sluice::internal::wire::packet::{self, LinkType};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Messages of the day: at 1.87 a packet they make about 9 million packets on two sides, as many as a full day of DEEP

@@ -13,17 +13,17 @@ use std::sync::{Arc, Mutex};
 
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
-use sluice::config::capture::protocols;
-use sluice::config::{self, Config};
-use sluice::feed::arbiter::publish::Publisher;
-use sluice::metrics::table::Source as _;
-use sluice::store::{QueryResult, Reader, RecordKind, Select, verify};
-use sluice::sys::clock;
-use sluice::units::{CaptureClock, NANOS_PER_MILLI};
-use sluice::wire::framing::segment::{Protocol, SessionKey};
-use sluice::wire::framing::{iextp, write};
-use sluice::wire::packet::{UdpHeader, VLAN_NONE};
-use sluice::wire::tri::Format;
+use sluice::internal::config::capture::protocols;
+use sluice::internal::config::{self, Config};
+use sluice::internal::feed::arbiter::publish::Publisher;
+use sluice::internal::metrics::table::Source as _;
+use sluice::internal::store::{QueryResult, Reader, RecordKind, Select, verify};
+use sluice::internal::sys::clock;
+use sluice::internal::units::{CaptureClock, NANOS_PER_MILLI};
+use sluice::internal::wire::framing::segment::{Protocol, SessionKey};
+use sluice::internal::wire::framing::{iextp, write};
+use sluice::internal::wire::packet::{UdpHeader, VLAN_NONE};
+use sluice::internal::wire::tri::Format;
 
 use self::witness::Witness;
 use crate::support::feed::{EPOCH_NS, session};
@@ -275,7 +275,7 @@ fn capture(world: &World, seed: u64, layout: &str, lanes: Option<Format>) -> (Li
         lines.insert(format!("{part} with ports: {ports}"), of(format!("{:#}", counters[part])));
     }
     add_records(folder.path(), &mut lines);
-    let marks = BTreeMap::from_iter(sluice::store::coverage::marks(folder.path()).expect("a store"));
+    let marks = BTreeMap::from_iter(sluice::internal::store::coverage::marks(folder.path()).expect("a store"));
     lines.insert("marks".into(), of(format!("{marks:#?}")));
     (lines, in_lanes)
 }

@@ -7,8 +7,8 @@
 
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
-use sluice::ledger::archive::format::Bounds;
-use sluice::ledger::archive::writer::{SyncPolicy, WriterSettings};
+use sluice::internal::ledger::archive::format::Bounds;
+use sluice::internal::ledger::archive::writer::{SyncPolicy, WriterSettings};
 
 use super::ledger_world::{Bug, Plan, TURN_NS, Tally, Tools, World};
 

@@ -5,10 +5,10 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 
 use rand::{RngExt, SeedableRng};
-use sluice::capture::source::file::FileSource;
-use sluice::config;
-use sluice::store::{Answer, QueryResult, RecordKind, Selection};
-use sluice::wire::packet::{self, LinkType};
+use sluice::internal::capture::source::file::FileSource;
+use sluice::internal::config;
+use sluice::internal::store::{Answer, QueryResult, RecordKind, Selection};
+use sluice::internal::wire::packet::{self, LinkType};
 
 use crate::support;
 use crate::support::frames::Udp;

@@ -9,7 +9,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use rand::SeedableRng;
 use rand_pcg::Pcg64Mcg;
-use sluice::ring::mirror::InjectedBug;
+use sluice::internal::ring::mirror::InjectedBug;
 
 use crate::ring_world::{LIVE_AGAIN_NS, MS, Plan, Tally, World};
 

@@ -4,9 +4,9 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 
 use rand::SeedableRng;
 use rand_pcg::Pcg64Mcg;
-use sluice::ring::mirror::auth::PresharedKey;
-use sluice::ring::mirror::receiver::{MirrorSettings, Transport};
-use sluice::ring::mirror::sender::{MulticastSettings, ServeSettings};
+use sluice::internal::ring::mirror::auth::PresharedKey;
+use sluice::internal::ring::mirror::receiver::{MirrorSettings, Transport};
+use sluice::internal::ring::mirror::sender::{MulticastSettings, ServeSettings};
 
 use crate::ring_world::{Bottleneck, Link, MS, Plan, World};
 use crate::support::ring::memory::geometry;

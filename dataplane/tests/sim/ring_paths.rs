@@ -5,14 +5,14 @@ use std::path::Path;
 
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
-use sluice::ring::mirror::receiver::{
+use sluice::internal::ring::mirror::receiver::{
     MirrorHost, MirrorSettings, OpenFailed, OpenMode, Receiver, ResumePoint, Start, StreamStep,
 };
-use sluice::ring::mirror::sender::{MulticastSettings, Sender, ServeSettings, SessionId};
-use sluice::ring::mirror::{Datagrams, Destination, InjectedBug, SendOutcome, StreamPoll};
-use sluice::ring::raw::{RawReader, RawSettings, RawWriter};
-use sluice::ring::{ConsumerSettings, RingConsumer, RingProducer, RingSettings, StartAt};
-use sluice::wire::ring::Geometry;
+use sluice::internal::ring::mirror::sender::{MulticastSettings, Sender, ServeSettings, SessionId};
+use sluice::internal::ring::mirror::{Datagrams, Destination, InjectedBug, SendOutcome, StreamPoll};
+use sluice::internal::ring::raw::{RawReader, RawSettings, RawWriter};
+use sluice::internal::ring::{ConsumerSettings, RingConsumer, RingProducer, RingSettings, StartAt};
+use sluice::internal::wire::ring::Geometry;
 
 use crate::ring_world::{Link, MS, Plan, US, World};
 use crate::support::ring::memory::geometry;

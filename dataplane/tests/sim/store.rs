@@ -7,18 +7,18 @@ use std::path::Path;
 
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
-use sluice::store::scan::ScanMode;
-use sluice::store::segment_files::recover;
-use sluice::store::{
+use sluice::internal::store::scan::ScanMode;
+use sluice::internal::store::segment_files::recover;
+use sluice::internal::store::{
     Codec, DiskError, FLAG_LATE_FILL, Op, QueryResult, Reader, RecordKind, RecordMeta, SegmentGrant, Select,
     StampSource, StoreWriter, SyncPolicy, WriterSettings,
 };
-use sluice::units::{CaptureClock, Side, StreamId};
-use sluice::wire::framing::plan::data::shape::MOLD_UDP64;
-use sluice::wire::framing::segment::Framing;
-use sluice::wire::tri::datagram::Datagram;
-use sluice::wire::tri::fill::loan::NewDatagram;
-use sluice::wire::tri::{Format, NO_TIME, SECTOR_BYTES, SegmentInfo};
+use sluice::internal::units::{CaptureClock, Side, StreamId};
+use sluice::internal::wire::framing::plan::data::shape::MOLD_UDP64;
+use sluice::internal::wire::framing::segment::Framing;
+use sluice::internal::wire::tri::datagram::Datagram;
+use sluice::internal::wire::tri::fill::loan::NewDatagram;
+use sluice::internal::wire::tri::{Format, NO_TIME, SECTOR_BYTES, SegmentInfo};
 
 const SEEDS: u64 = 200;
 const STREAMS: usize = 3;
@@ -532,7 +532,7 @@ impl Sim {
             return Ok(found);
         }
         let mut reader = match Reader::open_with(directory, ScanMode::Full) {
-            Err(sluice::store::StoreError::NoStore(_)) => return Ok(found),
+            Err(sluice::internal::store::StoreError::NoStore(_)) => return Ok(found),
             other => other.map_err(|error| format!("open: {error}"))?,
         };
         let keys: Vec<String> = reader.streams().iter().map(|stream| stream.key.clone()).collect();

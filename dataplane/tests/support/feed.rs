@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use sluice::feed::arbiter::{Arbiter, Arrival, Sink};
-use sluice::units::{Side, StreamId};
-use sluice::wire::framing::segment::{Framing, Protocol, Segment, SegmentKind, SessionId, SessionKey};
+use sluice::internal::feed::arbiter::{Arbiter, Arrival, Sink};
+use sluice::internal::units::{Side, StreamId};
+use sluice::internal::wire::framing::segment::{Framing, Protocol, Segment, SegmentKind, SessionId, SessionKey};
 
 /// 2026-01-02 10:00:00 UTC: where synthetic time begins.
 pub const EPOCH_NS: i64 = 1_767_348_000_000_000_000;

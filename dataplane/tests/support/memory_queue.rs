@@ -5,10 +5,10 @@ use std::os::fd::RawFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use sluice::capture::queue_worker::FrameQueue;
-use sluice::sys::clock;
-use sluice::sys::xdp::frame::{FrameArea, FramePool, FrameToken};
-use sluice::units::{AreaId, CaptureClock, NANOS_PER_SECOND};
+use sluice::internal::capture::queue_worker::FrameQueue;
+use sluice::internal::sys::clock;
+use sluice::internal::sys::xdp::frame::{FrameArea, FramePool, FrameToken};
+use sluice::internal::units::{AreaId, CaptureClock, NANOS_PER_SECOND};
 
 /// Bytes of a frame, as of an AF_XDP chunk.
 const FRAME_BYTES: u32 = 2_048;

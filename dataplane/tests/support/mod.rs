@@ -10,6 +10,7 @@ pub mod frames;
 pub mod hosts;
 pub mod ledger;
 pub mod memory_queue;
+pub mod metrics_page;
 pub mod mold;
 pub mod netns;
 pub mod pipeline;

@@ -14,8 +14,8 @@ use numpy::PyArray1;
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
 use pyo3::types::PyString;
-use sluice::history::HistoryError;
-use sluice::sys::clock;
+use sluice::internal::history::HistoryError;
+use sluice::internal::sys::clock;
 
 use self::state::{State, Step};
 use crate::message::{Message, Ticket};

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
-use sluice::history::{HistoryError, Save};
-use sluice::ring::feed::follow::Followed;
-use sluice::ring::{Received, StartAt};
-use sluice::sys::clock;
-use sluice::wire::feed_record::{FeedMeta, FeedRecord};
+use sluice::internal::history::{HistoryError, Save};
+use sluice::internal::ring::feed::follow::Followed;
+use sluice::internal::ring::{Received, StartAt};
+use sluice::internal::sys::clock;
+use sluice::internal::wire::feed_record::{FeedMeta, FeedRecord};
 use zerocopy::IntoBytes;
 
 use super::names::Names;

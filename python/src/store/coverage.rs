@@ -4,9 +4,9 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 
 use pyo3::prelude::*;
-use sluice::store::StoreError;
-use sluice::store::coverage::{Cause, Question, answer};
-use sluice::values;
+use sluice::internal::store::StoreError;
+use sluice::internal::store::coverage::{Cause, Question, answer};
+use sluice::internal::values;
 
 use super::Asked;
 use crate::wait::in_thread;

@@ -4,9 +4,9 @@ use std::collections::VecDeque;
 
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyString};
-use sluice::history::ring_key;
-use sluice::store::scan::Damage;
-use sluice::store::{FLAG_LATE_FILL, LateWatch, RecordKind};
+use sluice::internal::history::ring_key;
+use sluice::internal::store::scan::Damage;
+use sluice::internal::store::{FLAG_LATE_FILL, LateWatch, RecordKind};
 
 use super::parts::{Failure, Part, Parts};
 use super::rows::{KINDS, Row, Rows};
@@ -79,7 +79,8 @@ impl Messages {
     pub fn new(parts: Parts<Rows>, keys: Vec<String>, reports: Reports) -> Messages {
         let late_watch = LateWatch::new(keys.iter().map(String::as_str));
         let keys = keys.into_iter().map(|key| (key, None)).collect();
-        let state = State { parts: Some(parts), keys, rows: Rows::default(), at: 0, skipped: VecDeque::new(), late_watch };
+        let state =
+            State { parts: Some(parts), keys, rows: Rows::default(), at: 0, skipped: VecDeque::new(), late_watch };
         Messages { state: Turns::new(state), reports }
     }
 }

@@ -15,9 +15,9 @@ use arrow_array::ffi_stream::FFI_ArrowArrayStream;
 use pyo3::exceptions::PyFileNotFoundError;
 use pyo3::prelude::*;
 use pyo3::types::PyCapsule;
-use sluice::config::capture::hours::SiteHours;
-use sluice::store::scan::Damage;
-use sluice::store::{Answer, Selection, StoreError, StreamInfo};
+use sluice::internal::config::capture::hours::SiteHours;
+use sluice::internal::store::scan::Damage;
+use sluice::internal::store::{Answer, Selection, StoreError, StreamInfo};
 
 use self::arrow::Batches;
 pub use self::coverage::judge;

@@ -4,8 +4,8 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use pyo3::prelude::*;
-use sluice::store::scan::Damage;
-use sluice::store::{Answer, QueryResult};
+use sluice::internal::store::scan::Damage;
+use sluice::internal::store::{Answer, QueryResult};
 
 use super::rows::Rows;
 use crate::failed;

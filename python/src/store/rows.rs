@@ -10,8 +10,8 @@ use arrow_array::{
     TimestampNanosecondArray, UInt16Array,
 };
 use arrow_schema::{ArrowError, DataType, Field, Schema, SchemaRef, TimeUnit};
-use sluice::store::{FoundRecord, RecordKind, StoreError};
-use sluice::wire::tri::RecordHeader;
+use sluice::internal::store::{FoundRecord, RecordKind, StoreError};
+use sluice::internal::wire::tri::RecordHeader;
 
 use super::coverage::Held;
 use crate::message::{SIDES, send_time, side_name};

@@ -8,7 +8,7 @@ use arrow_array::RecordBatchIterator;
 use arrow_array::ffi_stream::FFI_ArrowArrayStream;
 use pyo3::prelude::*;
 use pyo3::types::PyCapsule;
-use sluice::history::TableAnswer;
+use sluice::internal::history::TableAnswer;
 
 use super::arrow::Batches;
 use super::parts::{DamageList, Failure, Part, Parts};

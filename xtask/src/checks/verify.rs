@@ -132,9 +132,9 @@ fn take_only_idle_time() -> Result<(), String> {
     shell::quiet(shell::command("chrt").args(["--idle", "--pid", "0"]).arg(thread.file_name().unwrap_or_default()))
 }
 
-/// Checks the library with the demo's features. The step `outside` does so with the features of each job.
+/// Checks the program with the demo's features. The step `outside` does so with the features of each job.
 fn features() -> Result<(), String> {
-    let args = ["clippy", "--quiet", "-p", "sluice", "--lib", "--no-default-features", "--features=cli"];
+    let args = ["clippy", "--quiet", "-p", "sluice", "--no-default-features", "--features=cli"];
     shell::run(shell::cargo(&args).args(["--", "-D", "warnings"]))
 }
 

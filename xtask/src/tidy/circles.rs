@@ -43,7 +43,7 @@ fn graph(files: &[File]) -> Graph {
         sources().flat_map(|(_, module)| (0..=module.len()).map(move |length| module[..length].to_vec())).collect();
     let mut graph = Graph::new();
     for (file, from) in sources().filter(|(_, module)| !is_test(module)) {
-        let tokens = without_old_paths(&source::without_tests(&source::tokens(&file.text)));
+        let tokens = source::without_tests(&source::tokens(&file.text));
         for used in source::paths(&tokens) {
             let Some(mut to) = target(&from, &used.segments) else { continue };
             while !modules.contains(&to) {
@@ -79,27 +79,6 @@ fn test_modules(text: &str, module: &Module) -> Vec<Module> {
     let built = declared(&source::without_tests(&all));
     let child = |name: &String| module.iter().cloned().chain([name.clone()]).collect();
     declared(&all).difference(&built).map(child).collect()
-}
-
-/// `tokens` without the hidden items that only keep an old path alive: `#[doc(hidden)] pub use …;`, or a `pub mod` of such lines.
-pub fn without_old_paths(tokens: &[Token]) -> Vec<Token> {
-    let mut kept = Vec::new();
-    let mut at = 0;
-    while at < tokens.len() {
-        let text = |index: usize| tokens.get(at + index).map_or("", |token| &token.text);
-        let hidden = (0..7).map(text).eq(["#", "[", "doc", "(", "hidden", ")", "]"]);
-        let end = if hidden { source::item_end(tokens, at + 1) } else { at };
-        let item = &tokens[at..end];
-        let word = |words: &[&str]| item.iter().any(|token| words.contains(&&*token.text));
-        match hidden && word(&["use", "type"]) && !word(&["fn", "struct", "enum", "trait", "impl", "const", "static"]) {
-            true => at = end,
-            false => {
-                kept.push(tokens[at].clone());
-                at += 1;
-            }
-        }
-    }
-    kept
 }
 
 /// Where a path leads that a file of the module `from` names; none when it leads out of the crate or stays inside the module.
@@ -167,18 +146,14 @@ mod tests {
     }
 
     #[test]
-    fn parents_tests_and_old_paths_make_no_circle() {
+    fn parents_and_tests_make_no_circle() {
         let files = [
             ("lib.rs", "mod a;"),
             ("a/mod.rs", "mod x; mod y; #[cfg(test)] mod checks; pub use x::X; pub struct A;"),
             ("a/x.rs", "use super::{A, y::Y}; #[cfg(test)] mod tests { use crate::a::checks; }"),
-            ("a/y.rs", "#[doc(hidden)] #[cfg(unix)] pub use super::x::{Old, Older}; #[cfg(test)] use super::x;"),
+            ("a/y.rs", "#[cfg(test)] use super::x;"),
             ("a/checks.rs", "use super::x; use super::y;"),
         ];
         assert_eq!(texts(&files), Vec::<String>::new());
-        let hidden = "#[doc(hidden)] pub mod old { pub use super::super::x::Old; }";
-        assert_eq!(texts(&[files[0], files[1], files[2], ("a/y.rs", hidden)]), Vec::<String>::new());
-        let shown = "#[doc(hidden)] pub fn old() { use super::x::Old; }";
-        assert_eq!(texts(&[files[0], files[1], files[2], ("a/y.rs", shown)]).len(), 1);
     }
 }

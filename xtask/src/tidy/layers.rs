@@ -4,17 +4,14 @@
 
 use std::collections::HashMap;
 
-use super::circles::{Module, module, target, without_old_paths};
+use super::circles::{Module, module, target};
 use super::source::{self, Token};
 use super::{File, Findings};
 
 const SOURCES: &str = "dataplane/crates/store/src";
-/// Release 39fc011 has some items of `prune` in this module, so it still exports them.
-const KEEPS_OLD_PATHS: &str = "store/retention/mod.rs";
 
 /// The modules directly in `store`, from the top down. `store/mod.rs` and docs/architecture.md give their jobs.
 const LAYERS: &[&str] = &[
-    "old_paths",
     "worker",
     "repair",
     "write",
@@ -36,8 +33,7 @@ const LAYERS: &[&str] = &[
 pub fn check(files: &[File]) -> Findings {
     let sources = Vec::from_iter(files.iter().filter_map(|file| Some((file, module(&file.name)?))));
     let text_of = |path: &[&str]| sources.iter().find(|(_, module)| module == path).map_or("", |(file, _)| &file.text);
-    let mut exports = exports(text_of(&[SOURCES, "store"]));
-    exports.extend(renamed(&source::tokens(text_of(&[SOURCES, "store", LAYERS[0]]))).map(|(_, old)| (old.into(), 0)));
+    let exports = exports(text_of(&[SOURCES, "store"]));
     let mut findings = Vec::new();
     for (file, from) in &sources {
         let Some(own) = name_in_store(from) else { continue };
@@ -45,10 +41,7 @@ pub fn check(files: &[File]) -> Findings {
             findings.push(format!("{}: \"{own}\" is no layer of the store: move the file into one", file.name));
             continue;
         };
-        let mut tokens = without_visibility(&source::without_tests(&source::tokens(&file.text)));
-        if file.name.ends_with(KEEPS_OLD_PATHS) {
-            tokens = without_old_paths(&tokens);
-        }
+        let tokens = without_visibility(&source::without_tests(&source::tokens(&file.text)));
         for used in source::paths(&tokens) {
             let Some(to) = target(from, &used.segments) else { continue };
             if to == [SOURCES, "store"] || name_in_store(&to) == Some("self") {
@@ -120,7 +113,7 @@ mod tests {
     fn findings(name: &str, text: &str) -> Findings {
         let root = "pub use read::reader::{Reader, list as readers}; pub use self::error::StoreError;";
         let file = |name: &str, text: &str| File { name: format!("{SOURCES}/store/{name}"), text: text.into() };
-        check(&[file("mod.rs", root), file("old_paths.rs", "pub use super::Reader as Old;"), file(name, text)])
+        check(&[file("mod.rs", root), file(name, text)])
     }
 
     #[test]
@@ -138,7 +131,7 @@ mod tests {
         for text in [
             "use crate::store::read::query::Query;",
             "use super::read;",
-            "#[doc(hidden)] pub use crate::store::Reader;",
+            "pub use crate::store::Reader;",
             "use crate::store::{StoreError, Reader};",
             "fn f() { crate::store::readers() }",
         ] {
@@ -148,7 +141,7 @@ mod tests {
 
     #[test]
     fn a_path_that_hides_its_layer_is_found() {
-        for text in ["use crate::store;", "use crate::store::{self, StoreError};", "use crate::store::Old;"] {
+        for text in ["use crate::store;", "use crate::store::{self, StoreError};"] {
             assert_eq!(findings("parts.rs", text).len(), 1, "{text}");
         }
     }

@@ -36,7 +36,6 @@ pub fn has_subscriber() -> bool {
     !tracing::dispatcher::get_default(|log| log.is::<tracing::subscriber::NoSubscriber>())
 }
 
-#[doc(hidden)]
 #[macro_export]
 macro_rules! log_event {
     ($level:ident, $($line:tt)+) => {{
@@ -49,25 +48,21 @@ macro_rules! log_event {
     }};
 }
 
-#[doc(hidden)]
 #[macro_export]
 macro_rules! log_error {
     ($($line:tt)+) => { $crate::log_event!(ERROR, $($line)+) };
 }
 
-#[doc(hidden)]
 #[macro_export]
 macro_rules! log_warn {
     ($($line:tt)+) => { $crate::log_event!(WARN, $($line)+) };
 }
 
-#[doc(hidden)]
 #[macro_export]
 macro_rules! log_info {
     ($($line:tt)+) => { $crate::log_event!(INFO, $($line)+) };
 }
 
-#[doc(hidden)]
 #[macro_export]
 macro_rules! log_debug {
     ($($line:tt)+) => { $crate::log_event!(DEBUG, $($line)+) };

@@ -10,20 +10,17 @@ pub fn counted(count: u64, what: &str) -> String {
 }
 
 /// `message 7`, `messages 7 to 9`.
-#[doc(hidden)]
 pub fn message_range(first: u64, last: u64) -> String {
     if first == last { format!("message {first}") } else { format!("messages {first} to {last}") }
 }
 
 /// A file's name for a shell.
-#[doc(hidden)]
 pub fn quoted(file: &str) -> String {
     let plain = |c: char| c.is_alphanumeric() || "/._-+,:=@%".contains(c);
     if file.chars().all(plain) { file.to_string() } else { format!("'{}'", file.replace('\'', r"'\''")) }
 }
 
 /// As [`quoted`].
-#[doc(hidden)]
 pub fn quoted_path(path: &std::path::Path) -> String {
     quoted(&path.to_string_lossy())
 }

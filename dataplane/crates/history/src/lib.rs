@@ -1,6 +1,7 @@
 //! An internal crate of `sluice`: the history reader and typed tables.
 //!
-//! Programs use the crate `sluice`. Only its paths stay the same between releases.
+//! Programs use the crate `sluice`, which exports a list of these items. The others can change in each release.
+#![allow(missing_docs)]
 #![forbid(unsafe_code)]
 // A library for one job does not use all of the shared code.
 #![cfg_attr(not(feature = "cli"), allow(dead_code, unused_imports))]
@@ -8,12 +9,11 @@
 #[cfg(feature = "ring")]
 pub mod history;
 #[cfg(feature = "tables")]
-#[doc(hidden)]
 pub mod tables;
 
 #[cfg(feature = "tables")]
 use sluice_base::sync;
-#[doc(hidden)] // For the examples.
+// For the examples.
 pub use sluice_base::units;
 #[cfg(feature = "ring")]
 use sluice_base::{sys, wire};
@@ -27,5 +27,5 @@ use sluice_runtime::config;
 use sluice_runtime::disk;
 #[cfg(feature = "tables")]
 use sluice_runtime::values;
-#[doc(hidden)] // For the examples.
+// For the examples.
 pub use sluice_store::store;

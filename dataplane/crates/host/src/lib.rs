@@ -1,11 +1,10 @@
 //! An internal crate of `sluice`: what a configuration needs, and whether a host has it.
 //!
-//! Programs use the crate `sluice`. Only its paths stay the same between releases.
+//! Programs use the crate `sluice`, which exports a list of these items. The others can change in each release.
+#![allow(missing_docs)]
 #![forbid(unsafe_code)]
 
-#[doc(hidden)]
 pub mod doctor;
-#[doc(hidden)]
 pub mod needs;
 
 use sluice_base::{sys, units};

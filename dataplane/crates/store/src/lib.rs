@@ -1,13 +1,14 @@
 //! An internal crate of `sluice`: the store of captured messages.
 //!
-//! Programs use the crate `sluice`. Only its paths stay the same between releases.
+//! Programs use the crate `sluice`, which exports a list of these items. The others can change in each release.
+#![allow(missing_docs)]
 #![forbid(unsafe_code)]
 // A library for one job does not use all of the shared code.
 #![cfg_attr(not(feature = "cli"), allow(dead_code, unused_imports))]
 
 pub mod store;
 
-#[doc(hidden)] // For the examples.
+// For the examples.
 pub use sluice_base::units;
 use sluice_base::{log, sync, sys, wire};
 #[cfg(feature = "capture")]

@@ -30,10 +30,6 @@ use crate::sys::process::host;
 use crate::sys::process::privilege;
 use crate::sys::process::privilege::{Identity, Rights};
 
-/// The name of an earlier release.
-#[doc(hidden)]
-pub type Seen = HostProblems;
-
 /// Things that a configuration names and this host does not have.
 #[derive(Default)]
 pub struct HostProblems {
@@ -152,11 +148,6 @@ impl Writer {
 pub enum Before {
     Answer,
     Start,
-}
-
-/// Checks this host. `cpus` are the CPUs that this process may use.
-pub fn look(config: &Config, cpus: &[usize], before: Before) -> HostProblems {
-    check_for(config, &Start::Caller, cpus, before)
 }
 
 /// Checks this host for a start, which may use `cpus`.

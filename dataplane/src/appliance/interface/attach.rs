@@ -3,7 +3,7 @@
 use crate::appliance::exit::Failure;
 use crate::appliance::interface::{HostInterface, destinations};
 use crate::capture::source::af_xdp::QueueFacts;
-use crate::capture::status::InterfaceMode;
+use crate::capture::stats::InterfaceMode;
 use crate::config::{self, AttachMode, Config, Stamp, ZeroCopy};
 use crate::sys::net::interface::{FrameChoice, Interface, XdpAttached};
 use crate::sys::xdp::program::{BpfError, KeptLinks, XdpMode, XdpProgram, XdpSettings};

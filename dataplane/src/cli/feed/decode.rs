@@ -61,15 +61,6 @@ pub enum Format {
     Jsonl,
 }
 
-/// `--protocol` of the first release. It stays for programs that name it.
-#[doc(hidden)]
-#[derive(clap::ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Transport {
-    IexTp,
-    #[value(name = "moldudp64")]
-    MoldUdp64,
-}
-
 pub fn run(args: Args) -> Outcome {
     let format = match args.format {
         Format::Csv => RowFormat::Csv,

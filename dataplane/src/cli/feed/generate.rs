@@ -98,14 +98,6 @@ pub enum Spoken {
     Framing(segment::Protocol),
 }
 
-/// `--protocol` of the first release. It stays for programs that name it.
-#[doc(hidden)]
-#[derive(clap::ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Protocol {
-    Deep,
-    Tops,
-}
-
 fn spoken(text: &str) -> Result<Spoken, String> {
     match text {
         "deep" => return Ok(Spoken::Product(Product::Deep)),

@@ -408,9 +408,6 @@ fn read_libpcap(
     )))
 }
 
-#[doc(hidden)] // For programs of earlier releases.
-pub use self::LiveEvent as Seen;
-
 #[cfg(all(test, feature = "libpcap"))]
 mod tests {
     use super::*;

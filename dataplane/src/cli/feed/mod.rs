@@ -15,10 +15,6 @@ pub mod protocols;
 pub mod replay;
 pub mod split;
 
-// Paths of earlier releases.
-#[doc(hidden)]
-pub use self::interface as live;
-
 /// The verbs of `sluice feed`.
 #[derive(clap::Subcommand, Debug)]
 pub enum Command {

@@ -4,7 +4,6 @@ use serde_json::json;
 
 use crate::capture::replay::{CoreReplay, Image, ReplaySettings, StageTimes, replay};
 use crate::cli::{Exit, Failure, Outcome};
-use crate::config::FeedProtocol;
 use crate::measure::percentiles::Percentiles;
 use crate::offline::folder::CaptureList;
 use crate::offline::inputs;
@@ -167,13 +166,4 @@ fn print_core(core: &CoreReplay) {
         println!("  schedule to done   ns: p50 {p50}, p90 {p90}, p99 {p99}, max {max}");
     }
     println!("  checksum {:016x}", core.checksum);
-}
-
-#[doc(hidden)] // For programs of earlier releases.
-pub fn protocol(text: &str) -> Result<FeedProtocol, String> {
-    match text {
-        "iex-tp" => Ok(FeedProtocol::IexTp),
-        "moldudp64" => Ok(FeedProtocol::MoldUdp64),
-        other => Err(format!("\"{other}\" is not a protocol: \"iex-tp\" or \"moldudp64\"")),
-    }
 }

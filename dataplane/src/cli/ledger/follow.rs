@@ -86,24 +86,13 @@ pub struct Args {
     /// Print one JSON object for each ledger instead of text.
     #[arg(long, conflicts_with = "stdout_framed")]
     pub json: bool,
-}
-
-/// The private copy of the frozen [`Args`]. New flags go here.
-#[derive(clap::Args, Debug)]
-pub(in crate::cli) struct Flags {
-    #[command(flatten)]
-    args: Args,
     /// Up to 7 more servers of the same network. The next one continues when a server fails, is silent or falls behind.
     #[arg(value_name = "MORE_URLS")]
     more: Vec<String>,
 }
 
-pub fn run(args: Args) -> Outcome {
-    run_flags(Flags { args, more: Vec::new() })
-}
-
-pub(super) fn run_flags(Flags { mut args, more }: Flags) -> Outcome {
-    args.url = [vec![args.url], more].concat().join(",");
+pub fn run(mut args: Args) -> Outcome {
+    args.url = [vec![args.url], std::mem::take(&mut args.more)].concat().join(",");
     if args.out.as_deref().is_some_and(|out| out.as_os_str() == "-") {
         if args.exec.is_some() || args.json {
             return Err(Failure::usage(

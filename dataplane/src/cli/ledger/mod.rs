@@ -15,21 +15,18 @@ pub mod export;
 pub mod follow;
 mod gaps;
 pub mod import;
-mod old_args;
 mod reset;
 pub mod serve;
 pub(super) mod server;
 mod take_back;
 
-pub use old_args::{Command, run};
-
 /// The verbs of `sluice ledger`.
 #[derive(clap::Subcommand, Debug)]
-pub(super) enum Verb {
+pub(super) enum Command {
     /// Stream ledgers from a source to subscribers while the ledgers are being written, and store them.
     Serve(Box<serve::Args>),
     /// Follow a ledger server: verify each ledger, then print, store or pass it on.
-    Follow(follow::Flags),
+    Follow(follow::Args),
     /// Measure the time from the last byte of a ledger until a client has verified it.
     Bench(Box<bench::Args>),
     /// Write stored ledgers to plain files or into a data lake.
@@ -48,18 +45,18 @@ pub(super) enum Verb {
     Events(events::Args),
 }
 
-pub(super) fn run_verb(verb: Verb) -> Outcome {
-    match verb {
-        Verb::Serve(args) => serve::run(&args),
-        Verb::Follow(args) => follow::run_flags(args),
-        Verb::Bench(args) => bench::run(*args),
-        Verb::Export(args) => export::run(args),
-        Verb::Import(args) => import::run(args),
-        Verb::Gaps(args) => gaps::run(args),
-        Verb::Reset(args) => reset::run(&args),
-        Verb::TakeBack(args) => take_back::run(&args),
+pub(super) fn run(command: Command) -> Outcome {
+    match command {
+        Command::Serve(args) => serve::run(&args),
+        Command::Follow(args) => follow::run(args),
+        Command::Bench(args) => bench::run(*args),
+        Command::Export(args) => export::run(args),
+        Command::Import(args) => import::run(args),
+        Command::Gaps(args) => gaps::run(args),
+        Command::Reset(args) => reset::run(&args),
+        Command::TakeBack(args) => take_back::run(&args),
         #[cfg(feature = "appliance")]
-        Verb::Events(args) => events::run(args),
+        Command::Events(args) => events::run(args),
     }
 }
 

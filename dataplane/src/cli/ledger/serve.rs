@@ -8,15 +8,11 @@ use crate::config::Rpc;
 use crate::config::{
     self, Bytes, Compress, Config, Control, Core, KeyNames, Ledger, LedgerServe, LedgerSource, LedgerSpin, Listen, Span,
 };
-use crate::ledger::metrics::FanoutCounter;
+use crate::ledger::counters::FanoutCounter;
 use crate::ledger::preflight;
 use crate::metrics::table::Source;
 use crate::sys::process::cpu;
 use crate::sys::process::signal::Signal;
-
-// Names of earlier releases.
-#[doc(hidden)]
-pub use super::old_args::{AccessArgs, ChunkArgs, KeepArgs, SourceArgs};
 
 /// How often the control thread checks for an end.
 const CHECK_EVERY: Duration = Duration::from_millis(20);

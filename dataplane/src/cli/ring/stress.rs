@@ -99,11 +99,6 @@ impl LoadArgs {
     }
 }
 
-#[doc(hidden)]
-pub use self::RemoteRole as Between;
-#[doc(hidden)]
-pub use crate::ring::stress::local::Transport as How;
-
 /// The two ends of a test between hosts.
 #[derive(clap::Subcommand, Debug)]
 pub enum RemoteRole {

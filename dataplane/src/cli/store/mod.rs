@@ -43,10 +43,6 @@ pub enum Command {
     /// Print the records of a time range, or of a range of sequence numbers.
     Query(query::Args),
     /// Check every checksum of a store, and the order of its records.
-    #[command(name = "verify")]
-    VerifyWith(verify::Flags),
-    /// The same with the arguments of earlier releases.
-    #[command(skip)]
     Verify(verify::Args),
     /// Add the messages that a store lacks, from another host, a store or a capture. Or rebuild its manifest.
     Repair(repair::Args),
@@ -71,7 +67,7 @@ pub fn run(command: Command) -> Outcome {
         Command::Repair(args) => (&args.path, false),
         Command::Restore(args) => return restore::run(args),
         Command::Query(args) => (&args.path, true),
-        Command::Verify(args) | Command::VerifyWith(verify::Flags { args, .. }) => (&args.path, false),
+        Command::Verify(args) => (&args.path, false),
         Command::Export(args) => (&args.path, true),
         Command::Tables(args) => (&args.path, true),
         Command::Sql(args) => return tables::print_sql(args),
@@ -90,7 +86,6 @@ pub fn run(command: Command) -> Outcome {
         Command::Restore(args) => restore::run(&args),
         Command::Query(args) => query::run(args),
         Command::Verify(args) => verify::run(args),
-        Command::VerifyWith(flags) => verify::run_flags(flags),
         Command::Export(args) => export::run(args),
         Command::Tables(args) => tables::run(args),
         Command::Sql(args) => tables::print_sql(&args),

@@ -30,13 +30,6 @@ pub struct Args {
     /// One JSON object instead of text.
     #[arg(long)]
     pub json: bool,
-}
-
-/// Arguments of `sluice store verify`.
-#[derive(clap::Args, Debug)]
-pub struct Flags {
-    #[command(flatten)]
-    pub(super) args: Args,
     /// Check only the segments that reach into these capture times, written as in `store query`.
     #[arg(long, value_name = "A..B", value_parser = time_range, allow_hyphen_values = true)]
     time: Option<TimeRange>,
@@ -65,22 +58,17 @@ fn repair_command(path: &Path, (from_ns, to_ns): (i64, i64)) -> Option<String> {
 }
 
 pub fn run(args: Args) -> Outcome {
-    run_flags(Flags { args, time: None, day: DayArgs { day: None, hours: None }, threads: None })
-}
-
-pub(super) fn run_flags(flags: Flags) -> Outcome {
     let interrupt = Interrupt::watch()?;
-    let args = flags.args;
     let mut selection = Selection::default();
-    selection.time = flags.time.map(|time| (time.first, time.last));
-    selection.day = flags.day.day;
-    selection.hours = flags.day.hours;
+    selection.time = args.time.map(|time| (time.first, time.last));
+    selection.day = args.day.day;
+    selection.hours = args.day.hours;
     let times = selection.times_in(&args.path).map_err(failure)?;
     let verification = Verification::open(&args.path, times).map_err(failure)?;
 
     let bar = progress_bar(true);
     bar.set_length(verification.bytes());
-    let verified = verification.run(threads(flags.threads, THREADS_MAX), &|done| {
+    let verified = verification.run(threads(args.threads, THREADS_MAX), &|done| {
         bar.set_position(done);
         !interrupt.came()
     });

@@ -25,6 +25,7 @@ use serde_json::Value;
 use super::top::view::{StyledLine, Tone, clean};
 use super::{Exit, Failure, Outcome, stat, take_signals};
 use crate::config::Span;
+use crate::metrics::client;
 use crate::metrics::rates::Rates;
 use crate::sys::clock;
 use crate::sys::poll::{self, PollEvents};
@@ -107,7 +108,7 @@ impl Drop for Asker {
 
 fn ask_loop(address: SocketAddr, interval: Duration, answers: &Sender<Answer>, stop: &AtomicBool) {
     while !stop.load(Ordering::Relaxed) {
-        let answer = stat::get(address, "/status").map_err(|error| error.to_string()).and_then(|body| {
+        let answer = client::get(address, "/status").map_err(|error| error.to_string()).and_then(|body| {
             serde_json::from_str(&body).map_err(|error| format!("its answer is not a status: {error}"))
         });
         if answers.send(answer).is_err() {

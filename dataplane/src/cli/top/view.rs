@@ -7,10 +7,8 @@ use unicode_width::UnicodeWidthStr;
 
 pub use super::line::{StyledLine, Tone};
 use super::table::{Column, fit, table, wrap};
-#[doc(hidden)]
 pub use crate::appliance::output::clean;
 use crate::metrics::fields::{addresses, is_replaced, items, lost_on_every_side, number, word};
-#[doc(hidden)]
 pub use crate::metrics::number_text::grouped;
 use crate::metrics::number_text::{bucketed, bytes, lasting, scaled};
 use crate::metrics::overview::text as overview;
@@ -285,9 +283,6 @@ impl<'a> View<'a> {
         }
     }
 }
-
-#[doc(hidden)] // For programs of earlier releases.
-pub use self::StyledLine as Line;
 
 #[cfg(test)]
 mod tests {

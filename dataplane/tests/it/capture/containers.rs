@@ -4,10 +4,10 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use proptest::prelude::*;
-use sluice::capture::source::file::FileSource;
-use sluice::wire::framing::iextp;
-use sluice::wire::packet::{LinkType, udp, udp_or_cut};
-use sluice::wire::pcap::{ByteOrder, PcapWriter};
+use sluice::internal::capture::source::file::FileSource;
+use sluice::internal::wire::framing::iextp;
+use sluice::internal::wire::packet::{LinkType, udp, udp_or_cut};
+use sluice::internal::wire::pcap::{ByteOrder, PcapWriter};
 
 use crate::capture::sources::{Dribble, Ng, ORDERS, Packet, classic, frame_of, gzip, read_all, read_bytes, zstd};
 use crate::capture::tunnels::reported;

@@ -3,11 +3,11 @@
 use std::path::Path;
 
 use serde_json::{Value, json};
-use sluice::capture::source::file::FileSource;
-use sluice::sys::process::cpu;
-use sluice::wire::framing::iextp;
-use sluice::wire::packet::LinkType;
-use sluice::wire::pcap::PcapWriter;
+use sluice::internal::capture::source::file::FileSource;
+use sluice::internal::sys::process::cpu;
+use sluice::internal::wire::framing::iextp;
+use sluice::internal::wire::packet::LinkType;
+use sluice::internal::wire::pcap::PcapWriter;
 
 use crate::support::command::sluice_in;
 use crate::support::control;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::sync::atomic::Ordering::Relaxed;
 
-use sluice::metrics::table::Source;
-use sluice::wire::framing::moldudp64;
+use sluice::internal::metrics::table::Source;
+use sluice::internal::wire::framing::moldudp64;
 
 use crate::feed::protocol::read_back::read;
 use crate::support::command::sluice;

@@ -6,15 +6,15 @@ use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 use std::sync::Arc;
 
-use sluice::feed::arbiter::{Arbiter, ArbiterSettings, Arrival, Sink};
-use sluice::feed::gap::{GapDetector, GapScanner, GapSettings};
-use sluice::feed::generate::{Product, Settings};
-use sluice::feed::session_runs::PacketRange;
-use sluice::feed::split::SideSplit;
-use sluice::units::{CaptureClock, Side, StreamId};
-use sluice::wire::framing::iextp;
-use sluice::wire::framing::segment::{Segment, SessionKey};
-use sluice::wire::packet::{self, LinkType};
+use sluice::internal::feed::arbiter::{Arbiter, ArbiterSettings, Arrival, Sink};
+use sluice::internal::feed::gap::{GapDetector, GapScanner, GapSettings};
+use sluice::internal::feed::generate::{Product, Settings};
+use sluice::internal::feed::session_runs::PacketRange;
+use sluice::internal::feed::split::SideSplit;
+use sluice::internal::units::{CaptureClock, Side, StreamId};
+use sluice::internal::wire::framing::iextp;
+use sluice::internal::wire::framing::segment::{Segment, SessionKey};
+use sluice::internal::wire::packet::{self, LinkType};
 
 use crate::support::feed::{Packet, Publisher};
 use crate::support::memory_queue::{Facts, Faults, MemoryQueue, Pace, Scripted};
@@ -248,13 +248,13 @@ fn the_gap_scanner_allocates_nothing_without_a_gap() {
 #[test]
 fn a_ring_is_served_and_mirrored_without_allocation() {
     use crate::support::ring::mirrors::{Shm, Source, Way, group, udp_port};
-    use sluice::ring::replication::step::{Mirror, Server};
+    use sluice::internal::ring::replication::step::{Mirror, Server};
 
     for way in Way::ALL {
         let (ring, copy) = (Shm::new("source"), Shm::new("copy"));
         let mut source = Source::create(&ring, 1 << 12, 40);
         let bind = "127.0.0.1:0".parse().expect("an address");
-        let mut settings = sluice::config::Serve::new("s", "", ring.0.clone(), bind);
+        let mut settings = sluice::internal::config::Serve::new("s", "", ring.0.clone(), bind);
         match way {
             Way::Tcp => {}
             Way::Unicast => settings.udp = Some(udp_port()),
@@ -262,7 +262,7 @@ fn a_ring_is_served_and_mirrored_without_allocation() {
         }
         settings.interface = std::net::Ipv4Addr::LOCALHOST;
         let mut server = Server::new(&settings).expect("binds");
-        let mut wanted = sluice::config::Mirror::new("m", "", server.address().to_string(), copy.0.clone());
+        let mut wanted = sluice::internal::config::Mirror::new("m", "", server.address().to_string(), copy.0.clone());
         (wanted.unicast, wanted.interface) = (way == Way::Unicast, std::net::Ipv4Addr::LOCALHOST);
         let mut mirror = Mirror::new(&wanted).expect("made");
         let deadline = Deadline::new();
@@ -287,10 +287,10 @@ fn a_ring_is_served_and_mirrored_without_allocation() {
 
 #[test]
 fn a_feed_is_published_without_allocation() {
-    use sluice::feed::arbiter::publish::{PublishedMessage, Publisher};
-    use sluice::ring::feed::publish::{FeedPublisher, PublishSettings};
-    use sluice::wire::feed_record::StampOrigin;
-    use sluice::wire::framing::segment::{Protocol, SessionId};
+    use sluice::internal::feed::arbiter::publish::{PublishedMessage, Publisher};
+    use sluice::internal::ring::feed::publish::{FeedPublisher, PublishSettings};
+    use sluice::internal::wire::feed_record::StampOrigin;
+    use sluice::internal::wire::framing::segment::{Protocol, SessionId};
 
     let path = crate::support::ring::mirrors::Shm::new("publish-alloc");
     let mut publisher = FeedPublisher::new(PublishSettings {

@@ -4,10 +4,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use sluice::capture::conservation::residue;
-use sluice::feed::generate::{Product, Settings};
-use sluice::feed::split::SideSplit;
-use sluice::feed::truth::compare;
+use sluice::internal::capture::conservation::residue;
+use sluice::internal::feed::generate::{Product, Settings};
+use sluice::internal::feed::split::SideSplit;
+use sluice::internal::feed::truth::compare;
 
 use crate::support::memory_queue::{Facts, Faults, MemoryQueue, Pace};
 use crate::support::pipeline::{

@@ -5,8 +5,8 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 
 use proptest::prelude::*;
-use sluice::capture::source::file::FileSource;
-use sluice::wire::packet::{
+use sluice::internal::capture::source::file::FileSource;
+use sluice::internal::wire::packet::{
     LinkType, PacketReason, UdpHeader, UdpView, VLAN_NONE, fast, general, ipv4_checksum_ok, udp, udp_checksum_ok,
 };
 

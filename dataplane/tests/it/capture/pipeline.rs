@@ -8,13 +8,13 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
-use sluice::feed::arbiter::ArbiterReport;
-use sluice::feed::generate::{Product, Settings};
-use sluice::feed::intervals::{self, Range};
-use sluice::feed::split::SideSplit;
-use sluice::feed::truth::compare;
-use sluice::metrics::table::Source;
-use sluice::wire::framing::moldudp64;
+use sluice::internal::feed::arbiter::ArbiterReport;
+use sluice::internal::feed::generate::{Product, Settings};
+use sluice::internal::feed::intervals::{self, Range};
+use sluice::internal::feed::split::SideSplit;
+use sluice::internal::feed::truth::compare;
+use sluice::internal::metrics::table::Source;
+use sluice::internal::wire::framing::moldudp64;
 
 use crate::support::frames::Udp;
 use crate::support::memory_queue::{Facts, Faults, MemoryQueue, Pace, Scripted};
@@ -125,7 +125,8 @@ fn reported_lost(finished: &Finished) -> BTreeMap<u32, Vec<Range>> {
     let range = |value: &serde_json::Value| Range { first: number(&value["first"]), last: number(&value["last"]) };
     let mut by_store = 0;
     for loss in finished.store["losses"].as_array().expect("losses") {
-        let run = sluice::store::parse_key(loss["stream"].as_str().expect("a key")).expect("a merged stream").1;
+        let run =
+            sluice::internal::store::parse_key(loss["stream"].as_str().expect("a key")).expect("a merged stream").1;
         by_store += range(loss).count();
         lost.entry(run).or_default().push(range(loss));
     }
@@ -542,7 +543,7 @@ fn a_store_continues_after_a_restart_and_after_a_kill() {
 
     // As kill -9 leaves it: the newest segment is unfinished and torn inside its last block.
     let newest = files(&store, ".tri").pop().expect("two");
-    let torn = sluice::store::segment_files::partial_path(&newest);
+    let torn = sluice::internal::store::segment_files::partial_path(&newest);
     std::fs::rename(&newest, &torn).expect("renamed");
     let bytes = std::fs::metadata(&torn).expect("there").len();
     let file = std::fs::OpenOptions::new().write(true).open(&torn).expect("opens");

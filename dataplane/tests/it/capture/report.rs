@@ -5,12 +5,12 @@ use std::path::Path;
 use std::process::Output;
 
 use serde_json::Value;
-use sluice::capture::quality::parse_instant;
-use sluice::cli::stat;
-use sluice::feed::generate::{Product, Settings};
-use sluice::feed::split::SideSplit;
-use sluice::wire::framing::iextp;
-use sluice::wire::packet::{self, LinkType};
+use sluice::internal::capture::quality::parse_instant;
+use sluice::internal::feed::generate::{Product, Settings};
+use sluice::internal::feed::split::SideSplit;
+use sluice::internal::metrics::client;
+use sluice::internal::wire::framing::iextp;
+use sluice::internal::wire::packet::{self, LinkType};
 
 use crate::support::command::sluice;
 use crate::support::memory_queue::Scripted;
@@ -142,7 +142,7 @@ fn a_running_process_serves_its_report_and_a_killed_one_leaves_a_complete_file()
     let mut running = Process::sluice(&["run", config]);
     let address: SocketAddr = listen.parse().expect("an address");
     let told = running.until("all messages", |_| {
-        let told: Value = serde_json::from_str(&stat::get(address, "/report").ok()?).ok()?;
+        let told: Value = serde_json::from_str(&client::get(address, "/report").ok()?).ok()?;
         let feed = &told["feeds"][0];
         // Its last packets are with the arbiter, but not yet on the disk.
         let all = number(&feed["messages"]) > 0 && feed["held"] == 0 && feed["messages"] == feed["stored"];
@@ -163,7 +163,7 @@ fn a_running_process_serves_its_report_and_a_killed_one_leaves_a_complete_file()
     let (_, left) = written(folder.path());
     assert_eq!((&left["parts"][0]["end"], left["parts"].as_array().map(Vec::len)), (&"running".into(), Some(1)));
     let mut after = Process::sluice(&["run", config]);
-    after.until("it is back", |_| stat::get(address, "/report").ok());
+    after.until("it is back", |_| client::get(address, "/report").ok());
     assert_eq!(after.terminate(), Some(0));
     let (_, report) = written(folder.path());
     let ends: Vec<&Value> = report["parts"].as_array().expect("parts").iter().map(|part| &part["end"]).collect();
@@ -186,7 +186,7 @@ fn a_report_without_feeds_names_that() {
     std::fs::write(&config, text).expect("writes");
     let mut running = Process::sluice(&["run", config.to_str().expect("ASCII")]);
     let address: SocketAddr = listen.parse().expect("an address");
-    running.until("it runs", |_| stat::get(address, "/readyz").ok());
+    running.until("it runs", |_| client::get(address, "/readyz").ok());
     let told = sluice(&["report", "--control", &listen]);
     let said = String::from_utf8_lossy(&told.stderr);
     assert!(said.contains(&format!("the sluice process at {listen} has no feed")), "{said}");

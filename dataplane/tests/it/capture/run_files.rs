@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
 use serde_json::Value;
-use sluice::capture::source::file::FileSource;
-use sluice::feed::generate::{Product, Settings};
-use sluice::store::{QueryResult, Reader, RecordKind, Select};
-use sluice::sys::process::cpu;
-use sluice::wire::packet::LinkType;
-use sluice::wire::pcap::PcapWriter;
+use sluice::internal::capture::source::file::FileSource;
+use sluice::internal::feed::generate::{Product, Settings};
+use sluice::internal::store::{QueryResult, Reader, RecordKind, Select};
+use sluice::internal::sys::process::cpu;
+use sluice::internal::wire::packet::LinkType;
+use sluice::internal::wire::pcap::PcapWriter;
 
 use crate::support::command::{SLUICE, command_in, sluice};
 use crate::support::frames::Udp;

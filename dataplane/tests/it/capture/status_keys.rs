@@ -3,8 +3,9 @@
 
 use std::sync::Arc;
 
-use sluice::capture::status::{CaptureStatus, InterfaceMode, XdpQueue};
-use sluice::metrics::table::Source;
+use sluice::internal::capture::stats::{InterfaceMode, XdpQueue};
+use sluice::internal::capture::status::CaptureStatus;
+use sluice::internal::metrics::table::Source;
 
 #[test]
 fn a_captured_interface_keeps_its_keys() {

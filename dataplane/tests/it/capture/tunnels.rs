@@ -4,13 +4,13 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use proptest::prelude::*;
-use sluice::capture::source::file::FileSource;
-use sluice::feed::gap::{GapScanner, GapSettings};
-use sluice::feed::seen::Seen;
-use sluice::wire::framing::segment::{Protocol, SegmentError};
-use sluice::wire::framing::{cut, iextp, moldudp64};
-use sluice::wire::packet::{LinkType, PacketReason, udp, udp_or_cut};
-use sluice::wire::pcap::PcapWriter;
+use sluice::internal::capture::source::file::FileSource;
+use sluice::internal::feed::gap::{GapScanner, GapSettings};
+use sluice::internal::feed::seen::Seen;
+use sluice::internal::wire::framing::segment::{Protocol, SegmentError};
+use sluice::internal::wire::framing::{cut, iextp, moldudp64};
+use sluice::internal::wire::packet::{LinkType, PacketReason, udp, udp_or_cut};
+use sluice::internal::wire::pcap::PcapWriter;
 
 use crate::capture::sources::{frame_of, read_all};
 use crate::support;

@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use sluice::cli::reference::metrics_page;
-use sluice::metrics::table::Metric;
+use crate::support::metrics_page::{ListedMetric, listed_metrics};
 
 use crate::support::promtool;
 
@@ -17,9 +16,8 @@ fn read(path: &str) -> String {
 }
 
 /// Every metric by the name that it is scraped by.
-fn known() -> BTreeMap<String, Metric> {
-    let metrics = metrics_page::table().into_iter().flat_map(|(_, metrics)| metrics);
-    metrics.map(|metric| (metric.scraped_name(), metric)).collect()
+fn known() -> BTreeMap<String, ListedMetric> {
+    listed_metrics().into_iter().map(|metric| (metric.scraped_name.clone(), metric)).collect()
 }
 
 /// The names of metrics in a text, each with what follows it.
@@ -43,7 +41,7 @@ fn selected(rest: &str) -> Vec<&str> {
 }
 
 /// What is wrong with the metrics of a text.
-fn wrong(text: &str, known: &BTreeMap<String, Metric>) -> Vec<String> {
+fn wrong(text: &str, known: &BTreeMap<String, ListedMetric>) -> Vec<String> {
     let mut findings = Vec::new();
     for (name, rest) in named(text) {
         // "sluice_ledger_relay_…" speaks of several.
@@ -59,7 +57,7 @@ fn wrong(text: &str, known: &BTreeMap<String, Metric>) -> Vec<String> {
         };
         for label in selected(rest) {
             let outside = matches!(label, "instance" | "job" | "");
-            if !outside && !metric.labels.contains(&label) {
+            if !outside && !metric.labels.iter().any(|known| known == label) {
                 findings.push(format!("{name} has no label {label}"));
             }
         }

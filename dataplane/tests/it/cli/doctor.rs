@@ -6,10 +6,10 @@ use std::process::{Command, Output, Stdio};
 
 use proptest::prelude::*;
 use serde_json::Value;
-use sluice::config::{self, Config};
-use sluice::doctor::findings::rules;
-use sluice::doctor::text::text;
-use sluice::doctor::{HostRequests, HostSnapshot, Level, SyscallData, judge, judge_of, read};
+use sluice::internal::config::{self, Config};
+use sluice::internal::doctor::findings::rules;
+use sluice::internal::doctor::text::text;
+use sluice::internal::doctor::{HostRequests, HostSnapshot, Level, SyscallData, judge, judge_of, read};
 
 use crate::support::Process;
 use crate::support::command::sluice;

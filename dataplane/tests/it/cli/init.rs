@@ -3,10 +3,10 @@
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
-use sluice::capture::source::file::FileSource;
-use sluice::config::{self, Config};
-use sluice::wire::packet::{self, LinkType};
-use sluice::wire::pcap::PcapWriter;
+use sluice::internal::capture::source::file::FileSource;
+use sluice::internal::config::{self, Config};
+use sluice::internal::wire::packet::{self, LinkType};
+use sluice::internal::wire::pcap::PcapWriter;
 
 use crate::support::command::{sluice_in, sluice_line, text};
 use crate::support::frames::{Udp, VLAN};
@@ -159,7 +159,7 @@ fn each_group_is_configured_or_named() {
     ] {
         assert!(comments.contains(line) && errors.contains(line), "{line}: {comments}\n{errors}");
     }
-    if sluice::sys::process::cpu::cpuset().len() > 1 {
+    if sluice::internal::sys::process::cpu::cpuset().len() > 1 {
         assert_eq!(groups(&config), [&["239.1.0.1", "239.2.0.1"][..], &["239.1.0.2"]]);
         assert_ne!(config.feeds[0].store, config.feeds[1].store, "both have the key of a first group");
     }

@@ -5,16 +5,17 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use sluice::capture::link_state::Links;
-use sluice::capture::recover_worker::RecoverCounts;
-use sluice::capture::status::{CaptureStatus, InterfaceMode, XdpQueue};
-use sluice::cli::reference::metrics_page;
-use sluice::cli::stat;
-use sluice::feed::generate::{Product, Settings};
-use sluice::feed::split::SideSplit;
-use sluice::metrics::counter::counters;
-use sluice::metrics::table::{Kind, Metric, Sources};
+use sluice::internal::capture::link_state::Links;
+use sluice::internal::capture::recover_worker::RecoverCounts;
+use sluice::internal::capture::stats::{InterfaceMode, XdpQueue};
+use sluice::internal::capture::status::CaptureStatus;
+use sluice::internal::feed::generate::{Product, Settings};
+use sluice::internal::feed::split::SideSplit;
+use sluice::internal::metrics::client;
+use sluice::internal::metrics::counter::counters;
+use sluice::internal::metrics::table::{Kind, Sources};
 
+use crate::support::metrics_page::listed_metrics;
 use crate::support::pipeline::{sides, write_pcap};
 use crate::support::ring::mirrors::{Shm, tcp_address, udp_port};
 use crate::support::wait::until_ok;
@@ -130,14 +131,14 @@ fn the_metrics_endpoint_matches_the_table() {
     let text = everything(folder.path(), &control, &ledgers, [&rings[0], &rings[1]]);
     let whole = start(folder.path(), "whole.toml", &text);
     let relayed = start(folder.path(), "relay.toml", &relay(folder.path(), &other, &ledgers));
-    let table: Vec<Metric> = metrics_page::table().into_iter().flat_map(|(_, metrics)| metrics).collect();
+    let table = listed_metrics();
     let mut scrape = Scrape::default();
     interface_samples(&mut scrape);
     // Some are there only after a while: a first datagram, a first chunk, a first stream.
     until_ok("every metric", || {
         for address in [&control, &other] {
             let address: SocketAddr = address.parse().expect("an address");
-            scrape.take(&stat::get(address, "/metrics").unwrap_or_default());
+            scrape.take(&client::get(address, "/metrics").unwrap_or_default());
         }
         // Only a live capture has these. The tests on virtual networks check them.
         let live = [
@@ -152,15 +153,14 @@ fn the_metrics_endpoint_matches_the_table() {
         let expected = expected.filter(|metric| metric.name != "sluice_ledger_latest_close_time_seconds");
         // Only a server with TLS has a certificate. The tests of relays check it.
         let expected = expected.filter(|metric| metric.name != "sluice_ledger_certificate_expiry_seconds");
-        let missing = Vec::from_iter(expected.map(|metric| metric.name).filter(|name| !scrape.0.contains_key(*name)));
+        let missing = Vec::from_iter(expected.map(|metric| &metric.name).filter(|name| !scrape.0.contains_key(*name)));
         if missing.is_empty() { Ok(()) } else { Err(format!("none of {missing:?}")) }
     });
     for (name, (kind, labels)) in &scrape.0 {
-        let metric = table.iter().find(|metric| metric.name == name);
+        let metric = table.iter().find(|metric| metric.name == *name);
         let metric = metric.unwrap_or_else(|| panic!("{name} is scraped and not in the table"));
-        assert_eq!(kind, if metric.kind == Kind::Counter { "counter" } else { "gauge" }, "{name}");
-        let wanted: Vec<String> = metric.labels.iter().map(|label| (*label).to_string()).collect();
-        assert_eq!(labels.iter().collect::<Vec<_>>(), [&wanted], "{name}");
+        assert_eq!(*kind, metric.kind, "{name}");
+        assert_eq!(labels.iter().collect::<Vec<_>>(), [&metric.labels], "{name}");
     }
     assert_eq!(relayed.terminate(), Some(0));
     assert_eq!(whole.terminate(), Some(0));

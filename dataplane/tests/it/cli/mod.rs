@@ -15,7 +15,6 @@ pub mod output_files;
 pub mod outside;
 mod paths;
 pub mod released_data;
-pub mod released_library;
 pub mod slow_clients;
 mod url_secrets;
 pub mod values;

@@ -4,8 +4,8 @@ use std::fs;
 use std::path::Path;
 use std::process::Output;
 
-use sluice::store::{RecordMeta, SyncSettings, SyncStore};
-use sluice::units::{Side, StreamId};
+use sluice::internal::store::{RecordMeta, SyncSettings, SyncStore};
+use sluice::internal::units::{Side, StreamId};
 
 use crate::support::command::sluice;
 

@@ -4,11 +4,11 @@ use std::fs::File;
 use std::path::Path;
 use std::process::{Output, Stdio};
 
-use sluice::feed::generate::{Product, Settings};
-use sluice::feed::split::SideSplit;
-use sluice::store::{RecordMeta, SyncSettings, SyncStore};
-use sluice::units::{Side, StreamId};
-use sluice::wire::framing::segment::{Protocol, SessionId, SessionKey};
+use sluice::internal::feed::generate::{Product, Settings};
+use sluice::internal::feed::split::SideSplit;
+use sluice::internal::store::{RecordMeta, SyncSettings, SyncStore};
+use sluice::internal::units::{Side, StreamId};
+use sluice::internal::wire::framing::segment::{Protocol, SessionId, SessionKey};
 
 use crate::support::command::sluice_to;
 use crate::support::control;

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 
-use sluice::sys::file::{is_locked, lock_exclusive};
+use sluice::internal::sys::file::{is_locked, lock_exclusive};
 
 use crate::support::command::{sluice_line, text};
 

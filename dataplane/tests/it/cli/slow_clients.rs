@@ -2,7 +2,7 @@
 
 use nix::sys::signal::Signal;
 use serde_json::Value;
-use sluice::cli::stat::get;
+use sluice::internal::metrics::client::get;
 
 use crate::support::ring::mirrors::{Checker, Shm, Source, mirror, tcp_address};
 use crate::support::wait::until;
@@ -17,7 +17,7 @@ struct Server {
 impl Server {
     fn start(job: &str) -> Server {
         let (folder, control) = (tempfile::tempdir().expect("a directory"), tcp_address());
-        let cpu = sluice::sys::process::cpu::allowed()[0];
+        let cpu = sluice::internal::sys::process::cpu::allowed()[0];
         let section = support::control(&format!("listen = '{control}'"));
         let text = format!("core = [{{ name = \"one\", cpu = {cpu} }}]\n{section}{job}\ncore = \"one\"\n");
         std::fs::write(folder.path().join("sluice.toml"), text).expect("writable");

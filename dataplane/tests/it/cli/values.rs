@@ -1,6 +1,6 @@
 //! The parsers of values, as commands call them.
 
-use sluice::values::{TimeRange, duration, size, time, time_range};
+use sluice::internal::values::{TimeRange, duration, size, time, time_range};
 
 /// 2024-03-15T13:30:00Z, where the messages of the reported store begin.
 const BEGIN: i64 = 1_710_509_400_000_000_000;

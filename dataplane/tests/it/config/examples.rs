@@ -1,4 +1,4 @@
-//! `sluice check` finds no problem in the files of config/, and `--explain` draws each one like its golden file.
+//! `sluice check` finds no problem in the files of config/.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -125,35 +125,15 @@ fn each_example_states_the_needs_of_its_host() {
     }
 }
 
-/// `cargo xtask golden --explain` writes them again.
-#[test]
-fn each_example_is_drawn_as_its_golden_says() {
-    let goldens = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/explain");
-    for (path, text) in files() {
-        let name = path.file_stem().expect("a name").to_string_lossy().into_owned();
-        let config = sluice::config::parse(&text).expect("parses");
-        let drawing = sluice::appliance::explain::explain(&config);
-        let golden = goldens.join(format!("{name}.txt"));
-        if std::env::var_os("SLUICE_WRITE_GOLDENS").is_some() {
-            std::fs::write(&golden, &drawing).expect("writes");
-        }
-        let wanted = std::fs::read_to_string(&golden).unwrap_or_default();
-        assert_eq!(drawing, wanted, "{}: \"cargo xtask golden --explain\" writes it again", golden.display());
-        for core in &config.cores {
-            assert!(drawing.contains(&format!("core {} (cpu {}", core.name, core.cpu)), "{drawing}");
-        }
-    }
-}
-
 /// What the format holds at most is what `check` allows at most.
 #[test]
 fn the_largest_block_is_the_formats() {
     let text = include_str!("../../../../config/demo.toml");
     let with = |bytes: u64| {
         let text = text.replace("segment = \"64MiB\"", &format!("segment = \"4GiB\"\nblock = \"{bytes}B\""));
-        sluice::config::check(&sluice::config::parse(&text).expect("parses"))
+        sluice::internal::config::check(&sluice::internal::config::parse(&text).expect("parses"))
     };
-    let largest = sluice::wire::tri::BLOCK_BYTES_MAX as u64;
+    let largest = sluice::internal::wire::tri::BLOCK_BYTES_MAX as u64;
     assert_eq!(with(largest), []);
     assert_eq!(with(largest + 4_096).len(), 1);
 }
@@ -166,7 +146,7 @@ fn the_groups_of_an_interface_are_the_programs() {
     let with = |ports: usize| {
         let groups: Vec<String> = (1..=ports).map(|port| format!("\"239.192.0.1:{port}\"")).collect();
         let text = text.replacen("\"239.192.0.1:10378\"", &groups.join(", "), 1);
-        sluice::config::check(&sluice::config::parse(&text).expect("parses"))
+        sluice::internal::config::check(&sluice::internal::config::parse(&text).expect("parses"))
     };
     // One entry is the address's own.
     assert_eq!(with(most - 1), []);
@@ -176,11 +156,11 @@ fn the_groups_of_an_interface_are_the_programs() {
 /// What the ledger protocol holds is what `check` allows.
 #[test]
 fn the_bounds_of_ledgers_are_the_protocols() {
-    use sluice::ledger::server::flows::FLOWS_MAX;
-    use sluice::wire::ledger::{CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, LEDGER_BYTES_MAX, SEQUENCE_MAX};
+    use sluice::internal::ledger::server::flows::FLOWS_MAX;
+    use sluice::internal::wire::ledger::{CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, LEDGER_BYTES_MAX, SEQUENCE_MAX};
     let refused = |line: &str| {
         let text = format!("[[core]]\nname = \"c\"\ncpu = 0\n[ledger.serve]\ncore = \"c\"\n{line}");
-        let findings = sluice::config::check(&sluice::config::parse(&text).expect("parses"));
+        let findings = sluice::internal::config::check(&sluice::internal::config::parse(&text).expect("parses"));
         findings.iter().map(|finding| finding.key.clone()).collect::<Vec<_>>()
     };
     for (key, least, most) in [
@@ -191,7 +171,7 @@ fn the_bounds_of_ledgers_are_the_protocols() {
         (
             "source = \"follow\"\nupstream = \"ws://a\"\nupstream_flows",
             1,
-            sluice::ledger::client::flows::FLOWS_MAX as u64,
+            sluice::internal::ledger::client::flows::FLOWS_MAX as u64,
         ),
     ] {
         for right in [least, most] {

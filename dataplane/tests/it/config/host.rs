@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde_json::Value;
-use sluice::ring::{RingProducer, RingSettings};
+use sluice::internal::ring::{RingProducer, RingSettings};
 
 use crate::support::command::{SLUICE, sluice, text};
 use crate::support::ring::mirrors::{Shm, Source, Tick};

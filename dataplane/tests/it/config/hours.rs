@@ -77,7 +77,7 @@ fn sessions_follow_the_clocks_of_their_zone() {
         // The clocks repeat the opening.
         ("Europe/Berlin", "['Sun 02:00-04:00']", "[]", "2026-10-24", 2, "25T00:00..25T03:00"),
     ] {
-        let hours = sluice::config::parse(&config(zone, open, closed)).expect("parses").feeds.remove(0).hours;
+        let hours = sluice::internal::config::parse(&config(zone, open, closed)).expect("parses").feeds.remove(0).hours;
         let hours = hours.expect("hours");
         let first = humantime::parse_rfc3339(&format!("{first}T00:00:00Z")).expect("a date");
         let from = first.duration_since(UNIX_EPOCH).expect("after 1970").as_nanos() as i64;

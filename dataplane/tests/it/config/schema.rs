@@ -10,7 +10,7 @@ struct Judge {
 
 impl Judge {
     fn new() -> Judge {
-        let schema: Value = serde_json::from_str(&sluice::cli::check::schema_text()).expect("JSON");
+        let schema: Value = crate::support::command::json(&crate::support::command::sluice(&["check", "--schema"]));
         let (mut schemas, mut compiler) = (Schemas::new(), Compiler::new());
         compiler.add_resource("sluice.schema.json", schema).expect("a schema");
         let index = compiler.compile("sluice.schema.json", &mut schemas).expect("compiles");
@@ -55,7 +55,7 @@ fn the_schema_refuses_what_the_parser_refuses() {
         let text = GOOD.replacen(from, to, 1);
         let wrong = judge.wrong(&text).unwrap_or_else(|| panic!("{to} is valid"));
         assert!(wrong.contains(told), "{to}: {wrong}");
-        assert!(sluice::config::parse(&text).is_err(), "{to}");
+        assert!(sluice::internal::config::parse(&text).is_err(), "{to}");
     }
     // Beyond a limit that `check` finds.
     assert!(judge.wrong(&GOOD.replacen("ring = 0 ", "ring = 262144 ", 1)).is_some());
@@ -67,6 +67,6 @@ fn the_schema_refuses_what_the_parser_refuses() {
     ] {
         let text = GOOD.replacen(from, to, 1);
         assert_eq!(judge.wrong(&text), None, "{to}");
-        assert!(sluice::config::parse(&text).is_ok(), "{to}");
+        assert!(sluice::internal::config::parse(&text).is_ok(), "{to}");
     }
 }

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde_json::Value;
-use sluice::store::{FLAG_LATE_FILL, RecordKind, RecordMeta, SyncSettings, SyncStore};
-use sluice::units::{Side, StreamId};
+use sluice::internal::store::{FLAG_LATE_FILL, RecordKind, RecordMeta, SyncSettings, SyncStore};
+use sluice::internal::units::{Side, StreamId};
 
 use crate::support::command::{sluice, sluice_in, text};
 use crate::support::mold::{self, body, packet};

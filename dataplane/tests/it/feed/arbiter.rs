@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use sluice::feed::arbiter::{Arbiter, ArbiterReport, ArbiterSettings, Arrival};
-use sluice::feed::intervals;
-use sluice::feed::split::{ExpectedLoss, SideSplit, SideTimestamps, Splitter};
-use sluice::feed::truth::compare;
-use sluice::units::Side;
+use sluice::internal::feed::arbiter::{Arbiter, ArbiterReport, ArbiterSettings, Arrival};
+use sluice::internal::feed::intervals;
+use sluice::internal::feed::split::{ExpectedLoss, SideSplit, SideTimestamps, Splitter};
+use sluice::internal::feed::truth::compare;
+use sluice::internal::units::Side;
 
 use crate::feed::gap_truth::{Captured, segments};
 use crate::support;

@@ -6,10 +6,10 @@ use std::process::{Command, Output, Stdio};
 
 use nix::sys::signal::Signal::{SIGINT, SIGTERM};
 use serde_json::{Value, json};
-use sluice::feed::gap::{GapScanner, GapSettings};
-use sluice::wire::framing::iextp;
-use sluice::wire::packet::LinkType;
-use sluice::wire::pcap::PcapWriter;
+use sluice::internal::feed::gap::{GapScanner, GapSettings};
+use sluice::internal::wire::framing::iextp;
+use sluice::internal::wire::packet::LinkType;
+use sluice::internal::wire::pcap::PcapWriter;
 
 use crate::support::command::command_in;
 use crate::support::feed::Publisher;

@@ -2,10 +2,10 @@
 
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
-use sluice::feed::copies::{CopyScanner, Route, lost_on_all};
-use sluice::feed::gap::GapSettings;
-use sluice::feed::intervals::{self, Range};
-use sluice::wire::packet::VLAN_NONE;
+use sluice::internal::feed::copies::{CopyScanner, Route, lost_on_all};
+use sluice::internal::feed::gap::GapSettings;
+use sluice::internal::feed::intervals::{self, Range};
+use sluice::internal::wire::packet::VLAN_NONE;
 
 use crate::support::feed::{Packet, Publisher};
 
@@ -38,7 +38,7 @@ fn session(seed: u64, copies: &[(i64, i64)], loss: f64) -> (Vec<(i64, Packet)>, 
     (arrivals, lost.into_iter().map(intervals::joined).collect())
 }
 
-fn scan(arrivals: &[(i64, Packet)]) -> sluice::feed::copies::SessionGaps {
+fn scan(arrivals: &[(i64, Packet)]) -> sluice::internal::feed::copies::SessionGaps {
     let mut scanner = CopyScanner::new(GapSettings::default());
     for (capture_ns, packet) in arrivals {
         scanner.on_segment(&packet.segment(), &ROUTE, *capture_ns);

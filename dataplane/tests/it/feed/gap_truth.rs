@@ -4,14 +4,14 @@ use std::path::Path;
 
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
-use sluice::capture::source::file::FileSource;
-use sluice::feed::arbiter::{Arbiter, ArbiterSettings};
-use sluice::feed::gap::{GapScanner, GapSettings, StreamGaps};
-use sluice::feed::intervals::{Range, joined};
-use sluice::units::Side;
-use sluice::wire::framing::segment::{Framing, Protocol, SegmentKind, SessionId, SessionKey};
-use sluice::wire::framing::{iextp, moldudp64};
-use sluice::wire::packet;
+use sluice::internal::capture::source::file::FileSource;
+use sluice::internal::feed::arbiter::{Arbiter, ArbiterSettings};
+use sluice::internal::feed::gap::{GapScanner, GapSettings, StreamGaps};
+use sluice::internal::feed::intervals::{Range, joined};
+use sluice::internal::units::Side;
+use sluice::internal::wire::framing::segment::{Framing, Protocol, SegmentKind, SessionId, SessionKey};
+use sluice::internal::wire::framing::{iextp, moldudp64};
+use sluice::internal::wire::packet;
 
 use crate::support;
 use crate::support::feed::{Packet, Recorder};

@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 use std::process::Output;
 
 use flate2::read::GzDecoder;
-use sluice::capture::source::file::FileSource;
-use sluice::config::capture::protocols::ABOUT;
-use sluice::feed::rows::{Decoder, RowFormat};
-use sluice::wire::framing::iextp::Header;
-use sluice::wire::framing::segment::Protocol;
-use sluice::wire::packet;
+use sluice::internal::capture::source::file::FileSource;
+use sluice::internal::config::capture::protocols::ABOUT;
+use sluice::internal::feed::rows::{Decoder, RowFormat};
+use sluice::internal::wire::framing::iextp::Header;
+use sluice::internal::wire::framing::segment::Protocol;
+use sluice::internal::wire::packet;
 
 use crate::support::command::{json, sluice, sluice_line, text};
 

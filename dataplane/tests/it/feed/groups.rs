@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use serde_json::{Value, json};
-use sluice::config;
-use sluice::wire::framing::write::{Packet, key_of, message_of, write};
-use sluice::wire::packet::{LinkType, UdpHeader, VLAN_NONE};
-use sluice::wire::pcap::PcapWriter;
+use sluice::internal::config;
+use sluice::internal::wire::framing::write::{Packet, key_of, message_of, write};
+use sluice::internal::wire::packet::{LinkType, UdpHeader, VLAN_NONE};
+use sluice::internal::wire::pcap::PcapWriter;
 
 use crate::support::command::sluice_in;
 use crate::support::control;

@@ -8,10 +8,10 @@ use serde_json::Value;
 use crate::support::command::command_in;
 use crate::support::feed::{Packet, Publisher, Recorder};
 use crate::support::{self, Process};
-use sluice::feed::arbiter::{Arbiter, ArbiterSettings};
-use sluice::feed::gap::{GapScanner, GapSettings};
-use sluice::sys::clock::thread_cpu_ns;
-use sluice::units::{NANOS_PER_SECOND, Side};
+use sluice::internal::feed::arbiter::{Arbiter, ArbiterSettings};
+use sluice::internal::feed::gap::{GapScanner, GapSettings};
+use sluice::internal::sys::clock::thread_cpu_ns;
+use sluice::internal::units::{NANOS_PER_SECOND, Side};
 
 /// The folder with the captures of both sides.
 fn pairs() -> Option<PathBuf> {

@@ -1,9 +1,9 @@
 //! Feeds that restart their numbering under the same name. A lower number in a later packet shows it, or a reset, or other signs if
 //! the packets have neither time nor session.
 
-use sluice::config::capture::protocols::find;
-use sluice::feed::gap::{GapScanner, GapSettings, StreamGaps};
-use sluice::wire::framing::write::{Packet, key_of, message_of, write};
+use sluice::internal::config::capture::protocols::find;
+use sluice::internal::feed::gap::{GapScanner, GapSettings, StreamGaps};
+use sluice::internal::wire::framing::write::{Packet, key_of, message_of, write};
 
 const START_NS: i64 = 1_790_000_000_000_000_000;
 const MS: i64 = 1_000_000;

@@ -5,9 +5,9 @@ use std::process::{Command, Output};
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use sluice::ledger::meta_stream::mark;
-use sluice::ledger::source::generator;
-use sluice::ledger::source::generator::PayloadKind;
+use sluice::internal::ledger::meta_stream::mark;
+use sluice::internal::ledger::source::generator;
+use sluice::internal::ledger::source::generator::PayloadKind;
 
 use crate::support::command::{json, text};
 use crate::support::ledger::server::LedgerServer;

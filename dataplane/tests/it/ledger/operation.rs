@@ -5,12 +5,12 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::{Arc, Mutex};
 
-use sluice::ledger::archive::Reader;
-use sluice::ledger::client::files;
-use sluice::ledger::client::files::DumpWriter;
-use sluice::ledger::client::files::resume::RUN_FILE;
-use sluice::ledger::client::follow::{FollowSettings, Follower, Notice};
-use sluice::ledger::client::query::Range;
+use sluice::internal::ledger::archive::Reader;
+use sluice::internal::ledger::client::files;
+use sluice::internal::ledger::client::files::DumpWriter;
+use sluice::internal::ledger::client::files::resume::RUN_FILE;
+use sluice::internal::ledger::client::follow::{FollowSettings, Follower, Notice};
+use sluice::internal::ledger::client::query::Range;
 
 use crate::support::ledger::command::{PASSPHRASE, command, import, path_text, real_ledgers, run, stored};
 use crate::support::ledger::server::LedgerServer;

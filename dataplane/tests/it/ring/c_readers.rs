@@ -5,15 +5,15 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use nix::sys::signal::Signal;
-use sluice::feed::arbiter::publish::{PublishedMessage, Publisher};
-use sluice::ring::feed::follow::FeedFollower;
-use sluice::ring::feed::publish::{FeedPublisher, PublishSettings};
-use sluice::ring::raw::{RawSettings, RawWriter};
-use sluice::ring::{BlobProducer, ConsumerSettings, Received, RingConsumer, RingProducer, StartAt, Wait};
-use sluice::units::{CaptureClock, Side, StreamId};
-use sluice::wire::feed_record::{FeedMeta, FeedRecord, StampOrigin};
-use sluice::wire::framing::segment::{Protocol, SessionId, SessionKey};
-use sluice::wire::ring::offset;
+use sluice::internal::feed::arbiter::publish::{PublishedMessage, Publisher};
+use sluice::internal::ring::feed::follow::FeedFollower;
+use sluice::internal::ring::feed::publish::{FeedPublisher, PublishSettings};
+use sluice::internal::ring::raw::{RawSettings, RawWriter};
+use sluice::internal::ring::{BlobProducer, ConsumerSettings, Received, RingConsumer, RingProducer, StartAt, Wait};
+use sluice::internal::units::{CaptureClock, Side, StreamId};
+use sluice::internal::wire::feed_record::{FeedMeta, FeedRecord, StampOrigin};
+use sluice::internal::wire::framing::segment::{Protocol, SessionId, SessionKey};
+use sluice::internal::wire::ring::offset;
 
 use crate::support::ring::lines::{Line, line, small};
 use crate::support::ring::mirrors::Shm;
@@ -300,7 +300,7 @@ fn c_readers_skip_overwritten_bodies_and_records_that_the_mirror_never_had() {
 
     // The arena has the last four bodies, and record 200 has none.
     let path = Shm::new("c-bodies");
-    let settings = sluice::ring::RingSettings { keep: true, ..small(256) };
+    let settings = sluice::internal::ring::RingSettings { keep: true, ..small(256) };
     let mut producer = BlobProducer::<u64>::create(&path, &settings, 256).expect("made");
     for sequence in 1..=250u64 {
         let body = Vec::from_iter((0..sequence % 200).map(|at| (sequence + at) as u8));

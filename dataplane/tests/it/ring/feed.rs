@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 
 use serde_json::Value;
-use sluice::feed::generate::{Product, Settings};
-use sluice::feed::split::SideSplit;
-use sluice::ring::feed::follow::FeedFollower;
-use sluice::ring::inspect::inspect;
-use sluice::ring::{ConsumerSettings, Producer, Received, StartAt, Wait};
-use sluice::wire::feed_record::{FeedMeta, FeedRecord, StampOrigin};
+use sluice::internal::feed::generate::{Product, Settings};
+use sluice::internal::feed::split::SideSplit;
+use sluice::internal::ring::feed::follow::FeedFollower;
+use sluice::internal::ring::inspect::inspect;
+use sluice::internal::ring::{ConsumerSettings, Producer, Received, StartAt, Wait};
+use sluice::internal::wire::feed_record::{FeedMeta, FeedRecord, StampOrigin};
 
 use crate::support::command::{json, sluice};
 use crate::support::memory_queue::{Faults, MemoryQueue, Pace};
@@ -203,14 +203,16 @@ fn ring_feed_never_publishes_a_late_fill() {
 fn ring_feed_tail_decodes_a_published_feed() {
     let directory = tempfile::tempdir().expect("a directory");
     let ring = Shm::new("feed-tail");
-    let mut publisher = sluice::ring::feed::publish::FeedPublisher::new(sluice::ring::feed::publish::PublishSettings {
-        path: ring.path().into(),
-        capacity: 1 << 12,
-        arena_bytes: 1 << 20,
-        huge_pages: false,
-        numa_node: None,
-        stamp: StampOrigin::File,
-    });
+    let mut publisher = sluice::internal::ring::feed::publish::FeedPublisher::new(
+        sluice::internal::ring::feed::publish::PublishSettings {
+            path: ring.path().into(),
+            capacity: 1 << 12,
+            arena_bytes: 1 << 20,
+            huge_pages: false,
+            numa_node: None,
+            stamp: StampOrigin::File,
+        },
+    );
     let session = Settings { restarts: 0, idle_every: 0, ..Settings::new(Product::Deep, 500, 4) };
     publish(&mut publisher, &session);
     let tail = |arguments: &[&str]| {
@@ -242,16 +244,16 @@ fn ring_feed_tail_decodes_a_published_feed() {
 }
 
 /// Publishes a generated session without loss, as an arbiter would.
-fn publish(publisher: &mut sluice::ring::feed::publish::FeedPublisher, session: &Settings) {
-    use sluice::feed::arbiter::publish::{PublishedMessage, Publisher};
-    use sluice::units::{CaptureClock, Side, StreamId};
-    use sluice::wire::packet::{self, LinkType};
+fn publish(publisher: &mut sluice::internal::ring::feed::publish::FeedPublisher, session: &Settings) {
+    use sluice::internal::feed::arbiter::publish::{PublishedMessage, Publisher};
+    use sluice::internal::units::{CaptureClock, Side, StreamId};
+    use sluice::internal::wire::packet::{self, LinkType};
     publisher.start().expect("a ring");
-    let mut generator = sluice::feed::generate::Generator::new(session.clone()).expect("good settings");
+    let mut generator = sluice::internal::feed::generate::Generator::new(session.clone()).expect("good settings");
     let mut begun = false;
     while let Some(packet) = generator.next_packet() {
         let view = packet::udp(packet.frame, LinkType::Ethernet).expect("a UDP frame");
-        let segment = sluice::wire::framing::iextp::parse(view.payload).expect("a segment");
+        let segment = sluice::internal::wire::framing::iextp::parse(view.payload).expect("a segment");
         if !std::mem::replace(&mut begun, true) {
             publisher.stream_begin(StreamId(0), &segment.session, 0, segment.first, packet.capture_ns);
         }
@@ -274,8 +276,9 @@ fn publish(publisher: &mut sluice::ring::feed::publish::FeedPublisher, session: 
 #[test]
 fn ring_feed_bodies_of_every_length_are_exact() {
     let ring = Shm::new("feed-lengths");
-    let settings = sluice::ring::RingSettings { capacity: 512, ..Default::default() };
-    let mut producer = sluice::ring::BlobProducer::<FeedMeta>::create(ring.path(), &settings, 1 << 16).expect("a ring");
+    let settings = sluice::internal::ring::RingSettings { capacity: 512, ..Default::default() };
+    let mut producer =
+        sluice::internal::ring::BlobProducer::<FeedMeta>::create(ring.path(), &settings, 1 << 16).expect("a ring");
     let meta = |kind: FeedRecord| FeedMeta { stream_index: 7, kind: kind as u8, ..FeedMeta::default() };
     let mut follower = open(&ring);
     for length in (0..200).map(|step| step * 77 % 200) {

@@ -6,8 +6,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use nix::sys::wait::{WaitStatus, waitpid};
 use nix::unistd::{ForkResult, Pid};
-use sluice::ring::inspect::inspect;
-use sluice::ring::{ConsumerSettings, Producer, RingConsumer, RingProducer, RingSettings, StartAt};
+use sluice::internal::ring::inspect::inspect;
+use sluice::internal::ring::{ConsumerSettings, Producer, RingConsumer, RingProducer, RingSettings, StartAt};
 
 use crate::support::in_own_process;
 use crate::support::ring::lines::{Line, line, small};

@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
-use sluice::ring::raw::RawReader;
-use sluice::ring::{
+use sluice::internal::ring::raw::RawReader;
+use sluice::internal::ring::{
     BlobConsumer, BlobProducer, ConsumerSettings, Received, RingConsumer, RingProducer, RingSettings, StartAt, Wait,
 };
-use sluice::sync::wakeup::Barrier;
-use sluice::sys::futex;
+use sluice::internal::sync::wakeup::Barrier;
+use sluice::internal::sys::futex;
 
 use crate::support::Process;
 use crate::support::ring::lines::{Line, line, sleeper, small, woken};
@@ -184,8 +184,9 @@ fn producers_are_killed_at_any_moment() {
                 // A producer on a busy machine may be late with its beats, a killed one is.
                 Received::Stalled | Received::Resumed | Received::TimedOut => {}
             }
-            let words =
-                |view: &sluice::ring::BlobView<'_>| (0..view.len() / 8).map(|at| view.word(at)).collect::<Vec<_>>();
+            let words = |view: &sluice::internal::ring::BlobView<'_>| {
+                (0..view.len() / 8).map(|at| view.word(at)).collect::<Vec<_>>()
+            };
             while let Some(seen) = blob_reader.view(words) {
                 if let Ok((record, words)) = seen {
                     assert!(words.iter().all(|word| *word == Some(record.meta)), "blob {} is torn", record.sequence);
@@ -252,7 +253,7 @@ fn a_ring_that_does_not_wait_frees_dead_readers() {
     let settings = RingSettings { readers_max: Some(3), ..small(64) };
     let mut producer = RingProducer::<Line>::create(&path, &settings).expect("made");
     let part = start("read", &[path.to_str().expect("text")]);
-    let readers = || sluice::ring::inspect::inspect(&path).expect("a ring").readers.len();
+    let readers = || sluice::internal::ring::inspect::inspect(&path).expect("a ring").readers.len();
     wait("the reader comes", || readers() > 0);
     let reader = open(&path, StartAt::Oldest);
     assert!(reader.is_registered());

@@ -3,9 +3,9 @@
 use std::os::unix::fs::PermissionsExt;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use sluice::cli::stat;
-use sluice::ring::inspect::inspect;
-use sluice::ring::{
+use sluice::internal::metrics::client;
+use sluice::internal::ring::inspect::inspect;
+use sluice::internal::ring::{
     BlobConsumer, BlobProducer, ConsumerSettings, Producer, Received, RingConsumer, RingProducer, RingSettings,
     StartAt, Wait,
 };
@@ -132,7 +132,7 @@ fn a_served_ring_and_its_mirror_are_made_again_and_reported() {
         std::fs::write(folder.path().join("sluice.toml"), config).expect("room");
         let mut running = Process::sluice_in(folder.path(), &["run", "sluice.toml"]);
         let page = |path: &str, text: &str| {
-            stat::get(control.parse().expect("an address"), path).ok().filter(|page| page.contains(text))
+            client::get(control.parse().expect("an address"), path).ok().filter(|page| page.contains(text))
         };
         let mut attached = Checker::attach(&copy, 1);
         attached.whole_until(100);

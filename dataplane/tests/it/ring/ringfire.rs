@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 use ringfire::{ConsumerStartMode, FlowControl, FutexWait, MirrorStart};
-use sluice::ring::raw::{RawRead, RawReader, RawSettings, RawWriter};
-use sluice::ring::{
+use sluice::internal::ring::raw::{RawRead, RawReader, RawSettings, RawWriter};
+use sluice::internal::ring::{
     BlobConsumer, BlobProducer, ConsumerSettings, Received, RingConsumer, RingProducer, RingSettings, StartAt, Wait,
 };
-use sluice::wire::ring::Header;
+use sluice::internal::wire::ring::Header;
 
 use crate::support::ring::lines::{Line, line, sleeper, small, woken};
 use crate::support::ring::mirrors::Shm;
@@ -328,7 +328,7 @@ fn rings_that_ringfire_cannot_read_are_refused_with_the_reason() {
             RingConsumer::<Line>::open(path, StartAt::Latest, &settings()).expect_err("no ring").to_string(),
             BlobConsumer::<Line>::open(path, StartAt::Latest, &settings()).expect_err("no ring").to_string(),
             RawReader::open(path, true).expect_err("no ring").to_string(),
-            sluice::ring::inspect::inspect(path).expect_err("no ring").to_string(),
+            sluice::internal::ring::inspect::inspect(path).expect_err("no ring").to_string(),
         ];
         for error in errors {
             assert!(error.contains(name), "{error}");

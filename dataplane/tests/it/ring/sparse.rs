@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use sluice::ring::raw::{RawSettings, RawWriter};
-use sluice::ring::{ConsumerSettings, Received, RingConsumer, RingProducer, RingSettings, StartAt, Wait};
-use sluice::wire::ring::Geometry;
+use sluice::internal::ring::raw::{RawSettings, RawWriter};
+use sluice::internal::ring::{ConsumerSettings, Received, RingConsumer, RingProducer, RingSettings, StartAt, Wait};
+use sluice::internal::wire::ring::Geometry;
 
 use crate::support::ring::lines::{Line, line, sleeper, small, woken};
 use crate::support::ring::mirrors::Shm;

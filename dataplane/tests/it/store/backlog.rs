@@ -1,14 +1,14 @@
 //! A store worker with a full link, turn by turn.
 
-use sluice::feed::arbiter::output::StoreItem;
-use sluice::runtime::link::{Doorbell, link};
-use sluice::runtime::worker::Turn;
-use sluice::store::StampSource;
-use sluice::store::plan::{StoreParts, store_worker};
-use sluice::sys::clock;
-use sluice::sys::io_uring::CoreRing;
-use sluice::sys::xdp::frame::{Areas, FramePool};
-use sluice::units::{AreaId, Side};
+use sluice::internal::feed::arbiter::output::StoreItem;
+use sluice::internal::runtime::link::{Doorbell, link};
+use sluice::internal::runtime::worker::Turn;
+use sluice::internal::store::StampSource;
+use sluice::internal::store::plan::{StoreParts, store_worker};
+use sluice::internal::sys::clock;
+use sluice::internal::sys::io_uring::CoreRing;
+use sluice::internal::sys::xdp::frame::{Areas, FramePool};
+use sluice::internal::units::{AreaId, Side};
 
 use crate::support::wait::until_ok;
 
@@ -30,7 +30,7 @@ fn a_turn_fills_few_blocks_and_writes_all_of_them() {
     let (mut pool, areas) = (FramePool::new(AreaId(0), FRAMES, 8_192), Areas::new(1));
     areas.set(AreaId(0), pool.area());
     let parts = StoreParts {
-        settings: sluice::config::parse(&text).expect("a configuration").stores.remove(0),
+        settings: sluice::internal::config::parse(&text).expect("a configuration").stores.remove(0),
         stamp_source: StampSource::Software,
         inputs: vec![input],
         feeds: vec!["f".into()],

@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::process::Command;
 
-use sluice::store::retention::list;
-use sluice::store::{RecordKind, RecordMeta, SyncSettings, SyncStore};
-use sluice::units::{Side, StreamId};
-use sluice::wire::framing::segment::{Protocol, SessionId, SessionKey};
+use sluice::internal::store::retention::list;
+use sluice::internal::store::{RecordKind, RecordMeta, SyncSettings, SyncStore};
+use sluice::internal::units::{Side, StreamId};
+use sluice::internal::wire::framing::segment::{Protocol, SessionId, SessionKey};
 
 use crate::support::command::{json, sluice, text};
 

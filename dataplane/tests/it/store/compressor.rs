@@ -1,15 +1,15 @@
 //! The compressor's thread with the parts of a store, and with an import.
 
-use sluice::config::Idle;
-use sluice::feed::arbiter::output::StoreItem;
-use sluice::runtime::launch::{CorePlan, launch};
-use sluice::runtime::link::{Doorbell, link};
-use sluice::store::StampSource;
-use sluice::store::plan::parts::open_store;
-use sluice::store::plan::{StoreParts, start_compressor};
-use sluice::sys::process::cpu;
-use sluice::sys::xdp::frame::{Areas, FramePool};
-use sluice::units::{AreaId, Side};
+use sluice::internal::config::Idle;
+use sluice::internal::feed::arbiter::output::StoreItem;
+use sluice::internal::runtime::launch::{CorePlan, launch};
+use sluice::internal::runtime::link::{Doorbell, link};
+use sluice::internal::store::StampSource;
+use sluice::internal::store::plan::parts::open_store;
+use sluice::internal::store::plan::{StoreParts, start_compressor};
+use sluice::internal::sys::process::cpu;
+use sluice::internal::sys::xdp::frame::{Areas, FramePool};
+use sluice::internal::units::{AreaId, Side};
 
 use crate::support::command::sluice_line;
 use crate::support::control;
@@ -22,7 +22,7 @@ fn parts_share_a_thread_for_each_cpu_and_each_gets_its_own_blocks_back() {
     let folder = tempfile::tempdir().expect("a folder");
     let keys = "direct = false\nsegment = \"8MiB\"\nblock = \"128KiB\"\nflush = \"10ms\"\nzstd = 1";
     let text = format!("[[store]]\nname = \"s\"\npath = {:?}\n{keys}", folder.path().join("store"));
-    let store = sluice::config::parse(&text).expect("a configuration").stores.remove(0);
+    let store = sluice::internal::config::parse(&text).expect("a configuration").stores.remove(0);
     let doorbells = [(); 3].map(|()| Doorbell::new().expect("an eventfd"));
     let mut writers = Vec::new();
     for (part, doorbell) in doorbells.iter().enumerate() {

@@ -4,9 +4,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use sluice::store::retention::{Retention, RetentionTask, SWEEP_EVERY_NS, list};
-use sluice::store::{Reader, RecordKind, RecordMeta, SyncSettings, SyncStore};
-use sluice::units::{Side, StreamId};
+use sluice::internal::store::retention::{Retention, RetentionTask, SWEEP_EVERY_NS, list};
+use sluice::internal::store::{Reader, RecordKind, RecordMeta, SyncSettings, SyncStore};
+use sluice::internal::units::{Side, StreamId};
 
 use crate::store::operation::{filled, sealed};
 use crate::support::command::{sluice, text};
@@ -36,7 +36,7 @@ fn prune_keeps_the_last_records_when_newer_files_hold_none() {
     }
     add_files_without_records(folder.path());
     let (path, before) = (folder.path().to_str().unwrap(), sealed(folder.path()));
-    let all = sluice::sys::file::space(folder.path()).unwrap().total_bytes.to_string();
+    let all = sluice::internal::sys::file::space(folder.path()).unwrap().total_bytes.to_string();
     for bound in [["--max-bytes", "10k"], ["--max-bytes", "1k"], ["--max-age", "7days"], ["--min-free", &all]] {
         let output = sluice(&[&["store", "prune", path], &bound[..]].concat());
         assert_eq!(output.status.code(), Some(2), "{bound:?}: {output:?}");

@@ -4,10 +4,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
-use sluice::config::capture::protocols;
-use sluice::history::answer::RequestServer;
-use sluice::store::scan::unpack;
-use sluice::wire::tri::{BlockHeader, BlockKind, HEADER_BYTES, Records, record_bytes};
+use sluice::internal::config::capture::protocols;
+use sluice::internal::history::answer::RequestServer;
+use sluice::internal::store::scan::unpack;
+use sluice::internal::wire::tri::{BlockHeader, BlockKind, HEADER_BYTES, Records, record_bytes};
 
 use crate::support::command::{sluice_line, text};
 use crate::tables::lake::batches;

@@ -5,18 +5,20 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde_json::Value;
-use sluice::feed::arbiter::publish::{PublishedMessage, Publisher};
-use sluice::feed::generate::{Product, Settings};
-use sluice::feed::split::SideSplit;
-use sluice::history::{Begin, CursorReader, HistoryReader, HistorySettings, PlaySettings, Position, Save, play};
-use sluice::ring::feed::follow::FeedFollower;
-use sluice::ring::feed::publish::{FeedPublisher, PublishSettings};
-use sluice::ring::{ConsumerSettings, Received, StartAt, Wait};
-use sluice::store::{Reader, RecordKind, RecordMeta, Select, SyncSettings, SyncStore};
-use sluice::sys::net::packet_socket;
-use sluice::units::{CaptureClock, Side, StreamId};
-use sluice::wire::feed_record::{FeedMeta, FeedRecord, StampOrigin};
-use sluice::wire::framing::segment::SessionKey;
+use sluice::internal::feed::arbiter::publish::{PublishedMessage, Publisher};
+use sluice::internal::feed::generate::{Product, Settings};
+use sluice::internal::feed::split::SideSplit;
+use sluice::internal::history::{
+    Begin, CursorReader, HistoryReader, HistorySettings, PlaySettings, Position, Save, play,
+};
+use sluice::internal::ring::feed::follow::FeedFollower;
+use sluice::internal::ring::feed::publish::{FeedPublisher, PublishSettings};
+use sluice::internal::ring::{ConsumerSettings, Received, StartAt, Wait};
+use sluice::internal::store::{Reader, RecordKind, RecordMeta, Select, SyncSettings, SyncStore};
+use sluice::internal::sys::net::packet_socket;
+use sluice::internal::units::{CaptureClock, Side, StreamId};
+use sluice::internal::wire::feed_record::{FeedMeta, FeedRecord, StampOrigin};
+use sluice::internal::wire::framing::segment::SessionKey;
 
 use crate::support::Process;
 use crate::support::command::sluice;
@@ -100,7 +102,7 @@ fn history_of_a_running_feed_is_complete_for_a_stopped_reader() {
     let reader = until("ring and store", || open().ok());
     let file = ring.to_path_buf();
     let until_overrun = move || {
-        let head = || sluice::ring::inspect::inspect(&file).ok().map(|ring| ring.head);
+        let head = || sluice::internal::ring::inspect::inspect(&file).ok().map(|ring| ring.head);
         let Some(stopped_at) = head() else { return };
         wait("the ring is overrun or gone", || head().is_none_or(|head| head > stopped_at + 4 * 4_096));
     };
@@ -375,7 +377,8 @@ fn history_recorded_from_a_ring_survives_a_kill_and_plays_as_it_was() {
     feed.ring.turn(0);
     // The second recorder must have the ring before that goes.
     wait("the recorder reads the ring", || {
-        sluice::ring::inspect::inspect(ring.path()).is_ok_and(|seen| seen.readers.iter().any(|r| r.pid == second.id()))
+        sluice::internal::ring::inspect::inspect(ring.path())
+            .is_ok_and(|seen| seen.readers.iter().any(|r| r.pid == second.id()))
     });
     drop(feed.ring);
     feed.store.close().expect("closed");

@@ -5,13 +5,13 @@ use std::ops::Range;
 use std::path::Path;
 use std::thread::JoinHandle;
 
-use sluice::store::repair::import::target::Target;
-use sluice::store::repair::inbox::{Inbox, Repair};
-use sluice::store::{
+use sluice::internal::store::repair::import::target::Target;
+use sluice::internal::store::repair::inbox::{Inbox, Repair};
+use sluice::internal::store::{
     FLAG_LATE_FILL, Reader, RecordKind, RecordMeta, Select, StoreError, SyncSettings, SyncStore, coverage,
 };
-use sluice::units::{Side, StreamId};
-use sluice::wire::framing::marks::{Marks, Point};
+use sluice::internal::units::{Side, StreamId};
+use sluice::internal::wire::framing::marks::{Marks, Point};
 
 use crate::store::segments::read_all;
 use crate::support::wait::wait;
@@ -55,7 +55,7 @@ impl Writer {
     fn serve_until(&mut self, holds: impl Fn(&SyncStore) -> bool) {
         wait("the repair advances", || {
             while !holds(&self.store) && self.inbox.serve(&mut self.store).unwrap() {
-                sluice::sys::clock::sleep(std::time::Duration::from_millis(1));
+                sluice::internal::sys::clock::sleep(std::time::Duration::from_millis(1));
             }
             holds(&self.store)
         });

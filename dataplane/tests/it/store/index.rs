@@ -5,9 +5,10 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use sluice::store::retention::{Retention, enforce};
-use sluice::store::{QueryResult, Reader, RecordMeta, Select, SyncSettings, SyncStore, known_runs, verify};
-use sluice::units::{Side, StreamId};
+use sluice::internal::store::prune::enforce;
+use sluice::internal::store::retention::Retention;
+use sluice::internal::store::{QueryResult, Reader, RecordMeta, Select, SyncSettings, SyncStore, known_runs, verify};
+use sluice::internal::units::{Side, StreamId};
 
 use crate::store::operation::{filled, sealed};
 use crate::support::command::sluice;
@@ -168,14 +169,19 @@ fn a_long_run_does_not_let_the_index_grow() {
     let mut store = SyncStore::create(folder.path(), settings).unwrap();
     let streams = 500;
     for stream in 0..streams {
-        store.stream_begin_key(sluice::units::StreamId(stream), &format!("{stream:0>200}/r0"));
+        store.stream_begin_key(sluice::internal::units::StreamId(stream), &format!("{stream:0>200}/r0"));
     }
     let mut sequence = 0;
     while store.counters().sealed_segments < 60 {
         sequence += 1;
         for stream in 0..streams {
-            let stream = sluice::units::StreamId(stream);
-            let meta = sluice::store::RecordMeta::message(stream, sluice::units::Side::A, sequence, sequence as i64);
+            let stream = sluice::internal::units::StreamId(stream);
+            let meta = sluice::internal::store::RecordMeta::message(
+                stream,
+                sluice::internal::units::Side::A,
+                sequence,
+                sequence as i64,
+            );
             store.append(&meta, &[5; 20]).unwrap();
         }
     }

@@ -4,8 +4,8 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use sluice::store::{Reader, RecordKind, RecordMeta, Select, SyncSettings, SyncStore};
-use sluice::units::{Side, StreamId};
+use sluice::internal::store::{Reader, RecordKind, RecordMeta, Select, SyncSettings, SyncStore};
+use sluice::internal::units::{Side, StreamId};
 
 use crate::store::segments::read_all;
 

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
-use sluice::store::coverage::{self, Cause, Loss, State, Watched};
-use sluice::store::retention::list;
-use sluice::store::{Codec, FLAG_LATE_FILL, RecordKind, RecordMeta, SyncSettings, SyncStore};
-use sluice::units::{Side, StreamId};
-use sluice::wire::framing::marks::{Marks, Point};
+use sluice::internal::store::coverage::{self, Cause, Loss, State, Watched};
+use sluice::internal::store::retention::list;
+use sluice::internal::store::{Codec, FLAG_LATE_FILL, RecordKind, RecordMeta, SyncSettings, SyncStore};
+use sluice::internal::units::{Side, StreamId};
+use sluice::internal::wire::framing::marks::{Marks, Point};
 
 use crate::support::command::{sluice_line, text};
 
@@ -112,8 +112,8 @@ fn the_oldest_segments_may_go_but_not_all_of_them() {
     assert_eq!((folder.query("").0, folder.spans()), (3, vec![(Cause::Damaged, 1, 300)]));
 
     let pruned = Folder::with(2);
-    let all = sluice::store::retention::Retention { bytes_max: Some(1), ..Default::default() };
-    assert_eq!(sluice::store::prune::enforce(&pruned.store(), &all, i64::MAX).unwrap().len(), 2);
+    let all = sluice::internal::store::retention::Retention { bytes_max: Some(1), ..Default::default() };
+    assert_eq!(sluice::internal::store::prune::enforce(&pruned.store(), &all, i64::MAX).unwrap().len(), 2);
     assert_eq!(pruned.spans(), []);
     pruned.write(201..=300).close().unwrap();
     assert!(pruned.is_whole() && pruned.segment(3).exists());
@@ -197,7 +197,7 @@ fn segments_behind_the_manifest_are_no_fault_and_no_manifest_proves_no_end() {
 
 #[test]
 fn a_loss_that_only_the_manifest_has_outlives_a_restart_and_can_be_filled() {
-    use sluice::store::segment_files::{Files, FilesSettings};
+    use sluice::internal::store::segment_files::{Files, FilesSettings};
     let folder = Folder::with(1);
     let (directory, retention) = (folder.store(), Default::default());
     let files =
@@ -230,7 +230,10 @@ fn an_import_that_did_not_end_can_be_forgotten() {
     let mut store = folder.write(1..=100);
     store.notes().import_begins("1".into(), "day.pcap".into(), (SECOND, 200 * SECOND)).unwrap();
     store.flush().unwrap();
-    assert!(sluice::store::Reader::open(&folder.store()).unwrap().damage().is_empty(), "a follower only waits");
+    assert!(
+        sluice::internal::store::Reader::open(&folder.store()).unwrap().damage().is_empty(),
+        "a follower only waits"
+    );
     assert_eq!((folder.query("").0, folder.is_whole()), (3, false));
     store.close().unwrap();
     for (forgets, code) in [(false, 3), (true, 0)] {

@@ -6,9 +6,10 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::{Duration, SystemTime};
 
-use sluice::store::retention::{Retention, enforce, list};
-use sluice::store::{Reader, RecordMeta, Select, SyncSettings, SyncStore, Wanted};
-use sluice::units::{Side, StreamId};
+use sluice::internal::store::prune::enforce;
+use sluice::internal::store::retention::{Retention, list};
+use sluice::internal::store::{Reader, RecordMeta, Select, SyncSettings, SyncStore, Wanted};
+use sluice::internal::units::{Side, StreamId};
 
 use crate::support::command::{command_in, json, sluice, sluice_to, text};
 use crate::support::{self, Process};

@@ -4,12 +4,12 @@ use std::path::Path;
 use std::process::Output;
 
 use nix::sys::signal::Signal;
-use sluice::ring::inspect::inspect;
-use sluice::ring::{
+use sluice::internal::ring::inspect::inspect;
+use sluice::internal::ring::{
     BlobConsumer, BlobProducer, ConsumerSettings, Received, Record, RingConsumer, RingError, RingProducer,
     RingSettings, StartAt, Wait,
 };
-use sluice::store::{QueryResult, Reader, RecordKind, Select};
+use sluice::internal::store::{QueryResult, Reader, RecordKind, Select};
 
 use crate::support::Process;
 use crate::support::command::sluice;

@@ -5,8 +5,8 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 
 use serde_json::Value;
-use sluice::wire::packet::LinkType;
-use sluice::wire::pcap::PcapWriter;
+use sluice::internal::wire::packet::LinkType;
+use sluice::internal::wire::pcap::PcapWriter;
 
 use super::serve::Server;
 use crate::feed::protocol::read_back::read;

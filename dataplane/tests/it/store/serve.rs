@@ -14,10 +14,10 @@ use arrow_ipc::reader::{FileReader, StreamReader};
 #[cfg(feature = "parquet")]
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 use serde_json::Value;
-use sluice::feed::generate::{Product, Settings};
-use sluice::feed::split::SideSplit;
-use sluice::store::{Reader, RecordMeta, Select, SyncSettings, SyncStore};
-use sluice::units::{Side, StreamId};
+use sluice::internal::feed::generate::{Product, Settings};
+use sluice::internal::feed::split::SideSplit;
+use sluice::internal::store::{Reader, RecordMeta, Select, SyncSettings, SyncStore};
+use sluice::internal::units::{Side, StreamId};
 
 use crate::support::Process;
 use crate::support::command::{command_in, sluice};

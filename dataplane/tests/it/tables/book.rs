@@ -451,9 +451,15 @@ fn a_loss_before_the_selection_is_named_before_the_first_row() {
     write(folder, "moldudp64/DAY/r1", 0, 5, &[add(1, 2, b'B', 1, 10), add(1, 3, b'B', 1, 10)]);
     write(folder, "moldudp64/LATE/r0", 10, 7, &[add(1, 2, b'B', 1, 10)]);
     let warnings = |second: i64| {
-        let instant = sluice::store::Selection::between(MIDNIGHT + second * SECOND, MIDNIGHT + second * SECOND);
-        let book =
-            sluice::history::TableAnswer::open(&folder.join("store"), &instant, &Default::default(), "book", &[]);
+        let instant =
+            sluice::internal::store::Selection::between(MIDNIGHT + second * SECOND, MIDNIGHT + second * SECOND);
+        let book = sluice::internal::history::TableAnswer::open(
+            &folder.join("store"),
+            &instant,
+            &Default::default(),
+            "book",
+            &[],
+        );
         book.expect("a book").schema_warnings(true).concat()
     };
     assert_eq!(warnings(1), "");

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value as Json;
-use sluice::store::stream_key;
-use sluice::wire::framing::segment::Protocol;
+use sluice::internal::store::stream_key;
+use sluice::internal::wire::framing::segment::Protocol;
 
 use super::*;
 use crate::feed::protocol::golden::{captures, golden};

@@ -143,7 +143,7 @@ fn a_layout_obeys_length_and_warns_of_its_mistakes() {
     let (_, told) = query(r#"<field name="symbol" type="uint32" length="8"/>"#, 2);
     assert!(told.contains("line 3: symbol has length=\"8\", but its type has 4 bytes"), "{told}");
     for entry in fs::read_dir(folder.path().join("data/sbe/schemas")).expect("a folder") {
-        let mut schemas = sluice::history::Schemas::default();
+        let mut schemas = sluice::internal::history::Schemas::default();
         schemas.add_file(&entry.expect("an entry").path()).expect("a schema");
         assert_eq!(schemas.warnings().next(), None);
     }

@@ -8,7 +8,7 @@ use arrow_array::cast::AsArray;
 use arrow_array::types::Int64Type;
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 use serde_json::{Value as Json, json};
-use sluice::store::{RecordKind, RecordMeta};
+use sluice::internal::store::{RecordKind, RecordMeta};
 
 use super::layouts::{message, schema};
 use super::*;
@@ -301,7 +301,7 @@ fn one_key_converts_each_sealed_segment_also_of_an_own_protocol() {
     let folder = folder.path();
     run(folder, 0, "feed generate --protocol deep --messages 12000 --out a.pcapng");
     let trades = rows(folder, 0, "a.pcapng --table trade").len();
-    let cpu = sluice::sys::process::cpu::allowed()[0];
+    let cpu = sluice::internal::sys::process::cpu::allowed()[0];
     let configure = |protocol: &str, more: &str| {
         let control = control("listen = '127.0.0.1:0'");
         let text = format!(

@@ -15,11 +15,11 @@ mod trades;
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value as Json, json};
-use sluice::capture::source::file::FileSource;
-use sluice::history::{Decoder, Fields, Schemas, Value};
-use sluice::store::{RecordMeta, SyncSettings, SyncStore};
-use sluice::units::{Side, StreamId};
-use sluice::wire::packet::udp;
+use sluice::internal::capture::source::file::FileSource;
+use sluice::internal::history::{Decoder, Fields, Schemas, Value};
+use sluice::internal::store::{RecordMeta, SyncSettings, SyncStore};
+use sluice::internal::units::{Side, StreamId};
+use sluice::internal::wire::packet::udp;
 
 use crate::support::command::{sluice_in, text};
 

@@ -6,7 +6,7 @@ use std::fs;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed, TestRunner};
 use serde_json::Value as Json;
-use sluice::wire::framing::segment::{Framing, MessageLength, Messages};
+use sluice::internal::wire::framing::segment::{Framing, MessageLength, Messages};
 
 use super::*;
 use crate::support;

@@ -107,7 +107,8 @@ fn bursts_climb_the_ladder() {
 #[test]
 #[ignore = "half a minute: cargo xtask deep scripts"]
 fn one_flow_and_many_are_measured() {
-    let cpus: Vec<String> = sluice::sys::process::cpu::allowed().iter().take(2).map(ToString::to_string).collect();
+    let cpus: Vec<String> =
+        sluice::internal::sys::process::cpu::allowed().iter().take(2).map(ToString::to_string).collect();
     let Some(result) = result_of("flows.py", &["--steer", "--cpus", &cpus.join(",")]) else { return };
     let trials = result["trials"].as_array().expect("trials");
     let has_parts = |trial: &Value| trial["toml"].as_str().is_some_and(|text| text.contains("\"moldudp64\"\ncores = "));

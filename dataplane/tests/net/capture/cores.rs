@@ -71,7 +71,7 @@ impl Exchange {
 }
 
 fn has_two_cpus() -> bool {
-    let has = sluice::sys::process::cpu::allowed().len() > 1;
+    let has = sluice::internal::sys::process::cpu::allowed().len() > 1;
     if !has {
         crate::support::skip("it needs two CPUs", true);
     }

@@ -3,8 +3,8 @@
 use std::net::Ipv6Addr;
 use std::time::{Duration, Instant};
 
-use sluice::sys::clock;
-use sluice::sys::net::interface::Interface;
+use sluice::internal::sys::clock;
+use sluice::internal::sys::net::interface::Interface;
 
 use crate::appliance::{Config, PORT, Publisher, Run, check_sent, check_store, done, emitted, stored, workspace};
 use crate::support::frames::{SERVICE, UdpV6, VLAN};

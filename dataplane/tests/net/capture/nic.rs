@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use sluice::sys::clock;
-use sluice::sys::net::interface::Interface;
+use sluice::internal::sys::clock;
+use sluice::internal::sys::net::interface::Interface;
 
 use crate::appliance::{Config, GROUP, Publisher, Run, emitted, output, workspace};
 use crate::support::command::tied_in;

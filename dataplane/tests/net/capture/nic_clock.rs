@@ -5,9 +5,9 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use serde_json::Value;
-use sluice::sys::clock;
-use sluice::sys::net::interface::Interface;
-use sluice::units::{NANOS_PER_MILLI as MS, NANOS_PER_SECOND as S};
+use sluice::internal::sys::clock;
+use sluice::internal::sys::net::interface::Interface;
+use sluice::internal::units::{NANOS_PER_MILLI as MS, NANOS_PER_SECOND as S};
 
 use crate::appliance::{Config, Publisher, Run, check_store, done, emitted, get, output, queues, workspace};
 use crate::support::Process;

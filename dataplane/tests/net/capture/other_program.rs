@@ -2,8 +2,8 @@
 
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 
-use sluice::sys::net::interface::Interface;
-use sluice::sys::net::multicast::Memberships;
+use sluice::internal::sys::net::interface::Interface;
+use sluice::internal::sys::net::multicast::Memberships;
 
 use super::lost_interface::answer;
 use crate::appliance::{Config, GROUP, PORT, Publisher, Run, emitted, workspace};

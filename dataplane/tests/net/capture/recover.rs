@@ -5,7 +5,7 @@ mod servers;
 use std::path::Path;
 use std::time::Duration;
 
-use sluice::sys::clock;
+use sluice::internal::sys::clock;
 
 use crate::appliance::{Config, Run, done, emitted, get, number, stored, streams, workspace};
 use crate::support::Process;

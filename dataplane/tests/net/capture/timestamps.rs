@@ -4,12 +4,12 @@
 use std::net::Ipv4Addr;
 
 use serde_json::{Value, json};
-use sluice::sys::clock;
-use sluice::sys::net::interface::{Interface, XdpAttached, choose_frames};
-use sluice::sys::xdp::frame::FrameToken;
-use sluice::sys::xdp::program::{Destination, OBJECT, XdpMode, XdpProgram, XdpSettings};
-use sluice::sys::xdp::socket::{XskQueue, XskSettings};
-use sluice::units::{AreaId, CaptureClock, NANOS_PER_SECOND};
+use sluice::internal::sys::clock;
+use sluice::internal::sys::net::interface::{Interface, XdpAttached, choose_frames};
+use sluice::internal::sys::xdp::frame::FrameToken;
+use sluice::internal::sys::xdp::program::{Destination, OBJECT, XdpMode, XdpProgram, XdpSettings};
+use sluice::internal::sys::xdp::socket::{XskQueue, XskSettings};
+use sluice::internal::units::{AreaId, CaptureClock, NANOS_PER_SECOND};
 
 use crate::appliance::{Config, PORT, Publisher, Run, check_sent, check_store, done, emitted, queues, workspace};
 use crate::support::frames::Udp;

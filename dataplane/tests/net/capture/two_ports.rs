@@ -82,7 +82,7 @@ fn behind_a_link() {
 
 #[test]
 fn with_a_core_that_compresses() {
-    if sluice::sys::process::cpu::allowed().len() < 2 {
+    if sluice::internal::sys::process::cpu::allowed().len() < 2 {
         crate::support::skip("it needs two CPUs", true);
         return;
     }

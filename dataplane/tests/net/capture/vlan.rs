@@ -1,6 +1,6 @@
 //! Feeds on a VLAN, and groups that are joined for one sender only.
 
-use sluice::config;
+use sluice::internal::config;
 
 use crate::appliance::{
     Config, GROUP, PORT, Publisher, Run, check_store, done, emitted, output, set, streams, workspace,

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use sluice::sys::clock;
+use sluice::internal::sys::clock;
 
 /// All connections share its rate, in both directions.
 pub struct Link {

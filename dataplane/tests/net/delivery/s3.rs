@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use sluice::sys::clock;
+use sluice::internal::sys::clock;
 
 use super::link::Link;
 use super::*;

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use sluice::capture::source::file::FileSource;
-use sluice::wire::packet::{self, LinkType};
-use sluice::wire::pcap::PcapWriter;
+use sluice::internal::capture::source::file::FileSource;
+use sluice::internal::wire::packet::{self, LinkType};
+use sluice::internal::wire::pcap::PcapWriter;
 
 use crate::appliance::{Run, done, queues, stored, workspace};
 use crate::support::command::tied_in;
@@ -36,7 +36,7 @@ fn equals_arbitrate(real: &str, sides: usize, make: fn(&Path) -> Vec<&'static st
         };
 
         with(&["init", "--store", "live", "--out", "site.toml"], |link| &link.inside);
-        let config = sluice::config::load(&directory.join("site.toml")).expect("a configuration");
+        let config = sluice::internal::config::load(&directory.join("site.toml")).expect("a configuration");
         assert_eq!(config.feeds[0].sides.len(), sides);
         let site = std::fs::read_to_string(directory.join("site.toml")).expect("written");
         std::fs::write(directory.join("site.toml"), site + &control("")).expect("writable");

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use serde_json::Value;
-use sluice::sys::clock;
-use sluice::sys::net::interface::Interface;
+use sluice::internal::sys::clock;
+use sluice::internal::sys::net::interface::Interface;
 
 use crate::appliance::{GROUP, PORT, Player, detached, done, output, workspace};
 use crate::capture::nic::{lose_link, reports};

@@ -4,10 +4,10 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use sluice::sys::net::interface::Interface;
-use sluice::sys::net::packet_socket::{Frames, Pace, PacketSender, play};
-use sluice::wire::packet::LinkType;
-use sluice::wire::pcap::PcapWriter;
+use sluice::internal::sys::net::interface::Interface;
+use sluice::internal::sys::net::packet_socket::{Frames, Pace, PacketSender, play};
+use sluice::internal::wire::packet::LinkType;
+use sluice::internal::wire::pcap::PcapWriter;
 
 use crate::support::Process;
 use crate::support::command::{command_in, sluice, sluice_line, text};

@@ -6,10 +6,10 @@ use std::path::Path;
 
 use nix::sys::signal::Signal;
 use serde_json::Value;
-use sluice::ring::feed::follow::FeedFollower;
-use sluice::ring::{ConsumerSettings, Received, StartAt, Wait};
-use sluice::sys::process::cpu;
-use sluice::wire::feed_record::FeedRecord;
+use sluice::internal::ring::feed::follow::FeedFollower;
+use sluice::internal::ring::{ConsumerSettings, Received, StartAt, Wait};
+use sluice::internal::sys::process::cpu;
+use sluice::internal::wire::feed_record::FeedRecord;
 
 use crate::appliance::{PORT, Publisher, Run, emitted, output, stored, workspace};
 use crate::support::command::tied_in;

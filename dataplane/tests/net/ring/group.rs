@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use sluice::ring::consumer::StartAt;
-use sluice::ring::inspect::inspect;
-use sluice::sys::clock;
+use sluice::internal::ring::consumer::StartAt;
+use sluice::internal::ring::inspect::inspect;
+use sluice::internal::sys::clock;
 
 use super::hosts::{By, end, lan, mirror, start};
 use super::links::{Service, narrow, number, shell};

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use nix::sys::signal::Signal;
-use sluice::ring::consumer::StartAt;
+use sluice::internal::ring::consumer::StartAt;
 
 use crate::support::Process;
 use crate::support::command::{SLUICE, json, tied_program};

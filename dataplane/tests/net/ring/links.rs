@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 use serde_json::Value;
-use sluice::ring::consumer::StartAt;
+use sluice::internal::ring::consumer::StartAt;
 
 use crate::appliance::CONTROL;
 use crate::ring::hosts::{By, end, lan, mirror, serve, start};

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use sluice::ring::consumer::StartAt;
+use sluice::internal::ring::consumer::StartAt;
 
 use crate::ring::hosts::{By, end, lan, mirror, serve, start};
 use crate::support::command::SLUICE;

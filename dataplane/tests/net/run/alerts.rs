@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use serde_json::{Value, json};
-use sluice::sys::process::cpu;
+use sluice::internal::sys::process::cpu;
 
 use super::hours::{SMALL, closed};
 use crate::appliance::{GROUP, PORT, Run, workspace};
@@ -35,7 +35,7 @@ const OF_THE_HOST: [(&str, f64); 6] = [
 type Scrape = BTreeMap<String, f64>;
 
 fn scrape((_, port): (&str, u16)) -> Option<Scrape> {
-    let text = sluice::cli::stat::get(([127, 0, 0, 1], port).into(), "/metrics").ok()?;
+    let text = sluice::internal::metrics::client::get(([127, 0, 0, 1], port).into(), "/metrics").ok()?;
     let samples = text.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.rsplit_once(' '));
     Some(samples.map(|(series, value)| (series.into(), value.parse().expect("a number"))).collect())
 }

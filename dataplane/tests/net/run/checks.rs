@@ -132,7 +132,8 @@ fn a_frame_that_reached_the_tap_damaged_loses_without_a_udp_checksum() {
                     ZERO(&mut frame);
                     frame
                 });
-                let tap = |frame: &Vec<u8>, flags| tapped(frame.clone(), sluice::sys::clock::utc_ns(), flags, 2);
+                let tap =
+                    |frame: &Vec<u8>, flags| tapped(frame.clone(), sluice::internal::sys::clock::utc_ns(), flags, 2);
                 let mut a = Vec::from_iter(plain[..199].iter().map(|frame| tap(frame, 1)));
                 a[100] = tap(&plain[100], 0);
                 let mut damaged = tap(&plain[199], flags);
@@ -274,7 +275,8 @@ fn ends_with(good: usize, last: &'static [Shape], named: Option<&'static str>) {
         }
         let report = run.stop();
         assert_eq!(feed(&report)["refused"][0].is_object(), named.is_some());
-        let warnings = sluice::store::coverage::read(&folder.path().join("store"), None).expect("a store").warnings;
+        let warnings =
+            sluice::internal::store::coverage::read(&folder.path().join("store"), None).expect("a store").warnings;
         assert_eq!(warnings.concat().contains(named.unwrap_or("latest packets")), named.is_some(), "{warnings:?}");
     });
 }

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use nix::sys::signal::Signal;
 use serde_json::Value;
-use sluice::sys::process::cpu;
+use sluice::internal::sys::process::cpu;
 
 use crate::appliance::{Config, Publisher, Run, check_store, done, emitted, get, number, workspace};
 use crate::run::stall::Held;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use serde_json::Value;
-use sluice::sys::clock;
+use sluice::internal::sys::clock;
 
 use crate::appliance::{
     Config, Publisher, Run, check_store, done, emitted, get, number, output, queues, stored, streams, workspace,

@@ -142,6 +142,22 @@ fn metric(name: &str, labels: &[&str], value: &str) {
 }
 
 /// The cases mostly wait, so they run at the same time. Each has its own network.
+/// The text that `sluice top` draws in a terminal of this width, up to the first screen that has `awaited`.
+fn top_screen(columns: usize, awaited: &str) -> String {
+    let line = format!("stty cols {columns} rows 200 && exec \"$PROGRAM\" top --control {CONTROL}");
+    let mut script = std::process::Command::new("script");
+    script.args(["--quiet", "--command", &line, "/dev/null"]).stdin(std::process::Stdio::piped());
+    let mut top =
+        crate::support::Process::start(script.env("SHELL", "/bin/sh").env("PROGRAM", crate::support::command::SLUICE));
+    top.until("the screen", |top| top.printed().contains(awaited).then_some(()));
+    std::io::Write::write_all(&mut top.input(), b"q").expect("it reads keys");
+
+    // A control sequence ends with its first letter.
+    let drawn = crate::support::command::text(&top.finish().stdout);
+    let texts = drawn.split('\x1b').filter_map(|part| part.split_once(|letter: char| letter.is_ascii_alphabetic()));
+    Vec::from_iter(texts.map(|(_, text)| text)).join(" ")
+}
+
 #[test]
 fn the_verdict_watches_groups_sides_and_the_ring() {
     let cases: [fn(); 7] = [
@@ -191,10 +207,8 @@ fn the_next_session_is_judged_alone_and_comes_first() {
     exchange.day = 2;
     exchange.next[0] = 1;
     exchange.send(0, 1, BOTH);
-    let status = run
-        .until("the next day", |status| verdict(status).starts_with("Nothing is lost today") && emitted(status) == 7);
-    let top = sluice::cli::top::view::lines(&status, &Default::default(), 160);
-    let top = top.into_iter().flatten().map(|(text, _)| text + " ").collect::<String>();
+    run.until("the next day", |status| verdict(status).starts_with("Nothing is lost today") && emitted(status) == 7);
+    let top = top_screen(160, "DAY1");
     assert!(top.find("DAY2").expect("it is listed") < top.find("DAY1").expect("it is listed"), "{top}");
     for text in [top, done(folder.path(), &["stat", "config.toml"])] {
         assert_has(&text, &["3 messages lost on every side (before this trading day"]);
@@ -208,7 +222,7 @@ fn the_next_session_is_judged_alone_and_comes_first() {
 fn a_silence_until_the_close_is_named_unless_the_group_is_quiet() {
     let folder = workspace();
     let mut exchange = Exchange::new(2);
-    let hour = (sluice::sys::clock::utc_ns() / 3_600_000_000_000 % 24) as i8;
+    let hour = (sluice::internal::sys::clock::utc_ns() / 3_600_000_000_000 % 24) as i8;
     let clock = WallClock::new(folder.path());
     clock.set(12 - hour);
     let hours = "hours = { zone = \"UTC\", open = [\"Mon-Sun 09:00-16:00\"] }";
@@ -264,8 +278,7 @@ fn silent_groups_are_named_everywhere_and_fail_with_the_key() {
     assert_eq!(output(directory, &["stat", "--control", CONTROL, "--check"]).status.code(), Some(1));
     let lines = ["239.192.1.1:10378 B silent 1 7 ", "239.192.1.3:10378 A silent 0 0 none"];
     assert_has(&done(directory, &["stat", "config.toml"]), &lines);
-    let top = sluice::cli::top::view::lines(&status, &Default::default(), 100);
-    let top = top.into_iter().flatten().map(|(text, _)| text + " ").collect::<String>();
+    let top = top_screen(100, "239.192.1.3");
     assert_has(&top, &lines);
     let second = streams(&status).into_iter().find(|stream| stream["sides"][1]["lost"] == 7).expect("channel 1");
     assert_eq!(second["groups"][0], group(1).to_string());
@@ -276,7 +289,8 @@ fn silent_groups_are_named_everywhere_and_fail_with_the_key() {
     let (first, log) = run.stop_by(Signal::SIGTERM);
     assert_has(&log, &["group is silent", "239.192.1.3:10378", "group is live again"]);
 
-    let warnings = sluice::store::coverage::read(&directory.join("store"), None).expect("a store").warnings.concat();
+    let warnings =
+        sluice::internal::store::coverage::read(&directory.join("store"), None).expect("a store").warnings.concat();
     let is_named = |channel| warnings.contains(&group(channel).to_string());
     assert_eq!([2, 3, 4].map(is_named), [true, true, false], "{warnings}");
 
@@ -354,7 +368,7 @@ fn outside_the_trading_hours_silence_is_healthy() {
     let (folder, mut exchange) = (workspace(), Exchange::new(2));
     // The days are counted from Thursday, 1 January 1970.
     let days = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];
-    let hours = sluice::sys::clock::utc_ns() / 3_600_000_000_000;
+    let hours = sluice::internal::sys::clock::utc_ns() / 3_600_000_000_000;
     let day = days[(hours / 24 + 3) as usize % days.len()];
     let keys = format!(
         "group_timeout = \"1s\"\nside_timeout = \"200ms\"\nhours = {{ zone = \"UTC\", open = [\"{day} 09:00-16:00\"] }}"
@@ -439,10 +453,12 @@ const REAL: [(&str, &str); 5] = [
 
 /// Each datagram of a capture with its time and its group.
 fn datagrams(path: &Path) -> Vec<(i64, SocketAddr, Vec<u8>)> {
-    let mut file = sluice::capture::source::file::FileSource::open(&path.to_string_lossy()).expect("a capture");
+    let mut file =
+        sluice::internal::capture::source::file::FileSource::open(&path.to_string_lossy()).expect("a capture");
     let next = || {
         let packet = file.next().expect("readable")?;
-        let udp = sluice::wire::packet::udp(packet.data, sluice::wire::packet::LinkType::Ethernet).expect("UDP");
+        let udp = sluice::internal::wire::packet::udp(packet.data, sluice::internal::wire::packet::LinkType::Ethernet)
+            .expect("UDP");
         Some((packet.capture_ns, udp.to(), packet.data.to_vec()))
     };
     std::iter::from_fn(next).collect()
@@ -459,7 +475,7 @@ fn real_captures_raise_no_alarm(data: &Path) {
     let files = files.chain(REAL.map(|(protocol, file)| (protocol, data.join(file))));
     let captures: Vec<_> = files.map(|(protocol, path)| (protocol, datagrams(&path))).collect();
 
-    let (folder, veth, cpu) = (workspace(), Veth::new("v", 1, 1500), sluice::sys::process::cpu::allowed()[0]);
+    let (folder, veth, cpu) = (workspace(), Veth::new("v", 1, 1500), sluice::internal::sys::process::cpu::allowed()[0]);
     let mut text =
         format!("[[core]]\nname = \"c\"\ncpu = {cpu}\n[[interface]]\nname = \"vi\"\ncores = [\"c\"]\nring = 8192\n");
     for (protocol, packets) in &captures {
@@ -472,7 +488,8 @@ fn real_captures_raise_no_alarm(data: &Path) {
             text += &format!("[[feed.side]]\nname = \"{side}\"\ninterface = \"vi\"\ngroups = {groups:?}\n");
         }
     }
-    let defaults = sluice::config::parse(&text.replace("side_timeout = \"1h\"\n", "")).expect("a configuration");
+    let defaults =
+        sluice::internal::config::parse(&text.replace("side_timeout = \"1h\"\n", "")).expect("a configuration");
     for (feed, (protocol, packets)) in defaults.feeds.iter().zip(&captures) {
         let mut last = std::collections::BTreeMap::new();
         for (time_ns, to, _) in packets {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use serde_json::Value;
-use sluice::sys::clock;
+use sluice::internal::sys::clock;
 
 use crate::appliance::{CONTROL, Config, Publisher, Run, check_store, emitted, number, output, queues, workspace};
 use crate::capture::job::SmallDisk;

@@ -10,7 +10,7 @@ use nix::sys::signal::Signal;
 use nix::sys::socket::{setsockopt, sockopt};
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
-use sluice::sys::process::cpu;
+use sluice::internal::sys::process::cpu;
 
 use crate::appliance::{CONTROL, Config, Publisher, Run, done, emitted, get, output, queues, stored, workspace};
 use crate::support::command::{text, tied_in};
@@ -113,7 +113,8 @@ fn a_stalled_disk_is_a_health_reason_and_stops_no_answer() {
         let stall = (block_readers(&disk.0.join("segments.spans")), disk.freeze());
         sender.send(&publisher.frame(10));
         // The answer must come within the time limit of a user's client.
-        let report = sluice::cli::stat::get(CONTROL.parse().expect("an address"), "/report").expect("answers");
+        let report =
+            sluice::internal::metrics::client::get(CONTROL.parse().expect("an address"), "/report").expect("answers");
         assert!(report.contains("the disk did not answer in time"), "{report}");
         run.logs("store_stalled");
         let health = run.status()["health"].to_string();

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use nix::sys::signal::Signal;
 use serde_json::Value;
-use sluice::capture::source::file::FileSource;
+use sluice::internal::capture::source::file::FileSource;
 
 use crate::appliance::{
     CONTROL, Config, GROUP, PORT, Publisher, Run, done, emitted, get, output, queues, streams, workspace,

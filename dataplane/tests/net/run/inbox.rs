@@ -4,10 +4,10 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::Command;
 
-use sluice::store::repair::inbox::Repair;
-use sluice::store::{FLAG_LATE_FILL, RecordKind, RecordMeta};
-use sluice::sys::clock;
-use sluice::units::{Side, StreamId};
+use sluice::internal::store::repair::inbox::Repair;
+use sluice::internal::store::{FLAG_LATE_FILL, RecordKind, RecordMeta};
+use sluice::internal::sys::clock;
+use sluice::internal::units::{Side, StreamId};
 
 use crate::appliance::{CONTROL, Config, Publisher, Run, done, emitted, output, read_rows, stored, workspace};
 use crate::support::Process;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use sluice::sys::clock;
+use sluice::internal::sys::clock;
 
 use crate::appliance::{Config, Publisher, Run, done, emitted, workspace};
 use crate::support::Process;

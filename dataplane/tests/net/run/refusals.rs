@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use sluice::sys::net::interface::Interface;
-use sluice::sys::xdp::program::{Destination, XdpProgram, XdpSettings};
+use sluice::internal::sys::net::interface::Interface;
+use sluice::internal::sys::xdp::program::{Destination, XdpProgram, XdpSettings};
 
 use crate::appliance::{Config, GROUP, PORT, Publisher, Run, check_sent, emitted, output, workspace};
 use crate::support::Process;

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use sluice::sys::net::interface::Interface;
+use sluice::internal::sys::net::interface::Interface;
 
 use self::manager::Manager;
 use crate::appliance::{Config, GROUP, PORT, Publisher, detached, emitted, number, output, streams, workspace};

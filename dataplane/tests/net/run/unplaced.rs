@@ -19,7 +19,8 @@ fn has_reason(status: &Value, reason: &str) -> bool {
 pub(super) fn stored_frames(directory: &std::path::Path) -> Vec<Vec<u8>> {
     done(directory, &["store", "export", "store", "--unplaced", "--format", "pcap", "--out", "unplaced.pcap"]);
     let path = directory.join("unplaced.pcap");
-    let mut file = sluice::capture::source::file::FileSource::open(&path.to_string_lossy()).expect("a capture");
+    let mut file =
+        sluice::internal::capture::source::file::FileSource::open(&path.to_string_lossy()).expect("a capture");
     std::iter::from_fn(|| Some(file.next().expect("readable")?.data.to_vec())).collect()
 }
 

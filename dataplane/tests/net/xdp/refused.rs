@@ -9,11 +9,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use serde_json::Value;
-use sluice::sys::clock;
-use sluice::sys::net::interface::{Interface, choose_frames};
-use sluice::sys::xdp::program::{Destination, METADATA_BYTES, NO_ROOM, OBJECT, Reason, XdpProgram, XdpSettings};
-use sluice::sys::xdp::socket::{XskQueue, XskSettings};
-use sluice::units::AreaId;
+use sluice::internal::sys::clock;
+use sluice::internal::sys::net::interface::{Interface, choose_frames};
+use sluice::internal::sys::xdp::program::{
+    Destination, METADATA_BYTES, NO_ROOM, OBJECT, Reason, XdpProgram, XdpSettings,
+};
+use sluice::internal::sys::xdp::socket::{XskQueue, XskSettings};
+use sluice::internal::units::AreaId;
 use tracing::Level;
 
 use crate::appliance::{Config, Publisher, Run, check_sent, check_store, done, emitted, queues, workspace};

@@ -4,14 +4,14 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use sluice::sys::clock;
-use sluice::sys::net::interface::{FrameChoice, Interface};
-use sluice::sys::xdp::program::{
+use sluice::internal::sys::clock;
+use sluice::internal::sys::net::interface::{FrameChoice, Interface};
+use sluice::internal::sys::xdp::program::{
     Destination, METADATA_BYTES, METADATA_MAGIC, OBJECT, QueueCounters, Reason, XDP_PASS, XDP_REDIRECT, XdpProgram,
     XdpSettings,
 };
-use sluice::sys::xdp::socket::{XskQueue, XskSettings};
-use sluice::units::AreaId;
+use sluice::internal::sys::xdp::socket::{XskQueue, XskSettings};
+use sluice::internal::units::AreaId;
 
 use crate::support::frames::{SERVICE, Udp, UdpV6, VLAN, ethernet, ipv4, ipv6};
 use crate::support::netns::{self, Veth};

@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
-use sluice::history::{Begin, HistorySettings, Reader, Step};
-use sluice::ring::feed::follow::Followed;
-use sluice::ring::{ConsumerSettings, Received, StartAt, Wait};
-use sluice::store::{RecordKind, RecordMeta, SyncSettings, SyncStore};
-use sluice::units::{NANOS_PER_MILLI, Side, StreamId};
-use sluice::wire::feed_record::{FeedMeta, FeedRecord};
+use sluice::internal::history::{Begin, HistorySettings, Reader, Step};
+use sluice::internal::ring::feed::follow::Followed;
+use sluice::internal::ring::{ConsumerSettings, Received, StartAt, Wait};
+use sluice::internal::store::{RecordKind, RecordMeta, SyncSettings, SyncStore};
+use sluice::internal::units::{NANOS_PER_MILLI, Side, StreamId};
+use sluice::internal::wire::feed_record::{FeedMeta, FeedRecord};
 
 use self::rings::Rings;
 

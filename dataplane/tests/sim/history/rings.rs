@@ -5,10 +5,10 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use sluice::history::Host;
-use sluice::ring::feed::follow::{FeedFollower, Followed};
-use sluice::ring::{ConsumerSettings, Received, RingError, StartAt, Wait};
-use sluice::wire::feed_record::{FeedMeta, FeedRecord};
+use sluice::internal::history::Host;
+use sluice::internal::ring::feed::follow::{FeedFollower, Followed};
+use sluice::internal::ring::{ConsumerSettings, Received, RingError, StartAt, Wait};
+use sluice::internal::wire::feed_record::{FeedMeta, FeedRecord};
 
 use super::{KEYS, Record};
 

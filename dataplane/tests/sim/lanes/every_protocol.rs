@@ -1,9 +1,9 @@
 //! Each built-in protocol and one of a user, in full packets. Where the protocol allows it, each line has its own packet borders, and a
 //! datagram has several packets. Without faults, lanes must take nine of ten frames.
 
-use sluice::wire::framing::form::Form;
-use sluice::wire::framing::known;
-use sluice::wire::framing::plan::Plan;
+use sluice::internal::wire::framing::form::Form;
+use sluice::internal::wire::framing::known;
+use sluice::internal::wire::framing::plan::Plan;
 
 use super::*;
 

@@ -1,11 +1,11 @@
 //! Publishes a feed in a real ring, and writes down each record that a reader gets.
 
-use sluice::feed::arbiter::publish::{PublishCounts, PublishedMessage};
-use sluice::ring::feed::publish::{FeedPublisher, PublishSettings};
-use sluice::ring::{BlobConsumer, ConsumerSettings, StartAt};
-use sluice::units::{Side, StreamId};
-use sluice::wire::feed_record::{FeedMeta, FeedRecord, StampOrigin};
-use sluice::wire::framing::segment::Messages;
+use sluice::internal::feed::arbiter::publish::{PublishCounts, PublishedMessage};
+use sluice::internal::ring::feed::publish::{FeedPublisher, PublishSettings};
+use sluice::internal::ring::{BlobConsumer, ConsumerSettings, StartAt};
+use sluice::internal::units::{Side, StreamId};
+use sluice::internal::wire::feed_record::{FeedMeta, FeedRecord, StampOrigin};
+use sluice::internal::wire::framing::segment::Messages;
 
 use super::*;
 

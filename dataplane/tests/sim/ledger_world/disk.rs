@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use sluice::ledger::archive::format::Segment;
+use sluice::internal::ledger::archive::format::Segment;
 
 use super::*;
 

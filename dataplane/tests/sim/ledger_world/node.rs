@@ -1,11 +1,11 @@
 //! A server: its source, its archive on a simulated disk, and its restarts.
 
-use sluice::ledger::archive::format::LedgerFacts;
-use sluice::ledger::archive::writer::{ArchiveWriter, DiskError};
-use sluice::ledger::buffer::{LedgerBuffer, LedgerLocation, held_bytes};
-use sluice::ledger::server::flows::FlowShare;
-use sluice::ledger::server::subscriber::AccessPolicy;
-use sluice::wire::http::Refusal;
+use sluice::internal::ledger::archive::format::LedgerFacts;
+use sluice::internal::ledger::archive::writer::{ArchiveWriter, DiskError};
+use sluice::internal::ledger::buffer::{LedgerBuffer, LedgerLocation, held_bytes};
+use sluice::internal::ledger::server::flows::FlowShare;
+use sluice::internal::ledger::server::subscriber::AccessPolicy;
+use sluice::internal::wire::http::Refusal;
 
 use super::*;
 

@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
-use sluice::ledger::server::subscriber::{Connection, Server, Step};
-use sluice::wire::ledger::decode;
+use sluice::internal::ledger::server::subscriber::{Connection, Server, Step};
+use sluice::internal::wire::ledger::decode;
 
 use super::*;
 

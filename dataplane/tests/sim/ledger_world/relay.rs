@@ -1,8 +1,8 @@
 //! A server whose source is another server.
 
-use sluice::ledger::client::Advanced;
-use sluice::ledger::encode::message::HEADROOM;
-use sluice::wire::ledger::Codec;
+use sluice::internal::ledger::client::Advanced;
+use sluice::internal::ledger::encode::message::HEADROOM;
+use sluice::internal::wire::ledger::Codec;
 
 use super::*;
 

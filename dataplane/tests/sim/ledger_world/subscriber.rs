@@ -1,6 +1,6 @@
 //! A subscriber that checks each ledger and each close.
 
-use sluice::ledger::client::{Polled, Truncated};
+use sluice::internal::ledger::client::{Polled, Truncated};
 
 use super::*;
 

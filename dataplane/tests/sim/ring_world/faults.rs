@@ -1,6 +1,6 @@
 //! Produced records, restarts and faults.
 
-use sluice::wire::mirror::kind;
+use sluice::internal::wire::mirror::kind;
 
 use super::*;
 

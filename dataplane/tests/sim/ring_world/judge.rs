@@ -1,8 +1,8 @@
 //! Checks after each event and at the end.
 
-use sluice::ring::mirror::ReadOutcome;
-use sluice::ring::mirror::receiver::{MirrorStatus, ReceiverCounters};
-use sluice::ring::mirror::sender::SenderCounters;
+use sluice::internal::ring::mirror::ReadOutcome;
+use sluice::internal::ring::mirror::receiver::{MirrorStatus, ReceiverCounters};
+use sluice::internal::ring::mirror::sender::SenderCounters;
 
 use super::*;
 use crate::support::ring::memory::without_place;

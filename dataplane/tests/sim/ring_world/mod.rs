@@ -15,14 +15,14 @@ use std::rc::Rc;
 use rand::RngExt;
 use rand::distr::uniform::{SampleRange, SampleUniform};
 use rand_pcg::Pcg64Mcg;
-use sluice::ring::mirror::auth::PresharedKey;
-use sluice::ring::mirror::receiver::{
+use sluice::internal::ring::mirror::auth::PresharedKey;
+use sluice::internal::ring::mirror::receiver::{
     DEAD_NS, MirrorHost, MirrorSettings, OpenFailed, OpenMode, Receiver, ResumePoint, Start, Transport,
 };
-use sluice::ring::mirror::sender::{Linger, MulticastSettings, Sender, ServeSettings, SessionId};
-use sluice::ring::mirror::{Datagrams, Destination, InjectedBug, SendOutcome, SourceRing};
-use sluice::wire::mirror::Header;
-use sluice::wire::ring::Geometry;
+use sluice::internal::ring::mirror::sender::{Linger, MulticastSettings, Sender, ServeSettings, SessionId};
+use sluice::internal::ring::mirror::{Datagrams, Destination, InjectedBug, SendOutcome, SourceRing};
+use sluice::internal::wire::mirror::Header;
+use sluice::internal::wire::ring::Geometry;
 
 pub use self::bottleneck::Bottleneck;
 use crate::support::ring::memory::{MemoryRing, geometry, record};

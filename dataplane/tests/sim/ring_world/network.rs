@@ -1,10 +1,10 @@
 //! Events on hosts and network: connections, streams and datagrams.
 
-use sluice::ring::mirror::StreamPoll;
-use sluice::ring::mirror::receiver::StreamStep;
-use sluice::ring::mirror::sender::SendBudget;
-use sluice::wire::mirror::kind;
-use sluice::wire::mirror::reports::HELLO_REPORTS;
+use sluice::internal::ring::mirror::StreamPoll;
+use sluice::internal::ring::mirror::receiver::StreamStep;
+use sluice::internal::ring::mirror::sender::SendBudget;
+use sluice::internal::wire::mirror::kind;
+use sluice::internal::wire::mirror::reports::HELLO_REPORTS;
 
 use super::*;
 

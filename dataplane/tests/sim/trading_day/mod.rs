@@ -10,7 +10,7 @@ use std::path::Path;
 
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
-use sluice::store::{QueryResult, Reader, Select};
+use sluice::internal::store::{QueryResult, Reader, Select};
 
 use self::publisher::{Family, Id, MARKER, day};
 use crate::support::command::{sluice_in, text};
@@ -125,7 +125,7 @@ fn store(folder: &Path, seeds: &[u32], description: &str) -> Stored {
             "[[feed.side]]\nname = \"{side}\"\nsource = \"file\"\nfile = \"{side}.pcap\"\ncore = \"all\"\ngroups = {groups:?}\n"
         )
     };
-    let cpus = sluice::sys::process::cpu::allowed();
+    let cpus = sluice::internal::sys::process::cpu::allowed();
     let cpu = cpus[(seeds[0] / BATCH) as usize % cpus.len()];
     let control = crate::support::control("listen = \"127.0.0.1:0\"");
     let config = format!(

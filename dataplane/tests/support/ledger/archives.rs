@@ -4,20 +4,20 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sluice::ledger::archive::format::{Bounds, LedgerFacts};
-use sluice::ledger::archive::writer::{SyncPolicy, WriterSettings};
-use sluice::ledger::archive::{Archive, ArchivePort, ArchiveSettings, LostLedger, Opened, StoredFrames};
-use sluice::ledger::buffer::{LedgerBuffer, LedgerLocation, StoredLedger};
-use sluice::ledger::client::assemble::{Assembler, Limits};
-use sluice::ledger::client::query::Range;
-use sluice::ledger::encode::chunker::{ChunkSizes, Chunker};
-use sluice::ledger::encode::compress::ChunkCompressor;
-use sluice::ledger::source::generator;
-use sluice::ledger::source::generator::PayloadKind;
-use sluice::sys::clock;
-use sluice::sys::io_uring::CoreRing;
-use sluice::wire::ledger::{Begin, Message, decode};
-use sluice::wire::websocket::{Event, FrameReader, Sender};
+use sluice::internal::ledger::archive::format::{Bounds, LedgerFacts};
+use sluice::internal::ledger::archive::writer::{SyncPolicy, WriterSettings};
+use sluice::internal::ledger::archive::{Archive, ArchivePort, ArchiveSettings, LostLedger, Opened, StoredFrames};
+use sluice::internal::ledger::buffer::{LedgerBuffer, LedgerLocation, StoredLedger};
+use sluice::internal::ledger::client::assemble::{Assembler, Limits};
+use sluice::internal::ledger::client::query::Range;
+use sluice::internal::ledger::encode::chunker::{ChunkSizes, Chunker};
+use sluice::internal::ledger::encode::compress::ChunkCompressor;
+use sluice::internal::ledger::source::generator;
+use sluice::internal::ledger::source::generator::PayloadKind;
+use sluice::internal::sys::clock;
+use sluice::internal::sys::io_uring::CoreRing;
+use sluice::internal::wire::ledger::{Begin, Message, decode};
+use sluice::internal::wire::websocket::{Event, FrameReader, Sender};
 
 use crate::support::wait::Deadline;
 

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use nix::sys::signal::Signal;
-use sluice::ledger::archive::Reader;
+use sluice::internal::ledger::archive::Reader;
 
 use crate::support::command::{command_in, text};
 use crate::support::{self, Process};

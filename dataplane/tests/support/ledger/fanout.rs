@@ -6,28 +6,28 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sluice::config::Idle;
-use sluice::ledger::archive::format::Bounds;
-use sluice::ledger::archive::writer::WriterSettings;
-use sluice::ledger::archive::{Archive, ArchiveSettings};
-use sluice::ledger::buffer::{Outcome, StoredLedger};
-use sluice::ledger::encode::chunker::{ChunkSizes, Chunker};
-use sluice::ledger::encode::item::SourceEvent;
-use sluice::ledger::encode::load::SubscriberLoad;
-use sluice::ledger::encode::message::Encoded;
-use sluice::ledger::metrics::{FanoutCounter, FanoutView, fanout_metrics};
-use sluice::ledger::server::fanout_worker::{
+use sluice::internal::config::Idle;
+use sluice::internal::ledger::archive::format::Bounds;
+use sluice::internal::ledger::archive::writer::WriterSettings;
+use sluice::internal::ledger::archive::{Archive, ArchiveSettings};
+use sluice::internal::ledger::buffer::{Outcome, StoredLedger};
+use sluice::internal::ledger::counters::{FanoutCounter, FanoutView, fanout_metrics};
+use sluice::internal::ledger::encode::chunker::{ChunkSizes, Chunker};
+use sluice::internal::ledger::encode::item::SourceEvent;
+use sluice::internal::ledger::encode::load::SubscriberLoad;
+use sluice::internal::ledger::encode::message::Encoded;
+use sluice::internal::ledger::server::fanout_worker::{
     ConnectionSettings, FanoutParts, FanoutSettings, FanoutWorker, SubscriberLimits, TokenCheck,
 };
-use sluice::ledger::server::subscriber::TimeLimits;
-use sluice::ledger::source::generator;
-use sluice::ledger::source::generator::PayloadKind;
-use sluice::runtime::launch::{CorePlan, Launched, launch};
-use sluice::runtime::link::{Doorbell, LinkSender, link};
-use sluice::sys::clock;
-use sluice::wire::http;
-use sluice::wire::ledger::{Begin, Message, decode};
-use sluice::wire::websocket::{Event, FrameReader, Sender};
+use sluice::internal::ledger::server::subscriber::TimeLimits;
+use sluice::internal::ledger::source::generator;
+use sluice::internal::ledger::source::generator::PayloadKind;
+use sluice::internal::runtime::launch::{CorePlan, Launched, launch};
+use sluice::internal::runtime::link::{Doorbell, LinkSender, link};
+use sluice::internal::sys::clock;
+use sluice::internal::wire::http;
+use sluice::internal::wire::ledger::{Begin, Message, decode};
+use sluice::internal::wire::websocket::{Event, FrameReader, Sender};
 
 use crate::support::wait::{BOUND, until};
 
@@ -54,7 +54,7 @@ pub struct Extra {
     pub tokens: Option<TokenCheck>,
     pub awaits_run: bool,
     #[cfg(feature = "ledger-tls")]
-    pub tls: Option<sluice::ledger::server::tls::TlsServer>,
+    pub tls: Option<sluice::internal::ledger::server::tls::TlsServer>,
 }
 
 /// A running fan-out. It ends when dropped.

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use sluice::ledger::server::tls::{TlsServer, TlsSession};
-use sluice::sys::clock;
+use sluice::internal::ledger::server::tls::{TlsServer, TlsSession};
+use sluice::internal::sys::clock;
 
 /// Bytes towards the client after which the connection with this number (from 0) is cut; `None`: it is not.
 pub type Cut = Box<dyn Fn(usize) -> Option<usize> + Send>;

@@ -7,15 +7,15 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use sluice::ledger::buffer::{LedgerBuffer, Outcome};
-use sluice::ledger::encode::chunker::{ChunkSizes, Chunker};
-use sluice::ledger::encode::compress::ChunkCompressor;
-use sluice::ledger::encode::item::SourceEvent;
-use sluice::ledger::server::subscriber::{Connection, Server, Step};
-use sluice::ledger::source::generator;
-use sluice::ledger::source::generator::PayloadKind;
-use sluice::sys::clock;
-use sluice::wire::ledger::Begin;
+use sluice::internal::ledger::buffer::{LedgerBuffer, Outcome};
+use sluice::internal::ledger::encode::chunker::{ChunkSizes, Chunker};
+use sluice::internal::ledger::encode::compress::ChunkCompressor;
+use sluice::internal::ledger::encode::item::SourceEvent;
+use sluice::internal::ledger::server::subscriber::{Connection, Server, Step};
+use sluice::internal::ledger::source::generator;
+use sluice::internal::ledger::source::generator::PayloadKind;
+use sluice::internal::sys::clock;
+use sluice::internal::wire::ledger::Begin;
 
 /// What is served, and what cuts and packs it.
 pub struct Publisher {

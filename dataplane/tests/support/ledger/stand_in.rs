@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::sync::LazyLock;
 
-use sluice::ledger::archive::Reader;
+use sluice::internal::ledger::archive::Reader;
 use tempfile::TempDir;
 
 use super::command::{LONG_DRAIN, command, printed, run_command, stop};

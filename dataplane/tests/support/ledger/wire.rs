@@ -57,7 +57,7 @@ impl Wire {
         let mut wire = Wire::over(listener.accept().expect("a client").0);
         let request = wire.head();
         let key = request.lines().find_map(|line| line.strip_prefix("Sec-WebSocket-Key: ")).expect("a key");
-        let accept = sluice::wire::http::accept_of(key);
+        let accept = sluice::internal::wire::http::accept_of(key);
         let answer = format!(
             "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
              Sec-WebSocket-Accept: {accept}\r\n\r\n"

@@ -1,12 +1,12 @@
 //! The workers of a capture on the test's thread, turn by turn.
 
-use sluice::capture::queue_worker::BATCH_FRAMES;
-use sluice::config::Feed;
-use sluice::feed::arbiter::publish::Publisher;
-use sluice::runtime::worker::{TAG_BITS, Turn};
-use sluice::store::plan::parts::open_store;
-use sluice::store::plan::start_compressor;
-use sluice::sys::io_uring::CoreRing;
+use sluice::internal::capture::queue_worker::BATCH_FRAMES;
+use sluice::internal::config::Feed;
+use sluice::internal::feed::arbiter::publish::Publisher;
+use sluice::internal::runtime::worker::{TAG_BITS, Turn};
+use sluice::internal::store::plan::parts::open_store;
+use sluice::internal::store::plan::start_compressor;
+use sluice::internal::sys::io_uring::CoreRing;
 
 use super::*;
 use crate::support::wait::Deadline;
@@ -36,7 +36,7 @@ impl ByHand {
         let bells: BTreeMap<String, Arc<Doorbell>> =
             config.cores.iter().map(|core| (core.name.clone(), Doorbell::new().expect("an eventfd"))).collect();
         let counts: QueueCounts = config.interfaces.iter().map(|interface| (interface.name.clone(), 1)).collect();
-        let open = |wanted: &sluice::capture::plan::PlannedQueue| {
+        let open = |wanted: &sluice::internal::capture::plan::PlannedQueue| {
             let mut queue = queues.remove(0);
             queue.set_area(wanted.area);
             Ok(Box::new(queue) as Box<dyn FrameQueue>)
@@ -58,7 +58,7 @@ impl ByHand {
         };
         let (mut writers, mut views) =
             open_store(settings, vec![(parts, Vec::new())], None, |_| Ok(Vec::new())).expect("a store");
-        start_compressor(&mut writers, sluice::sys::process::cpu::allowed()).expect("a thread");
+        start_compressor(&mut writers, sluice::internal::sys::process::cpu::allowed()).expect("a thread");
         let disk_core = &config.stores[0].core;
         if *disk_core != settings.core {
             workers.push((disk_core.clone(), writers[0].split(&bells[disk_core]).expect("memory")));

@@ -11,32 +11,33 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use serde_json::Value;
-use sluice::capture::arbiter_worker::{ArbiterParts, ArbiterWorker, ReportRequest, TimeSource};
-use sluice::capture::conservation::residue;
-use sluice::capture::plan::{CapturePlan, FeedView, QueueCounts, QueueView, SideView, plan};
-use sluice::capture::queue_worker::{Destination, FeedPort, FrameQueue, QueueWorker};
-use sluice::capture::received::RxItem;
-use sluice::capture::status::{CaptureStatus, XdpQueue, XdpReader};
-use sluice::config;
-use sluice::config::{Config, Idle, SourceKind};
-use sluice::feed::arbiter::{Arbiter, ArbiterReport, ArbiterSettings};
-use sluice::feed::generate::{Generator, Settings};
-use sluice::feed::split::{ExpectedLoss, SideSplit, Splitter};
-use sluice::metrics::counter::counters;
-use sluice::metrics::table::Source;
-use sluice::runtime::launch::{CorePlan, Launched, launch};
-use sluice::runtime::link::{Doorbell, link};
-use sluice::runtime::worker::Worker;
-use sluice::store::plan::{StoreParts, StoreView, store_books, store_worker};
-use sluice::store::{FLAG_LATE_FILL, QueryResult, Reader, RecordKind, Select, StampSource, verify};
-use sluice::sys::clock;
-use sluice::sys::xdp::frame::Areas;
-use sluice::units::{AreaId, Side};
-use sluice::wire::framing::segment::Protocol;
-use sluice::wire::framing::{iextp, moldudp64};
-use sluice::wire::packet;
-use sluice::wire::packet::LinkType;
-use sluice::wire::pcap::PcapWriter;
+use sluice::internal::capture::arbiter_worker::{ArbiterParts, ArbiterWorker, ReportRequest, TimeSource};
+use sluice::internal::capture::conservation::residue;
+use sluice::internal::capture::plan::{CapturePlan, FeedView, QueueCounts, QueueView, SideView, plan};
+use sluice::internal::capture::queue_worker::{Destination, FeedPort, FrameQueue, QueueWorker};
+use sluice::internal::capture::received::RxItem;
+use sluice::internal::capture::stats::{XdpQueue, XdpReader};
+use sluice::internal::capture::status::CaptureStatus;
+use sluice::internal::config;
+use sluice::internal::config::{Config, Idle, SourceKind};
+use sluice::internal::feed::arbiter::{Arbiter, ArbiterReport, ArbiterSettings};
+use sluice::internal::feed::generate::{Generator, Settings};
+use sluice::internal::feed::split::{ExpectedLoss, SideSplit, Splitter};
+use sluice::internal::metrics::counter::counters;
+use sluice::internal::metrics::table::Source;
+use sluice::internal::runtime::launch::{CorePlan, Launched, launch};
+use sluice::internal::runtime::link::{Doorbell, link};
+use sluice::internal::runtime::worker::Worker;
+use sluice::internal::store::plan::{StoreParts, StoreView, store_books, store_worker};
+use sluice::internal::store::{FLAG_LATE_FILL, QueryResult, Reader, RecordKind, Select, StampSource, verify};
+use sluice::internal::sys::clock;
+use sluice::internal::sys::xdp::frame::Areas;
+use sluice::internal::units::{AreaId, Side};
+use sluice::internal::wire::framing::segment::Protocol;
+use sluice::internal::wire::framing::{iextp, moldudp64};
+use sluice::internal::wire::packet;
+use sluice::internal::wire::packet::LinkType;
+use sluice::internal::wire::pcap::PcapWriter;
 
 use crate::support::memory_queue::{Facts, Faults, MemoryQueue, Scripted};
 use crate::support::wait::{BOUND, until_ok};
@@ -92,7 +93,13 @@ impl Splitting {
         Splitting { splitter: Splitter::new(seed, split), packets: [Vec::new(), Vec::new()], bodies: BTreeMap::new() }
     }
 
-    fn add(&mut self, run: u32, capture_ns: i64, frame: &[u8], segment: &sluice::wire::framing::segment::Segment<'_>) {
+    fn add(
+        &mut self,
+        run: u32,
+        capture_ns: i64,
+        frame: &[u8],
+        segment: &sluice::internal::wire::framing::segment::Segment<'_>,
+    ) {
         let places = (segment.first..).map(|sequence| (run, sequence));
         self.bodies.extend(places.zip(segment.messages().map(<[u8]>::to_vec)));
         let mut copies = [[None; 2]; 2];
@@ -242,7 +249,7 @@ pub fn start(config: &Config, mut queues: BTreeMap<&str, Vec<MemoryQueue>>, tamp
             queue.set_area(wanted.area);
             Ok(Box::new(queue) as Box<dyn FrameQueue>)
         },
-        sluice::ring::feed::publish::publisher,
+        sluice::internal::ring::feed::publish::publisher,
     )
     .expect("a good plan");
     let mut workers = std::mem::take(&mut planned.workers);
@@ -536,7 +543,7 @@ pub fn reread_torn(directory: &Path) -> (BTreeMap<String, Stored>, Vec<String>) 
 /// The merged streams of a store in order of their runs.
 pub fn merged(streams: &BTreeMap<String, Stored>) -> Vec<&Stored> {
     let mut merged: Vec<(u32, &Stored)> =
-        streams.iter().filter_map(|(key, stored)| Some((sluice::store::parse_key(key)?.1, stored))).collect();
+        streams.iter().filter_map(|(key, stored)| Some((sluice::internal::store::parse_key(key)?.1, stored))).collect();
     merged.sort_by_key(|(run, _)| *run);
     merged.into_iter().map(|(_, stored)| stored).collect()
 }

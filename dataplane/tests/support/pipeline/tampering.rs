@@ -2,11 +2,11 @@
 
 use std::sync::atomic::Ordering;
 
-use sluice::feed::arbiter::output::StoreItem;
-use sluice::runtime::lending::LendingStore;
-use sluice::runtime::link::{LinkReceiver, LinkSender};
-use sluice::runtime::worker::Turn;
-use sluice::sys::xdp::frame::FrameToken;
+use sluice::internal::feed::arbiter::output::StoreItem;
+use sluice::internal::runtime::lending::LendingStore;
+use sluice::internal::runtime::link::{LinkReceiver, LinkSender};
+use sluice::internal::runtime::worker::Turn;
+use sluice::internal::sys::xdp::frame::FrameToken;
 
 use super::*;
 

@@ -5,8 +5,8 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use sluice::ring::RingSettings;
-use sluice::ring::raw::RawReader;
+use sluice::internal::ring::RingSettings;
+use sluice::internal::ring::raw::RawReader;
 
 use crate::support::wait::{BOUND, wait};
 
@@ -32,7 +32,7 @@ pub fn sleeper(path: &Path, sequence: u64) -> std::thread::JoinHandle<Duration> 
         let begun = Instant::now();
         while reader.head() < sequence {
             if let Some(value) = reader.announce(sequence) {
-                sluice::sys::futex::wait(reader.futex().expect("opened to sleep"), value, BOUND);
+                sluice::internal::sys::futex::wait(reader.futex().expect("opened to sleep"), value, BOUND);
                 reader.withdraw();
             }
         }

@@ -5,9 +5,9 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use sluice::ring::mirror::{MirrorRing, ReadOutcome, SourceRing, WriteError};
-use sluice::ring::raw::{RawReader, RawWriter};
-use sluice::wire::ring::{DESCRIPTOR_BYTES, Geometry, flag};
+use sluice::internal::ring::mirror::{MirrorRing, ReadOutcome, SourceRing, WriteError};
+use sluice::internal::ring::raw::{RawReader, RawWriter};
+use sluice::internal::wire::ring::{DESCRIPTOR_BYTES, Geometry, flag};
 
 /// Slots of fixed rings: history, sequence, 8 bytes of pattern.
 pub const FIXED_PAYLOAD_BYTES: usize = 24;

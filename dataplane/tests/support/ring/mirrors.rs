@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{LazyLock, Mutex};
 use std::time::Duration;
 
-use sluice::ring::{ConsumerSettings, RingConsumer, RingProducer, RingSettings, StartAt};
+use sluice::internal::ring::{ConsumerSettings, RingConsumer, RingProducer, RingSettings, StartAt};
 
 use crate::support::{Process, wait};
 

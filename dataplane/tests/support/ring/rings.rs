@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use sluice::ring::consumer::{ConsumerSettings, Received, RingConsumer, StartAt};
-use sluice::ring::producer::{RingProducer, RingSettings};
-use sluice::ring::wait::Wait;
-use sluice::sys::clock;
+use sluice::internal::ring::consumer::{ConsumerSettings, Received, RingConsumer, StartAt};
+use sluice::internal::ring::producer::{RingProducer, RingSettings};
+use sluice::internal::ring::wait::Wait;
+use sluice::internal::sys::clock;
 
 use crate::support::ring::mirrors::{Tick, tick};
 use crate::support::wait::{Deadline, until_ok};

@@ -68,7 +68,6 @@ impl Delivery {
 
 /// Missed records that the source has reported to this reader so far.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[doc(hidden)]
 pub struct MissedRecords {
     pub lapped: u64,
     pub skipped: u64,
@@ -76,7 +75,6 @@ pub struct MissedRecords {
 
 /// Checks the record numbers that one reader gets.
 #[derive(Clone, Copy, Debug, Default)]
-#[doc(hidden)]
 pub struct DeliveryCheck {
     pub counts: Counts,
     /// Reported before the first record: history.

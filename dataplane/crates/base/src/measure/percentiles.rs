@@ -4,7 +4,6 @@ use hdrhistogram::Histogram;
 use serde_json::{Value, json};
 
 /// An empty histogram of times: up to an hour in ns, to three digits. Recording into it never allocates.
-#[doc(hidden)]
 pub fn time_histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1, 3_600_000_000_000, 3).expect("the bounds are in order")
 }

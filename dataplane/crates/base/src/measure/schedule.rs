@@ -2,7 +2,6 @@
 
 /// When each record is due. A late record does not move the ones after it.
 #[derive(Clone, Copy, PartialEq, Debug)]
-#[doc(hidden)]
 pub struct Schedule {
     start_ns: i64,
     interval_ns: f64,

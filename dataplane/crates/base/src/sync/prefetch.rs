@@ -18,7 +18,6 @@ pub fn prefetch(bytes: &[u8]) {
 
 /// Loads the line that lies so many bytes after the start of a value.
 #[inline(always)]
-#[doc(hidden)]
 pub fn prefetch_after<T: ?Sized>(value: &T, bytes: usize) {
     let at = std::ptr::from_ref(value).cast::<i8>().wrapping_add(bytes);
     // SAFETY: as in `prefetch`.
@@ -33,7 +32,6 @@ pub fn prefetch_after<T: ?Sized>(value: &T, bytes: usize) {
 /// Loads the lines of so many values from `first` on.
 #[cfg(feature = "capture")]
 #[inline(always)]
-#[doc(hidden)]
 pub fn prefetch_from<T>(first: &T, count: usize) {
     (0..count * size_of::<T>()).step_by(LINE_BYTES).for_each(|bytes| prefetch_after(first, bytes));
 }
@@ -41,7 +39,6 @@ pub fn prefetch_from<T>(first: &T, count: usize) {
 /// As [`prefetch`], for a frame. Most frames have two to four lines, and no branch depends on that: a short one repeats its last line.
 #[cfg(feature = "capture")]
 #[inline(always)]
-#[doc(hidden)]
 pub fn prefetch_frame(frame: &[u8]) {
     const USUAL_LINES: usize = 4;
     #[cfg(all(target_arch = "x86_64", not(miri)))]

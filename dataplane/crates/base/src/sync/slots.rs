@@ -57,7 +57,6 @@ pub fn write_with<W: SharedU64>(slot: &[W], sequence: u64, fill: impl FnOnce(&[W
 
 /// Asks for the first cache line of a slot that is written soon. Does nothing if the processor has no such instruction.
 #[inline(always)]
-#[doc(hidden)]
 pub fn claim_ahead<W: SharedU64>(slot: &[W]) {
     #[cfg(all(target_arch = "x86_64", not(any(miri, loom))))]
     // SAFETY: the instruction takes any address, and changes nothing that the program sees. Processors without it skip it.
@@ -173,7 +172,6 @@ pub fn copy_in<W: SharedU64>(words: &[W], bytes: &[u8]) {
 /// As [`copy_in`], for blobs whose length changes from one to the next. Those of 16 to 55 bytes need no loop, whose end the CPU would
 /// mispredict: three pairs that may overlap cover their whole words.
 #[inline(always)]
-#[doc(hidden)]
 pub fn copy_blob_in<W: SharedU64>(words: &[W], bytes: &[u8]) {
     let whole = bytes.as_chunks::<WORD_BYTES>().0;
     let last_pair = whole.len().wrapping_sub(2);
@@ -220,7 +218,6 @@ pub fn copy_bytes<W: Load>(words: &[W], out: &mut [u8]) {
 /// # Panics
 /// If `out` is shorter than the words.
 #[inline(always)]
-#[doc(hidden)]
 pub fn copy_words<W: Load>(words: &[W], out: &mut [u8]) {
     let (pairs, odd) = words.as_chunks::<2>();
     let (to_pairs, to_odd) = out[..words.len() * WORD_BYTES].as_chunks_mut::<{ 2 * WORD_BYTES }>();

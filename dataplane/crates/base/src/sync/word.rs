@@ -7,7 +7,6 @@ pub use loom::sync::atomic::{Ordering, fence};
 #[cfg(not(loom))]
 pub use std::sync::atomic::{Ordering, fence};
 
-#[doc(hidden)]
 pub use self::{SharedU32 as Half, SharedU64 as Word};
 use crate::sys::shared_memory::ReadWord;
 

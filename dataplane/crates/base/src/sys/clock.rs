@@ -66,13 +66,11 @@ const UNKNOWN_ERROR_NS: i64 = 16_000_000_000;
 impl Discipline {
     /// The daemon's estimate of the error, if it gives one. phc2sys leaves the kernel's value (`sysclk_set_sync`), and
     /// systemd-timesyncd always writes 0 (`manager_adjust_clock`).
-    #[doc(hidden)]
     pub fn known_estimate_ns(&self) -> Option<i64> {
         Some(self.estimated_error_ns).filter(|error_ns| (1..UNKNOWN_ERROR_NS).contains(error_ns))
     }
 
     /// The bound of the error, if a daemon keeps one.
-    #[doc(hidden)]
     pub fn known_bound_ns(&self) -> Option<i64> {
         Some(self.maximum_error_ns).filter(|error_ns| *error_ns < UNKNOWN_ERROR_NS)
     }
@@ -105,7 +103,6 @@ pub fn tai_offset_seconds() -> i32 {
 }
 
 /// `CLOCK_REALTIME` − `CLOCK_MONOTONIC` in ns, exactly.
-#[doc(hidden)]
 pub fn utc_minus_monotonic_ns() -> i64 {
     // The coarse clocks stand still between two ticks, so the time between the readings adds no error.
     loop {
@@ -179,7 +176,6 @@ pub fn sleep(duration: Duration) {
 }
 
 /// Makes the calling thread's sleeps end on time. By default the kernel may end each up to 50 µs late (PR_SET_TIMERSLACK).
-#[doc(hidden)]
 pub fn sleep_exactly() -> std::io::Result<()> {
     // SAFETY: prctl with numbers only.
     match unsafe { libc::prctl(libc::PR_SET_TIMERSLACK, 1 as libc::c_ulong, 0, 0, 0) } {

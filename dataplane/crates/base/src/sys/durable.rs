@@ -86,7 +86,6 @@ impl AtomicFile {
 }
 
 /// Makes the name of a file durable: syncs its directory.
-#[doc(hidden)]
 pub fn sync_name(path: &Path) -> io::Result<()> {
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     File::open(directory).and_then(|directory| directory.sync_all()).or_else(|error| match error.kind() {

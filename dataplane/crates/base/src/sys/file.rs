@@ -15,7 +15,6 @@ use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, PosixFadviseAdvice as Advice, fallocate, posix_fadvise};
 use nix::unistd::{Whence, lseek};
 
-#[doc(hidden)]
 pub use super::lock::{LOCK_NAME, is_name_locked, lock_name};
 pub use super::lock::{Lock, is_locked, lock_exclusive};
 
@@ -25,7 +24,6 @@ pub const ALIGN_BYTES: usize = 4096;
 /// Whether the file is also open elsewhere, in any process. False if the kernel does not tell, as for a file of another user.
 ///
 /// Only the sole opener of a file gets a write lease (fcntl(2), "Leases").
-#[doc(hidden)]
 pub fn is_open_elsewhere(file: &File) -> bool {
     use nix::sys::statfs::{NFS_SUPER_MAGIC, fstatfs};
     /// From `asm-generic/fcntl.h`.
@@ -217,7 +215,6 @@ pub(crate) fn access_list(path: &Path) -> Option<Vec<u8>> {
 
 /// Whether a path is on a mount that allows no writing.
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub fn is_read_only(path: &Path) -> bool {
     nix::sys::statvfs::statvfs(path).is_ok_and(|stat| stat.flags().contains(nix::sys::statvfs::FsFlags::ST_RDONLY))
 }
@@ -290,7 +287,6 @@ pub fn read_at(file: &File, bytes: &mut [u8], offset: u64) -> io::Result<usize> 
 }
 
 /// Fills `bytes` from `offset` if all of them are in the page cache. Never waits for the disk (preadv2(2), `RWF_NOWAIT`).
-#[doc(hidden)]
 pub fn read_cached(file: &File, bytes: &mut [u8], offset: u64) -> bool {
     let place = libc::iovec { iov_base: bytes.as_mut_ptr().cast(), iov_len: bytes.len() };
     // SAFETY: the kernel writes at most the bytes of the one buffer, and only during the call.
@@ -311,14 +307,12 @@ pub fn next_data(file: &File, offset: u64) -> io::Result<Option<u64>> {
 
 /// Whether an error is a lack of descriptors or memory (open(2), ERRORS).
 #[cfg(feature = "store")]
-#[doc(hidden)]
 pub fn is_shortage(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE | libc::ENOMEM))
 }
 
 /// Makes a file without a name in a directory. It is deleted when it is closed, also by a crash (open(2), O_TMPFILE).
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub fn create_nameless(directory: &Path) -> io::Result<File> {
     use std::os::unix::fs::OpenOptionsExt;
     File::options().read(true).write(true).mode(0o600).custom_flags(libc::O_TMPFILE).open(directory)
@@ -342,7 +336,6 @@ pub fn space(path: &Path) -> io::Result<Space> {
 
 /// Switches read-ahead on or off for this descriptor. Without it, the kernel reads only the requested pages (`FMODE_RANDOM` in its
 /// `mm/readahead.c`).
-#[doc(hidden)]
 pub fn set_read_ahead(file: impl AsFd, is_on: bool) -> io::Result<()> {
     let advice = if is_on { Advice::POSIX_FADV_NORMAL } else { Advice::POSIX_FADV_RANDOM };
     Ok(posix_fadvise(file, 0, 0, advice)?)
@@ -350,7 +343,6 @@ pub fn set_read_ahead(file: impl AsFd, is_on: bool) -> io::Result<()> {
 
 /// Starts to read a part of a file into the page cache, and does not wait (`POSIX_FADV_WILLNEED`, posix_fadvise(2)). If this fails, the
 /// later read is only slower.
-#[doc(hidden)]
 pub fn read_soon(file: impl AsFd, part: std::ops::Range<u64>) {
     let (at, bytes) = (part.start as libc::off_t, (part.end - part.start) as libc::off_t);
     let _ = posix_fadvise(file, at, bytes, Advice::POSIX_FADV_WILLNEED);

@@ -9,7 +9,6 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 /// The file in a locked directory. The holder deletes it. After a crash it stays, and has no effect.
-#[doc(hidden)]
 pub const LOCK_NAME: &str = ".sluice.lock";
 /// Most tries. Another one is needed only if the file was deleted during the last one.
 const TRIES_MAX: u32 = 16;
@@ -79,7 +78,6 @@ pub fn lock_exclusive(path: &Path) -> io::Result<Option<Lock>> {
 }
 
 /// Takes a lock whose file exists only while it is held; `None` if another process has it.
-#[doc(hidden)]
 pub fn lock_name(path: &Path) -> io::Result<Option<Lock>> {
     let path = std::path::absolute(path)?;
     Ok(lock_inner(&path)?.map(|held| Lock { inner: Some((held, path)), _own: None }))
@@ -130,7 +128,6 @@ pub fn is_locked(path: &Path) -> io::Result<bool> {
 }
 
 /// Whether a process has the lock of [`lock_name`].
-#[doc(hidden)]
 pub fn is_name_locked(path: &Path) -> io::Result<bool> {
     const NO_LOCK: [i32; 6] = [libc::ENOENT, libc::ENOTDIR, libc::ELOOP, libc::EACCES, libc::ESTALE, libc::ENOLCK];
     match open_inner(path, false).and_then(|file| Held::take(file, File::try_lock_shared)) {

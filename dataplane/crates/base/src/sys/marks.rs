@@ -14,7 +14,6 @@ const MARK_MAX: usize = 256;
 ///
 /// # Errors
 /// As `fsetxattr(2)`: not every file system has them.
-#[doc(hidden)]
 pub fn set_mark(file: &File, name: &CStr, value: &str) -> io::Result<()> {
     // SAFETY: the name is terminated, and the value's address and length are those of one slice, which outlives the call.
     let result = unsafe { libc::fsetxattr(file.as_raw_fd(), name.as_ptr(), value.as_ptr().cast(), value.len(), 0) };
@@ -35,7 +34,6 @@ pub fn mark(path: &Path, name: &CStr) -> Option<String> {
 ///
 /// # Errors
 /// Errors of `renameat2(2)`; `AlreadyExists` if the name is in use.
-#[doc(hidden)]
 pub fn rename_new(from: &Path, to: &Path) -> io::Result<()> {
     use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
     match renameat2(AT_FDCWD, from, AT_FDCWD, to, RenameFlags::RENAME_NOREPLACE) {

@@ -4,11 +4,7 @@
 //! Never does: interpret the bytes.
 #![allow(unsafe_code)]
 
-#[cfg(feature = "capture")]
-#[doc(hidden)]
-pub mod bpf;
 pub mod clock;
-#[doc(hidden)]
 pub mod durable;
 #[cfg(feature = "runtime")]
 pub mod file;
@@ -20,14 +16,12 @@ pub mod io_uring;
 mod lock;
 #[cfg(feature = "capture")]
 pub mod marks;
-#[doc(hidden)]
 pub mod modes;
 pub mod net;
 #[cfg(any(feature = "runtime", feature = "ledger-client"))]
 pub mod poll;
 pub mod process;
 #[cfg(all(feature = "ring", feature = "store"))]
-#[doc(hidden)]
 pub mod process_lock;
 #[cfg(any(feature = "ring", feature = "ledger-client"))]
 pub mod random;
@@ -36,7 +30,3 @@ pub mod shared_memory;
 #[cfg(any(feature = "capture", feature = "ledger"))]
 pub mod wait;
 pub mod xdp;
-
-mod old_paths;
-#[doc(hidden)]
-pub use old_paths::*;

@@ -9,7 +9,6 @@ use super::net::socket_calls::set_option;
 /// Most descriptors of one wait.
 pub const POLLED_MAX: usize = 16;
 
-#[doc(hidden)]
 pub use self::PollEvents as Interest;
 
 /// The event to wait for.
@@ -59,7 +58,6 @@ pub fn wait<'a>(
 
 /// The bytes in a pipe that no process has read yet. It works on both ends (pipe(7), FIONREAD).
 #[cfg(feature = "appliance")]
-#[doc(hidden)]
 pub fn unread_bytes(pipe: BorrowedFd<'_>) -> io::Result<usize> {
     let mut bytes: libc::c_int = 0;
     // SAFETY: FIONREAD writes one int, and `bytes` is one.

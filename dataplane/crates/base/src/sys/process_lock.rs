@@ -21,7 +21,6 @@ static LOCKED: Mutex<Vec<(u32, PathBuf)>> = Mutex::new(Vec::new());
 
 /// A locked file. Its owner deletes it when it drops the lock.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct ProcessLock {
     file: Option<File>,
     path: PathBuf,
@@ -30,7 +29,6 @@ pub struct ProcessLock {
 
 impl ProcessLock {
     /// Creates the file if necessary, and locks it. The inner error is the process that has the lock; 0 if its number is unknown here.
-    #[doc(hidden)]
     pub fn take(path: &Path) -> io::Result<Result<ProcessLock, u32>> {
         let path = std::path::absolute(path)?;
         let (directory, name) = path.parent().zip(path.file_name()).ok_or(io::ErrorKind::InvalidInput)?;
@@ -62,7 +60,6 @@ impl ProcessLock {
     }
 
     /// Whether this process has the lock. A forked child has only a copy of this value.
-    #[doc(hidden)]
     pub fn is_owned(&self) -> bool {
         self.owner == std::process::id()
     }

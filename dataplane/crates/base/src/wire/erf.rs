@@ -6,7 +6,6 @@ use super::pcap::PCAP_HEADER_BYTES;
 
 /// Bytes of a record header.
 pub const HEADER_BYTES: usize = 16;
-#[doc(hidden)]
 pub const LINK_ERF: u16 = 197;
 
 /// Record types that hold an Ethernet frame, with two bytes before it.

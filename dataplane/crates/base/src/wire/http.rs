@@ -67,7 +67,6 @@ impl<'a> Request<'a> {
 
     /// Whether the client understands an answer in chunks (RFC 9112, 6.1).
     #[cfg(feature = "cli")]
-    #[doc(hidden)]
     pub fn takes_chunks(&self) -> bool {
         self.minor_version >= 1
     }
@@ -289,7 +288,6 @@ pub fn judge_upgraded(response: &Response<'_>, key: [u8; 16]) -> Result<(), Upgr
 }
 
 /// The phrase of a status (RFC 9110, 15).
-#[doc(hidden)]
 pub fn reason(status: u16) -> &'static str {
     match status {
         200 => "OK",

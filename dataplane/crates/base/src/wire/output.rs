@@ -30,7 +30,6 @@ pub struct MessageSpan {
     pub send_ns: Option<i64>,
 }
 
-#[doc(hidden)]
 pub use self::StoreItem as Handoff;
 
 /// One item of the link from an arbiter to a store. Its fields are ordered so that no field of one variant lies inside a
@@ -87,12 +86,10 @@ const GAP_EDGE: StreamId = StreamId(u32::MAX - 3);
 
 /// The items of one [`StoreItem::marks`] for which a link keeps room: two heartbeats, the end mark, and both edges of one gap.
 /// A live feed sends one heartbeat a second, and its marks are passed on more often. The edges of further gaps wait like other events.
-#[doc(hidden)]
 pub const MARK_ITEMS_MAX: usize = 5;
 
 impl<T> StoreItem<T> {
     /// The marks of a stream as events.
-    #[doc(hidden)]
     pub fn marks(stream: StreamId, key: SessionKey, marks: &Marks) -> impl Iterator<Item = StoreItem<T>> {
         let points = [(HEARTBEAT, marks.first_heartbeat), (HEARTBEAT, marks.last_heartbeat), (END_MARK, marks.end)];
         let edges = marks.gap_edges.iter().map(|&point| (GAP_EDGE, Some(point)));
@@ -103,7 +100,6 @@ impl<T> StoreItem<T> {
     }
 
     /// Reads an item of [`StoreItem::marks`].
-    #[doc(hidden)]
     pub fn as_marks(&self) -> Option<(StreamId, Marks)> {
         let StoreItem::StreamBegin { stream: kind, run, base, capture_ns, .. } = *self else { return None };
         let point = Point { next: base, at_ns: capture_ns };
@@ -118,7 +114,6 @@ impl<T> StoreItem<T> {
     }
 
     /// The group of a side. It travels as an event, because an event is never lost and needs no frame.
-    #[doc(hidden)]
     pub fn group(key: SessionKey, side: Side, group: SocketAddr) -> StoreItem<T> {
         let address = match group.ip() {
             IpAddr::V4(address) => address.to_ipv6_mapped().to_bits(),
@@ -129,7 +124,6 @@ impl<T> StoreItem<T> {
     }
 
     /// Reads an item of [`StoreItem::group`].
-    #[doc(hidden)]
     pub fn as_group(&self) -> Option<(Side, SocketAddr)> {
         let StoreItem::StreamBegin { stream: GROUP_OF_SIDE, run, base, capture_ns, .. } = *self else { return None };
         let address = Ipv6Addr::from_bits(u128::from(base) << 64 | u128::from(capture_ns as u64));
@@ -229,7 +223,6 @@ pub struct CopiedRecords<'a>(pub &'a [u8]);
 
 impl<'a> CopiedRecords<'a> {
     /// Appends the envelope of the messages that follow in the frame: a mark of four bytes, first sequence u64, envelope.
-    #[doc(hidden)]
     pub fn encode_envelope(envelope: Option<&Envelope<'_>>, out: &mut Vec<u8>) {
         out.extend_from_slice(&[envelope.is_some().into(), 0, 0, FLAG_ENVELOPE]);
         if let Some(envelope) = envelope {
@@ -240,7 +233,6 @@ impl<'a> CopiedRecords<'a> {
 
     /// Takes what [`CopiedRecords::encode_envelope`] wrote, if that comes next. The iterator skips it.
     #[inline]
-    #[doc(hidden)]
     pub fn take_envelope(&mut self) -> Option<Option<Envelope<'a>>> {
         let [is_some, _, _, FLAG_ENVELOPE, rest @ ..] = self.0 else { return None };
         self.0 = rest;

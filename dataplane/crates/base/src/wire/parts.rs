@@ -2,20 +2,17 @@
 
 /// The name of a part's directory in a store.
 #[cfg(feature = "runtime")]
-#[doc(hidden)]
 pub fn store_name(part: usize) -> String {
     format!("part-{part}")
 }
 
 /// The name of a part's ring in the directory of a feed's rings.
-#[doc(hidden)]
 pub fn ring_name(part: usize, parts: usize) -> String {
     format!("part-{part}-of-{parts}")
 }
 
 /// The part and the number of parts, if this is a [`ring_name`].
 #[cfg(feature = "ring")]
-#[doc(hidden)]
 pub fn parse_ring_name(name: &str) -> Option<(usize, usize)> {
     let (part, parts) = name.strip_prefix("part-")?.split_once("-of-")?;
     let (part, parts) = (part.parse().ok()?, parts.parse().ok()?);

@@ -1,12 +1,10 @@
 //! Several addresses of ledger servers in one text, with commas between them.
 
 /// Most addresses of a list. A thread watches each server.
-#[doc(hidden)]
 pub const URLS_MAX: usize = 8;
 
 /// The addresses of a list; at least one, which may be empty. A path or a query can have a comma of its own. So there a comma ends
 /// the address only before another scheme.
-#[doc(hidden)]
 pub fn split(list: &str) -> Vec<&str> {
     let (mut urls, mut from) = (Vec::new(), 0);
     for (at, _) in list.match_indices(',') {

@@ -7,7 +7,6 @@ const HIDDEN: &str = "hidden";
 const QUOTES: [char; 2] = ['"', '\''];
 
 /// A message or a file, without the secrets of each URL in it. A URL ends at a space or a quote. In quotes it can have spaces.
-#[doc(hidden)]
 pub fn without_secrets(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     let mut rest = text;
@@ -31,7 +30,6 @@ pub fn without_secrets(text: &str) -> String {
 }
 
 /// As [`without_secrets`], for a value that is meant as a URL, whatever characters it has.
-#[doc(hidden)]
 pub fn url_without_secrets(url: &str) -> String {
     let mut shown = String::new();
     push_list(url, &mut shown);

@@ -25,9 +25,6 @@ pub use self::sink::{COPY_FRAME_BYTES, Loss};
 use self::sink::{Packing, Staged, staged_max};
 use self::unplaced::{FeedFindings, Keeper};
 use self::unsent::Unsent;
-// Paths of earlier releases.
-#[doc(hidden)]
-pub use self::report_request::ReportRequest as ReportDesk;
 use super::received::{MissingMessages, RxItem};
 use super::stats::ArbiterCounter;
 use crate::feed::arbiter::output::StoreItem;

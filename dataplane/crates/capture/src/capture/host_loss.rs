@@ -142,7 +142,6 @@ pub(super) struct LossFacts<'a> {
 /// Frames that were lost in one place, for one reason.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[doc(hidden)]
 pub struct HostLoss {
     /// The interface, or another source of frames.
     pub source: String,

@@ -109,7 +109,6 @@ impl Links {
 
     /// Sets whether each interface of a side is lost, and the signs for that.
     #[cfg(feature = "cli")]
-    #[doc(hidden)]
     pub fn set_lost(&self, interfaces: BTreeMap<String, bool>, signs: Vec<Sign>) {
         *self.lost() = Lost { interfaces, signs };
     }
@@ -142,7 +141,6 @@ impl Links {
 
     /// The same for the NIC's counters of bad frames. `errors` contains `too_long`, and each frame counts once.
     #[cfg(any(feature = "cli", test))]
-    #[doc(hidden)]
     pub fn set_bad_frames(&self, interface: &str, too_long: u64, errors: u64) {
         let Some(link) = self.0.iter().find(|link| link.interface == interface) else { return };
         let too_long = link.too_long.step(too_long);
@@ -165,7 +163,6 @@ impl Links {
     }
 
     /// Sets the frames that the interface's spare queues have got since the start. The health shows `warning` while they grow.
-    #[doc(hidden)]
     pub fn set_spare_use(&self, interface: &str, frames: u64, warning: String) {
         if let Some(link) = self.0.iter().find(|link| link.interface == interface) {
             *link.spare_use.lock().expect("no thread panics while it holds this lock") = Some((frames, warning));

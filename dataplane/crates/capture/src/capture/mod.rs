@@ -3,20 +3,15 @@
 //! Never does: wait for a disk; hold a frame in the reorder window.
 
 pub mod arbiter_worker;
-#[doc(hidden)]
 pub mod checksums;
 pub mod conservation;
 pub mod file_worker;
-#[doc(hidden)]
 pub mod groups;
 mod health;
-#[doc(hidden)]
 pub mod host_loss;
 pub mod link_state;
 pub mod metrics;
-#[doc(hidden)]
 pub mod nic_clocks;
-#[doc(hidden)]
 pub mod packet_cost;
 pub mod plan;
 pub mod quality;
@@ -30,7 +25,3 @@ pub mod stats;
 pub mod status;
 mod tally;
 mod time_order;
-
-mod old_paths;
-#[doc(hidden)]
-pub use old_paths::*;

@@ -1,6 +1,5 @@
 //! Creates the workers of the capture, and the links between them, from the configuration.
 
-#[doc(hidden)]
 pub mod channels;
 mod teams;
 mod views;
@@ -54,10 +53,6 @@ pub struct StoreLink {
     /// For each area, the link that returns its frames.
     pub returns: Vec<Option<LinkSender<FrameToken>>>,
 }
-
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::StoreLink as StoreEnd;
 
 /// A receive queue whose socket the caller must make.
 pub struct PlannedQueue {
@@ -146,11 +141,9 @@ pub fn plan(
 }
 
 /// A plan, the second table of counters of each receive queue (the first items of [`CapturePlan::queues`]), and the request servers.
-#[doc(hidden)]
 pub type FullPlan = (CapturePlan, Vec<Arc<FrameFaults>>, Vec<ServerView>);
 
 /// As [`plan`], with the counters that [`CapturePlan`] does not have. The feeds in `stored` continue runs, and store their groups.
-#[doc(hidden)]
 pub fn plan_with_faults(
     config: &Config,
     queue_counts: &QueueCounts,

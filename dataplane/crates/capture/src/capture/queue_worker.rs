@@ -4,7 +4,6 @@ mod damaged;
 mod destinations;
 pub(crate) mod faults;
 pub(super) mod gate;
-#[doc(hidden)]
 pub mod heard;
 mod lanes;
 mod merge;
@@ -57,17 +56,14 @@ pub trait FrameQueue: Send {
     /// Adds at most `max` received frames to `out`. Never waits.
     fn receive(&mut self, out: &mut Vec<FrameToken>, max: usize) -> usize;
     /// The frames that wait now. `None`: the source cannot count them.
-    #[doc(hidden)]
     fn count_arrived(&mut self) -> Option<usize> {
         None
     }
     /// Shows the next Ethernet frames without tokens. `None`: the next frame needs [`FrameQueue::receive`].
-    #[doc(hidden)]
     fn lend(&mut self, _most: usize) -> Option<SocketLoan<'_>> {
         None
     }
     /// Frees the first frames of the last loan.
-    #[doc(hidden)]
     fn give_back(&mut self, _frames: usize) {}
     /// Takes a frame back.
     fn recycle(&mut self, token: FrameToken);
@@ -301,7 +297,6 @@ impl QueueWorker {
     }
 }
 
-#[doc(hidden)]
 pub fn parse_segment(protocol: crate::config::FeedProtocol, payload: &[u8]) -> Result<Segment<'_>, SegmentError> {
     Protocol::from(protocol).parse(payload)
 }

@@ -6,7 +6,6 @@
 mod requests;
 mod round_trip;
 #[cfg_attr(not(feature = "cli"), allow(dead_code, reason = "only the program shows it"))]
-#[doc(hidden)]
 pub mod server_status;
 #[cfg(test)]
 mod tests;

@@ -82,7 +82,6 @@ impl Image {
     }
 
     /// As [`Image::load`], for any input. `read` passes on each frame, and returns the number of damaged places.
-    #[doc(hidden)]
     pub fn read_with<E>(
         protocol: Protocol,
         read: impl FnOnce(&mut dyn FnMut(&FilePacket<'_>)) -> Result<u64, E>,

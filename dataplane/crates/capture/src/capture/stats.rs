@@ -18,7 +18,6 @@ pub enum RejectReason {
     Unmatched,
 }
 
-#[doc(hidden)]
 pub use self::RejectReason as RawReason;
 
 impl RejectReason {

@@ -193,7 +193,6 @@ impl Bursts {
     }
 
     /// Forgets all packets and peaks. It allocates nothing.
-    #[doc(hidden)]
     pub fn clear(&mut self) {
         // Only the place before the first packet is read before it is written.
         [self.packets[0][0], self.packets[1][0]] = [i64::MIN as u64, 0];
@@ -202,7 +201,6 @@ impl Bursts {
     }
 
     /// The latest capture time so far; `i64::MIN` without a packet.
-    #[doc(hidden)]
     pub fn last_ns(&self) -> i64 {
         self.last_ns
     }

@@ -58,7 +58,6 @@ pub struct CopyGaps {
 
 /// A session with all groups of its channel.
 #[cfg_attr(not(feature = "cli"), allow(dead_code))]
-#[doc(hidden)]
 pub struct Joined<'a> {
     pub key: SessionKey,
     pub gaps: SessionGaps,
@@ -75,7 +74,6 @@ pub struct Joined<'a> {
 
 impl Route {
     /// The group and port.
-    #[doc(hidden)]
     pub fn to(&self) -> SocketAddr {
         SocketAddr::new(self.destination, self.port)
     }
@@ -95,7 +93,6 @@ pub struct CopyScanner {
 
 /// Where a scanner counts the packets of one session and route.
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub struct Seat {
     session: usize,
     route: usize,
@@ -126,7 +123,6 @@ impl CopyScanner {
 
     /// A scanner that only finds the copies. As one side, every second packet would be a duplicate, which is slow to count.
     #[cfg(feature = "cli")]
-    #[doc(hidden)]
     pub fn of_paths(settings: GapSettings) -> CopyScanner {
         CopyScanner { joins_paths: false, ..CopyScanner::new(settings) }
     }
@@ -138,7 +134,6 @@ impl CopyScanner {
 
     /// The places of a session and of its route. They never change. Beyond the limit of streams, it counts a segment as left out.
     #[inline]
-    #[doc(hidden)]
     pub fn seat(&mut self, key: SessionKey, route: &Route) -> Option<Seat> {
         if self.sessions.get(self.recent).is_none_or(|session| session.key.words() != key.words()) {
             let Some(place) = self.place(key) else {
@@ -156,7 +151,6 @@ impl CopyScanner {
 
     /// As [`CopyScanner::on_segment`], for a segment whose seat is known.
     #[inline(always)]
-    #[doc(hidden)]
     pub fn on_seated(&mut self, seat: Seat, segment: &Segment<'_>, capture_ns: i64) -> usize {
         let session = &mut self.sessions[seat.session];
         if let Some(together) = &mut session.together {
@@ -185,7 +179,6 @@ impl CopyScanner {
     }
 
     /// As [`CopyScanner::sessions_in`], with the groups and the scanners of each session.
-    #[doc(hidden)]
     pub fn joined(&self, stream: impl Fn(u16) -> u16) -> Vec<Joined<'_>> {
         let (mut joined, mut places) = (Vec::<Joined<'_>>::new(), HashMap::default());
         for scanned in &self.sessions {

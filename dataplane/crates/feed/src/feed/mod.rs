@@ -6,10 +6,8 @@
 pub mod arbiter;
 pub mod bursts;
 #[cfg_attr(not(feature = "cli"), allow(dead_code))]
-#[doc(hidden)]
 pub mod channels;
 pub mod copies;
-#[doc(hidden)]
 pub mod fingerprint;
 pub mod gap;
 pub mod generate;
@@ -25,7 +23,3 @@ pub mod session_runs;
 pub mod split;
 pub mod truth;
 pub mod twins;
-
-mod old_paths;
-#[doc(hidden)]
-pub use old_paths::*;

@@ -115,14 +115,12 @@ fn fit(protocol: Protocol, group: SocketAddr, samples: &[&Sample]) -> Option<Fit
 
 /// Whether a group may have a protocol that another group has shown. Losses, jumps and some foreign packets do not speak against it.
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub fn admits(protocol: Protocol, group: SocketAddr, samples: &[Sample]) -> bool {
     may_have(protocol, group, samples, false)
 }
 
 /// As [`admits`], for a protocol that the user has named. Its sessions can then have any name.
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub fn admits_named(protocol: Protocol, group: SocketAddr, samples: &[Sample]) -> bool {
     may_have(protocol, group, samples, true)
 }

@@ -99,7 +99,6 @@ fn is_first(group: &u16) -> bool {
     *group == 0
 }
 
-#[doc(hidden)]
 pub use self::ExpectedLoss as Truth;
 
 /// A truth file.
@@ -124,7 +123,6 @@ pub struct ExpectedLoss {
 
 /// The timestamps of one packet on one side: none, one, or two for a duplicate.
 pub type SideTimestamps = [Option<i64>; 2];
-#[doc(hidden)]
 pub use self::SideTimestamps as Copies;
 
 /// Decides for each packet what each side gets. The same seed gives the same split.

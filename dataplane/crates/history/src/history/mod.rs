@@ -37,12 +37,10 @@ pub use cursor::{CursorReader, Save};
 #[cfg(feature = "capture")]
 pub use play::{PlaySettings, Played, play};
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub use play::{is_feed, late_fills::ReturnedGaps, play_answer};
 pub use position::{Position, StreamPosition};
 pub use reader::{Begin, HistorySettings};
 // For the simulation.
-#[doc(hidden)]
 pub use reader::{Host, Reader, Step};
 pub use record::RingRecorder;
 pub use whole::HistoryReader;

@@ -49,7 +49,6 @@ pub struct RingRecorder {
 /// The counters of a recorder that [`Taken`] does not have.
 #[cfg(feature = "cli")]
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub struct Shortfall {
     /// Records of the ring that were gone before they were read. Of a feed, not all of them are messages of a known stream.
     pub lapped: u64,
@@ -170,7 +169,6 @@ impl RingRecorder {
     }
 
     /// The recorder was there before its ring, so it has missed the records that are overwritten already. Call it before the first step.
-    #[doc(hidden)]
     pub fn count_from_first(&mut self) {
         match &mut self.source {
             Source::Records(records) => records.count_from_first(),
@@ -184,7 +182,6 @@ impl RingRecorder {
     }
 
     /// Lets other processes repair the store of a feed. [`RingRecorder::serve_inbox`] must then be called between the steps.
-    #[doc(hidden)]
     pub fn open_inbox(&mut self) -> Result<(), HistoryError> {
         if self.is_feed() {
             self.inbox = Inbox::of(&mut self.store, STREAM_IDS)?;
@@ -193,7 +190,6 @@ impl RingRecorder {
     }
 
     /// Appends some records of a repair. Returns whether one is running.
-    #[doc(hidden)]
     pub fn serve_inbox(&mut self) -> Result<bool, HistoryError> {
         let Some(inbox) = &mut self.inbox else { return Ok(false) };
         // The ring comes first, because its producer does not wait.
@@ -249,7 +245,6 @@ impl RingRecorder {
 
     /// The counters that show whether the store is complete.
     #[cfg(feature = "cli")]
-    #[doc(hidden)]
     pub fn shortfall(&self) -> Shortfall {
         let (unknown, unnamed) = match &self.source {
             Source::Feed(feed) => (feed.unknown, feed.unnamed),

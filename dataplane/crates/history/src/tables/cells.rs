@@ -216,7 +216,6 @@ pub(super) fn label_number(label: &[u8]) -> i32 {
 
 /// Some rows of one table.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Rows {
     pub(super) cells: Vec<Cells>,
 }

@@ -9,7 +9,6 @@ pub(super) const SHORT_DIGITS: u8 = 18;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[doc(hidden)]
 pub enum Type {
     Int32,
     Int64,
@@ -79,7 +78,6 @@ impl Type {
 
 /// What the values of a column mean to sluice.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[doc(hidden)]
 pub enum Role {
     #[default]
     None,
@@ -99,7 +97,6 @@ pub enum Role {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Column {
     pub name: String,
     pub kind: Type,
@@ -128,7 +125,6 @@ impl Column {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub struct Table {
     pub name: String,
     pub columns: Vec<Column>,

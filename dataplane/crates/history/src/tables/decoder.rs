@@ -90,7 +90,6 @@ impl Decoder {
 
 /// Decodes single records of a store. Each stream has the same schemas as in a table.
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub struct StoreDecoder {
     infos: Vec<StreamInfo>,
     streams: Streams,

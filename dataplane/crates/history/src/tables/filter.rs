@@ -18,12 +18,10 @@ use crate::wire::framing::iextp;
 
 /// The tables that a store with these streams can have.
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub fn table_names(schemas: &Schemas, streams: &[StreamInfo]) -> Vec<String> {
     Layout::of_streams(schemas, streams).names()
 }
 
-#[doc(hidden)]
 pub struct Filter {
     store: PathBuf,
     infos: Vec<StreamInfo>,
@@ -41,7 +39,6 @@ pub struct Filter {
 
 impl Filter {
     /// A filter for the records of `answer`, which reads `store`.
-    #[doc(hidden)]
     pub fn new(
         (store, answer): (&Path, &Answer),
         schemas: &Schemas,
@@ -135,7 +132,6 @@ impl Filter {
 
     /// Whether a record has a selected message. A gap is kept, because it can hide one.
     #[cfg(feature = "cli")]
-    #[doc(hidden)]
     pub fn keeps(&mut self, found: &FoundRecord<'_>) -> Result<bool, StoreError> {
         let mut is_kept = matches!(found.header.kind, RecordKind::Gap | RecordKind::Lost);
         self.select(found, |_, _, _| is_kept = true)?;
@@ -143,7 +139,6 @@ impl Filter {
     }
 
     /// The messages so far that it could not judge. Each is returned once.
-    #[doc(hidden)]
     pub fn doubt(&mut self) -> Option<Damage> {
         let (file, lost) = (self.store.clone(), Vec::new());
         let damage = |what| Some(Damage { file, offset: 0, bytes: 0, what, records: None, lost });
@@ -170,7 +165,6 @@ impl Filter {
     }
 
     /// How the table can mislead, and the doubts about the schemas of the messages so far.
-    #[doc(hidden)]
     pub fn warnings(&self, of_older: bool) -> Vec<String> {
         [self.known.clone(), self.tally.warnings(self.layout(), of_older), Vec::from_iter(self.symbol_hint())].concat()
     }

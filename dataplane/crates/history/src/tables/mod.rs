@@ -5,17 +5,13 @@
 mod answer;
 mod book;
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub mod built_in;
 mod cells;
 mod columns;
 mod decoder;
-#[doc(hidden)]
 pub mod filter;
-#[doc(hidden)]
 pub mod formats;
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub mod lake;
 mod layout;
 mod message;
@@ -28,11 +24,9 @@ mod tally;
 
 pub use answer::TableAnswer;
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub use book::DayMessages;
 pub use cells::{Entries, Fields, Value};
 pub use decoder::Decoder;
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub use decoder::StoreDecoder;
 pub use schemas::Schemas;

@@ -2,10 +2,6 @@
 
 pub use crate::sys::xdp::drivers::{DriverNote, Release, note_of};
 
-/// The name of an earlier release.
-#[doc(hidden)]
-pub type KnownBad = DriverBug;
-
 /// A kernel and driver with a known bug.
 pub struct DriverBug {
     /// The module's name.

@@ -26,14 +26,6 @@ pub enum ReadError {
 /// A value of the host, or why it is unknown.
 pub type Reading<T> = Result<T, ReadError>;
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub type Fact<T> = Reading<T>;
-#[doc(hidden)]
-pub use self::ReadError as Unread;
-#[doc(hidden)]
-pub type Told = DriverInfo;
-
 /// A value before it was read.
 pub fn unread<T>() -> Reading<T> {
     Err(ReadError::Absent)

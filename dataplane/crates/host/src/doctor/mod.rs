@@ -12,10 +12,6 @@ pub mod snapshot;
 pub mod syscalls;
 pub mod text;
 
-mod old_paths;
-#[doc(hidden)]
-pub use old_paths::*;
-
 pub use crate::doctor::collect::read;
 pub use crate::doctor::snapshot::HostSnapshot;
 pub use crate::doctor::syscalls::{HostRequests, SyscallData};

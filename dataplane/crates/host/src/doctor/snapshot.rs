@@ -13,10 +13,6 @@ use super::host::{ReadError, Reading};
 /// The longest file: /proc/interrupts of 512 CPUs and 2,000 interrupts has about 12 MB.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
-/// The name of an earlier release.
-#[doc(hidden)]
-pub type Tree = HostSnapshot;
-
 /// The files below one root.
 pub struct HostSnapshot {
     root: PathBuf,

@@ -37,13 +37,6 @@ const TRIAL_FRAMES: u32 = 256;
 /// The most directory entries that are checked to find a file.
 const ENTRIES_MAX: usize = 1_000;
 
-/// The name of an earlier release.
-#[doc(hidden)]
-pub type Asked = HostRequests;
-/// The name of an earlier release.
-#[doc(hidden)]
-pub type Calls = SyscallData;
-
 /// The interfaces, CPUs and directories to read.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct HostRequests {

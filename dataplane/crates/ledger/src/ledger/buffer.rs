@@ -397,12 +397,5 @@ pub fn held_bytes(replay: &[Arc<Encoded>]) -> u64 {
     replay.iter().map(|message| message.held_bytes() as u64 + MESSAGE_OVERHEAD_BYTES).sum()
 }
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{
-    LedgerBuffer as Hub, LedgerBufferCounters as HubCounters, LedgerLocation as Kept, LiveLedger as Flow,
-    StoredLedger as Stored,
-};
-
 #[cfg(test)]
 mod tests;

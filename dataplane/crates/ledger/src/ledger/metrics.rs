@@ -5,10 +5,7 @@ use serde_json::{Value, json};
 use super::archive::format::Bounds;
 use super::archive::history::History;
 use super::counters::upstream::UpstreamCounter;
-#[doc(hidden)] // Paths of earlier releases.
-pub use super::counters::*;
-#[doc(hidden)]
-pub use super::counters::{FanoutMetricsWriter as FanoutBooks, fanout_metrics as fanout_books};
+use super::counters::*;
 use super::node::log_parser::{Cause, Failure};
 use super::ranges::Ranges;
 use crate::metrics::counter::CounterReader;
@@ -310,9 +307,6 @@ impl LedgerStatus {
         }
     }
 }
-
-#[doc(hidden)] // For programs of earlier releases.
-pub use crate::metrics::counter_table::Shown;
 
 #[cfg(test)]
 mod tests {

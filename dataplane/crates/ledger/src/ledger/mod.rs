@@ -7,7 +7,6 @@ pub mod archive;
 #[cfg(feature = "ledger")]
 mod backlog;
 #[cfg(feature = "ledger")]
-#[doc(hidden)]
 pub mod bench;
 #[cfg(feature = "ledger")]
 pub mod buffer;
@@ -17,7 +16,6 @@ pub mod counters;
 #[cfg(feature = "ledger")]
 pub mod encode;
 #[cfg(feature = "ledger-events")]
-#[doc(hidden)]
 pub mod events;
 #[cfg(feature = "appliance")]
 mod json_rpc;
@@ -25,7 +23,6 @@ pub mod meta_stream;
 #[cfg(feature = "ledger")]
 pub mod metrics;
 #[cfg(feature = "ledger")]
-#[doc(hidden)]
 pub mod node;
 #[cfg(feature = "ledger")]
 pub mod pacing;
@@ -38,7 +35,6 @@ pub mod pool;
 #[cfg(feature = "ledger")]
 pub mod preflight;
 #[cfg(feature = "ledger")]
-#[doc(hidden)]
 pub mod ranges;
 #[cfg(feature = "ledger")]
 pub mod reload;
@@ -53,10 +49,5 @@ pub mod transfer;
 #[cfg(feature = "ledger-events")]
 pub use events::{Event, EventError, EventFilter, EventId, Events};
 
-mod old_paths;
-#[doc(hidden)]
-pub use old_paths::*;
-
 #[cfg(feature = "appliance")]
-#[doc(hidden)]
 pub use json_rpc::rpc_connections_bytes;

@@ -45,7 +45,6 @@ pub struct LedgerSchedule {
     late: bool,
 }
 
-#[doc(hidden)]
 pub type Cadence = LedgerSchedule;
 
 impl LedgerSchedule {

@@ -162,7 +162,6 @@ impl BytesProducer {
 
     /// The running readers that a lossless producer waits for; 0 for other rings. Without one, it overwrites its records.
     /// So wait for this number before the first record.
-    #[doc(hidden)]
     pub fn readers(&mut self) -> usize {
         match &mut self.ring {
             Ring::Records(core) => core.readers(),
@@ -189,7 +188,6 @@ impl BytesProducer {
 
     /// Whether a process serves the ring to mirrors.
     #[cfg(feature = "capture")]
-    #[doc(hidden)]
     pub fn is_served(&self) -> bool {
         self.writer().is_served()
     }
@@ -285,14 +283,12 @@ impl BytesConsumer {
 
     /// Records that this reader missed, and those of them that a mirror never had.
     #[cfg(feature = "store")]
-    #[doc(hidden)]
     pub fn losses(&self) -> (u64, u64) {
         (self.reader.lapped, self.reader.skipped)
     }
 
     /// Published records that this reader has not read yet.
     #[cfg(feature = "store")]
-    #[doc(hidden)]
     pub fn lag(&self) -> u64 {
         self.reader.lag()
     }

@@ -39,7 +39,6 @@ pub enum StartAt {
 }
 
 /// The path as it is meant now. A reader opens its files again later, when the process can have another working directory.
-#[doc(hidden)]
 pub fn anchored(path: &Path) -> PathBuf {
     std::path::absolute(path).unwrap_or_else(|_| path.into())
 }

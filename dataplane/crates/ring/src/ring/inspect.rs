@@ -16,7 +16,6 @@ use crate::wire::ring::{HEADER_BYTES, Header, REGISTRY_ENTRY_BYTES, offset};
 pub(crate) const STORE_SUFFIX: &str = "+store";
 
 /// The name under which a reader with a store registers.
-#[doc(hidden)]
 pub fn name_with_store(name: &str) -> String {
     let mut name = name.to_string();
     while name.len() + STORE_SUFFIX.len() >= NAME_BYTES {
@@ -103,7 +102,6 @@ pub fn inspect(path: &Path) -> Result<Inspected, RingError> {
 /// The first record that a reader can get, and the number of such records. Sequences that a mirror never had do not count, nor do
 /// records whose blob is overwritten. For such rings it reads every slot.
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub fn held_records(path: &Path) -> Result<(u64, u64), RingError> {
     let view = MappedRing::open(path, WritablePart::ReadOnly, false)?;
     let head = view.head();

@@ -22,14 +22,9 @@ pub mod raw;
 mod registration;
 pub mod replication;
 #[cfg(feature = "mirror")]
-#[doc(hidden)]
 pub mod stress;
 pub mod wait;
 mod writer;
-
-mod old_paths;
-#[doc(hidden)]
-pub use old_paths::*;
 
 pub use crate::ring::producer_liveness::Producer;
 #[doc(inline)]

@@ -117,10 +117,6 @@ impl ProducerWatch {
     }
 }
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{BEAT_CHECK_EVERY_NS as BEAT_LOOK_EVERY_NS, CHECK_EVERY_NS as LOOK_EVERY_NS, ProducerWatch as Watch};
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -62,9 +62,7 @@ pub fn accept_clients<S: Service>(listener: &TcpListener, connections: &Arc<Conn
     }
 }
 
-#[doc(hidden)]
 pub struct BlockingConnection {
-    #[doc(hidden)]
     pub admitted: Admitted,
     tls: Option<TlsSession>,
     cipher: Vec<u8>,
@@ -140,7 +138,6 @@ impl BlockingConnection {
         Ok(count > 0)
     }
 
-    #[doc(hidden)]
     pub fn send(&mut self, plain: &[u8]) -> io::Result<()> {
         let Some(tls) = &mut self.tls else { return self.patience.write_all(self.admitted.stream(), plain) };
         self.cipher.clear();
@@ -149,7 +146,6 @@ impl BlockingConnection {
     }
 
     /// Says that nothing more comes, and reads what the client still sends: else it could lose the end of its answer.
-    #[doc(hidden)]
     pub fn end(&mut self) -> io::Result<()> {
         if let Some(tls) = &mut self.tls {
             tls.close();

@@ -12,7 +12,6 @@ use crate::sys::process::usage::usage;
 use crate::units::{NANOS_PER_MILLI, NANOS_PER_SECOND};
 
 /// Connections besides those that read files: short answers, and clients that wait.
-#[doc(hidden)]
 pub const OTHERS_MAX: usize = 64;
 /// Most connections that are set aside. Each has a sleeping thread and a short request.
 const ASIDE_MAX: usize = 512;
@@ -37,7 +36,6 @@ fn has_unread(stream: &TcpStream) -> bool {
 }
 
 /// The open connections.
-#[doc(hidden)]
 pub struct Connections {
     most: usize,
     /// [`ASIDE_MAX`], or what the descriptors allow.
@@ -58,7 +56,6 @@ struct Open {
 }
 
 /// A connection that counts as long as it exists.
-#[doc(hidden)]
 pub struct Admitted {
     connections: Arc<Connections>,
     number: u64,
@@ -67,7 +64,6 @@ pub struct Admitted {
 
 impl Connections {
     /// Leaves descriptors for the files that the answers read, and for `files` more.
-    #[doc(hidden)]
     pub fn new(answers: usize, files: usize) -> Arc<Connections> {
         let descriptors = usage().map_or(usize::MAX, |usage| usage.descriptors_max.try_into().unwrap_or(usize::MAX));
         let free = descriptors.saturating_sub(OWN_DESCRIPTORS);
@@ -114,25 +110,21 @@ impl Open {
 }
 
 impl Admitted {
-    #[doc(hidden)]
     pub fn stream(&self) -> &TcpStream {
         &self.stream
     }
 
     /// The request is complete, so no new client replaces this one. Returns false if that has just happened.
-    #[doc(hidden)]
     pub fn has_asked(&self) -> bool {
         locked(&self.connections.state).silent.remove(&self.number).is_some()
     }
 
     /// Whether this connection may stay open for another request. Those that do always leave room for [`OTHERS_MAX`] more.
-    #[doc(hidden)]
     pub fn may_stay(&self) -> bool {
         locked(&self.connections.state).count + OTHERS_MAX <= self.connections.most
     }
 
     /// Gives this connection's place to a new client, so that a health check never queues behind long answers.
-    #[doc(hidden)]
     pub fn set_aside(&self) -> impl Drop + use<> {
         locked(&self.connections.state).aside += 1;
         self.connections.closed.notify_one();
@@ -158,7 +150,6 @@ impl Drop for Admitted {
 }
 
 /// The permits for answers that read files.
-#[doc(hidden)]
 pub struct Permits {
     /// The free permits, and the number of answers that have ended.
     state: Mutex<(usize, u64)>,
@@ -166,17 +157,14 @@ pub struct Permits {
 }
 
 /// A permit that is taken as long as it exists.
-#[doc(hidden)]
 pub struct Permit<'a>(&'a Permits);
 
 impl Permits {
-    #[doc(hidden)]
     pub fn new(count: usize) -> Permits {
         Permits { state: Mutex::new((count, 0)), freed: Condvar::new() }
     }
 
     /// Waits for a permit, as long as other answers end.
-    #[doc(hidden)]
     pub fn take(&self) -> Option<Permit<'_>> {
         let mut state = locked(&self.state);
         while state.0 == 0 {

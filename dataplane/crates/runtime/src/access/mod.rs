@@ -13,13 +13,10 @@ use crate::sys::file::open_to_all;
 use crate::units::quoted_path;
 
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub mod blocking;
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub mod clients;
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub mod requests;
 #[cfg(feature = "ledger-tls")]
 pub mod tls;
@@ -56,20 +53,16 @@ impl ReloadError {
 
 /// See the module's documentation. Clones share the same values.
 #[derive(Clone, Default)]
-#[doc(hidden)]
 pub struct Access {
     /// `None`: plain connections.
     #[cfg(feature = "ledger-tls")]
-    #[doc(hidden)]
     pub tls: Option<TlsServer>,
     /// `None`: every client may connect.
-    #[doc(hidden)]
     pub tokens: Option<Tokens>,
 }
 
 impl Access {
     /// Reads the files. [`AccessKeys::check`] says whether they are enough for an address.
-    #[doc(hidden)]
     pub fn load(keys: &AccessKeys<'_>) -> Result<Access, Vec<ReloadError>> {
         let mut access = Access::default();
         let mut errors = Vec::new();
@@ -94,7 +87,6 @@ impl Access {
     }
 
     /// Reads everything again, and logs each result. A part that cannot be read stays as it was.
-    #[doc(hidden)]
     pub fn reload(&self) {
         #[cfg(feature = "ledger-tls")]
         if let Some(tls) = &self.tls {
@@ -125,7 +117,6 @@ impl Access {
     }
 
     /// Warns of secrets that every user of the host may read or write, of quotes in tokens, and of a certificate's dates.
-    #[doc(hidden)]
     pub fn warn(&self) {
         #[cfg(feature = "ledger-tls")]
         if let Some(warning) = self.tls.as_ref().and_then(|tls| tls::validity::warning_now(tls.cert())) {
@@ -136,7 +127,6 @@ impl Access {
         }
     }
 
-    #[doc(hidden)]
     pub fn warnings(&self) -> Vec<String> {
         #[cfg(feature = "ledger-tls")]
         let key = self.tls.as_ref().map(TlsServer::key);
@@ -156,7 +146,6 @@ fn without_byte_order_mark(text: &[u8]) -> &[u8] {
 }
 
 /// A warning if every user of the host may read or write a secret's file.
-#[doc(hidden)]
 pub fn open_secret(path: &Path) -> Option<String> {
     let mode = open_to_all(path)?;
     let word = quoted_path(path);

@@ -190,7 +190,6 @@ fn parse(path: &Path, text: &[u8]) -> Result<Vec<Hash>, TokensError> {
 
 /// A warning about the first line with quotes or a comma. They count as a part of the token, so clients without them are refused.
 /// Never quotes the file.
-#[doc(hidden)]
 pub fn punctuation(path: &Path) -> Option<String> {
     let text = read(path).ok()?;
     let (line, _) = lines(&text).find(|(_, token)| token.iter().any(|byte| b"\"',".contains(byte)))?;

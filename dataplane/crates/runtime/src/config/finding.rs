@@ -25,7 +25,6 @@ impl KeyNames {
     }
 
     /// The name of a key with its section: `ledger.serve: chunk_size` or `--chunk-size`.
-    #[doc(hidden)]
     pub fn key_of(self, whole: &str) -> String {
         match (self, whole.rsplit_once(": ")) {
             (KeyNames::Flags(others), _) if others.iter().any(|(toml, _)| *toml == whole) => self.key(whole),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::quantity::{Bytes, Span};
+use crate::values::{Bytes, Span};
 
 /// The smallest AF_XDP ring: a shorter one has no space for a batch.
 pub(crate) const RING_MIN: u32 = 64;

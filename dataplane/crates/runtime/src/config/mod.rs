@@ -12,7 +12,6 @@ mod ledger;
 pub mod limits;
 mod listen;
 mod process;
-mod quantity;
 pub mod read;
 mod ready;
 mod report;
@@ -29,6 +28,7 @@ pub use crate::config::check::ledger::is_retention;
 pub use crate::config::check::ring::warn;
 pub use crate::config::check::warnings::{has_work, warn_whole};
 pub use crate::config::read::load::{ConfigError, load, parse};
+pub use crate::values::{Bytes, Span};
 pub use capture::{
     AttachMode, COPY_FRAME_BYTES, Control, Core, Feed, Fsync, Idle, Interface, Promiscuous, Record, Stamp, StartAt,
     Store, Through, Trailer, ZeroCopy,
@@ -39,7 +39,6 @@ pub use finding::{Finding, KeyNames};
 #[cfg(feature = "cli")]
 pub use ledger::flags::AccessFlags;
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub use ledger::rpc::Rpc;
 pub use ledger::{Compress, Ledger, LedgerServe, LedgerSource, LedgerSpin, LedgerSync, LedgerTrial};
 pub use limits::UMEM_BYTES_MAX;
@@ -47,14 +46,11 @@ pub use listen::Listen;
 #[cfg(feature = "ledger")]
 pub(crate) use listen::access::AccessKeys;
 pub use process::Process;
-pub use quantity::{Bytes, Span, parse_bytes, parse_duration, parse_rate};
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub use read::load::load_here;
 pub use report::{LogFormat, Report, TimeOfDay};
 pub use ring::{Linger, Mirror, MirrorStart, Ring, Serve};
 pub use root::Config;
 pub use sockets::{Socket, Transport, sockets};
-#[doc(hidden)]
 pub use umem::sized_for_nic;
 pub use umem::{frames_needed, queue_frames_min, sized};

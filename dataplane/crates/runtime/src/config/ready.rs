@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::quantity::Span;
+use crate::values::Span;
 
 /// `[ready]`: more conditions for `/readyz`.
 #[derive(Clone, PartialEq, Debug, Deserialize, Serialize)]

@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 
 use super::fields;
-use super::quantity::{Bytes, Span};
+use crate::values::{Bytes, Span};
 
 /// `[[ring.serve]]` and `[[ring.mirror]]`.
 #[derive(Clone, PartialEq, Debug, Default, Deserialize, Serialize)]

@@ -74,13 +74,11 @@ pub struct Config {
 
 impl Config {
     /// Whether the ledger server has no source.
-    #[doc(hidden)]
     pub fn serves_only_stored_ledgers(&self) -> bool {
         self.ledger.serve.as_ref().is_some_and(|serve| self.rpc.turns_off(serve.source))
     }
 
     /// Whether the ledger server has a node, and starts it again after its end.
-    #[doc(hidden)]
     pub fn restarts_node(&self) -> bool {
         let source = self.ledger.serve.as_ref().map(|serve| serve.source);
         self.supervise.node_restart && matches!(source, Some(LedgerSource::Captive | LedgerSource::Pipe))

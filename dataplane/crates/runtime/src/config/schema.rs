@@ -10,10 +10,10 @@ use serde_json::{Map, Value, json};
 use super::ledger::LedgerSync;
 use super::limits::{Amount, LIMITS, Limit};
 use super::listen::Listen;
-use super::quantity::{Bytes, Span};
 use super::report::TimeOfDay;
 use super::ring::{Linger, MirrorStart};
 use super::root::Config;
+use crate::values::{Bytes, Span};
 
 /// The format of a duration, as in `values::duration`.
 const DURATION: &str = "(0|(([0-9][0-9_]*[.]?[0-9]*|[.][0-9]+) *[a-zA-Zµμ]+ *)+)";

@@ -29,7 +29,6 @@ pub fn sized(config: &Config, interface: &Interface, queues: u32) -> Interface {
 }
 
 /// As [`sized`], if the NIC's own ring holds `nic_frames`.
-#[doc(hidden)]
 pub fn sized_for_nic(config: &Config, interface: &Interface, queues: u32, nic_frames: u32) -> Interface {
     let mut sized = interface.clone();
     if sized.ring == 0 {

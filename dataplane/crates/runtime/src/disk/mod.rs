@@ -6,7 +6,6 @@
 #[cfg(feature = "capture")]
 pub(crate) mod destination;
 #[cfg(feature = "capture")]
-#[doc(hidden)]
 pub mod ending;
 #[cfg(feature = "capture")]
 mod error;
@@ -19,5 +18,4 @@ pub mod output;
 #[cfg(feature = "ledger")]
 pub mod threads;
 #[cfg(any(feature = "capture", feature = "ledger"))]
-#[doc(hidden)]
 pub mod unpack;

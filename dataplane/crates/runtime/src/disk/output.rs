@@ -194,7 +194,6 @@ fn open_partials() -> MutexGuard<'static, Vec<PathBuf>> {
 
 /// Removes all incomplete outputs before the process ends, and returns their names. From then on no output can be opened or
 /// finished: such a call blocks until the process has ended.
-#[doc(hidden)]
 pub fn abandon() -> Vec<PathBuf> {
     let mut open = open_partials();
     open.iter().for_each(|path| drop(std::fs::remove_file(path)));

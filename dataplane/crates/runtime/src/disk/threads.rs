@@ -16,7 +16,6 @@ use crate::sys::process::{privilege, signal};
 type Job<T> = Box<dyn FnOnce() -> T + Send>;
 
 /// Runs jobs and returns their results. When dropped, it waits until every job has ended.
-#[doc(hidden)]
 pub struct DiskThreads<T> {
     /// `None` once no more jobs come.
     jobs: Option<Sender<Job<T>>>,

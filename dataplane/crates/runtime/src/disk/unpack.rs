@@ -9,7 +9,6 @@ use std::io::{self, BufRead, Read};
 /// Compressed bytes that are read at once.
 const PACKED_BYTES: usize = 256 * 1024;
 /// Bytes that are needed to detect a compression.
-#[doc(hidden)]
 pub const MAGIC_BYTES: usize = 13;
 /// Base-2 logarithm of the largest zstd window: that of `zstd --long=31`.
 const ZSTD_WINDOW_LOG_MAX: u32 = 31;
@@ -19,7 +18,6 @@ const XZ_BYTES_MAX: u64 = 2 << 30;
 
 /// A compression format.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub enum Packing {
     Gzip,
     Zstd,
@@ -32,7 +30,6 @@ pub enum Packing {
 
 impl Packing {
     /// The format that begins with these bytes.
-    #[doc(hidden)]
     pub fn of(bytes: &[u8]) -> Option<Packing> {
         match bytes {
             // RFC 1952 §2.3: deflate, and no reserved flag.
@@ -76,7 +73,6 @@ fn lzma(bytes: &[u8]) -> bool {
 }
 
 /// A reader with a buffer for reading ahead. It knows whether the stream has ended.
-#[doc(hidden)]
 pub struct Peeked<'a> {
     reader: Box<dyn Read + Send + 'a>,
     buffer: Vec<u8>,
@@ -87,20 +83,17 @@ pub struct Peeked<'a> {
 }
 
 impl<'a> Peeked<'a> {
-    #[doc(hidden)]
     pub fn new(reader: Box<dyn Read + Send + 'a>) -> Peeked<'a> {
         Peeked { reader, buffer: Vec::new(), start: 0, ended: false, failed: None }
     }
 
     /// As [`Peeked::new`], with the bytes of `first` before the others.
     #[cfg(feature = "capture")]
-    #[doc(hidden)]
     pub fn behind(first: &[u8], reader: Box<dyn Read + Send + 'a>) -> Peeked<'a> {
         Peeked { buffer: first.to_vec(), ..Peeked::new(reader) }
     }
 
     /// The next `bytes` bytes; fewer only at the end of the stream.
-    #[doc(hidden)]
     pub fn peek(&mut self, bytes: usize) -> &[u8] {
         while self.buffer.len() - self.start < bytes && self.failed.is_none() && !self.ended {
             if let Err(error) = self.read_on(bytes) {
@@ -166,7 +159,6 @@ impl BufRead for Peeked<'_> {
 }
 
 /// Decompresses a stream.
-#[doc(hidden)]
 pub struct Unpacker<'a> {
     /// `None` at the end, and between two parts.
     member: Option<Member<'a>>,
@@ -192,7 +184,6 @@ enum Member<'a> {
 
 impl<'a> Unpacker<'a> {
     /// `may_follow` says whether uncompressed data with these first bytes may follow a compressed part.
-    #[doc(hidden)]
     pub fn new(packed: Peeked<'a>, may_follow: fn(&[u8]) -> bool) -> io::Result<Unpacker<'a>> {
         Ok(Unpacker { member: Member::next(packed, may_follow)?, may_follow })
     }
@@ -356,7 +347,6 @@ impl<'a> Xz<'a> {
 
 /// The compressions of a stream, outermost first: `gzip`, `xz in gzip`.
 #[cfg(feature = "capture")]
-#[doc(hidden)]
 pub fn names(packings: &[Packing]) -> String {
     let names: Vec<&str> = packings.iter().rev().map(|packing| packing.name()).collect();
     names.join(" in ")

@@ -37,7 +37,6 @@ impl<I> CounterReader<I> {
 
     /// One reader for the counters of several writers. `combine` makes one value of two.
     #[cfg(feature = "capture")]
-    #[doc(hidden)]
     pub fn joined<'a>(readers: impl Iterator<Item = &'a Self>, combine: fn(I, u64, u64) -> u64) -> Self
     where
         I: 'a,
@@ -75,7 +74,6 @@ impl<I: CounterIndex> CounterWriter<I> {
 
     /// As [`CounterWriter::add`], with one look-up of the table.
     #[inline(always)]
-    #[doc(hidden)]
     pub fn add_both(&mut self, amounts: [(I, u64); 2]) {
         let lines = &self.lines[..];
         for (cell, amount) in amounts.map(|(index, amount)| (cell(lines, index.index()), amount)) {

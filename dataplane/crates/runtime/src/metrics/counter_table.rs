@@ -80,7 +80,6 @@ pub fn samples<S>(fields: &[Field<S>], source: &S, labels: &[&str], out: &mut Ve
 }
 
 /// Adds a table's keys to a part of `/status`.
-#[doc(hidden)]
 pub fn add_json<S>(fields: &[Field<S>], source: &S, status: &mut Value) {
     for field in fields.iter().filter(|field| !field.key.is_empty()) {
         let value = (field.read)(source);
@@ -95,27 +94,6 @@ pub fn to_json<S>(fields: &[Field<S>], source: &S) -> Value {
     object
 }
 
-/// A row of `ALL`, the table of earlier releases. Ledger counters have it as it is, ring counters as a tuple.
-#[derive(Clone, Copy, Debug)]
-pub struct Shown<C: 'static> {
-    pub counter: C,
-    pub metric: &'static str,
-    pub help: &'static str,
-    pub key: &'static str,
-    pub counts: bool,
-    pub label: &'static [(&'static str, &'static str)],
-}
-
-impl<C: Copy> Shown<C> {
-    pub const fn shown(self) -> Shown<C> {
-        self
-    }
-
-    pub const fn tuple(self) -> (C, &'static str, &'static str, &'static str) {
-        (self.counter, self.metric, self.help, self.key)
-    }
-}
-
 /// Declares a set of counters as an enum, and its table as `FIELDS`.
 ///
 /// A row is `kind key as Variant("help", "metric" reason "value" in [identities]);`. The kinds are the functions of [`Field`]. A row
@@ -123,7 +101,6 @@ impl<C: Copy> Shown<C> {
 /// adds one counter for each value of `Reason`; the job shows these itself.
 ///
 /// `of State` adds `write`, which copies the fields of that structure. `of struct State` declares the structure too.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! counters {
     ($(#[$doc:meta])* pub enum $name:ident $labels:tt {
@@ -175,28 +152,10 @@ macro_rules! counters {
         $crate::metrics::counter_table::counters!(@state [$(#[$doc])*] $state $rows);
         $crate::metrics::counter_table::counters!($(#[$doc])* pub enum $name $labels $rows);
         $crate::metrics::counter_table::counters!(@write $name $state $rows);
-        $crate::metrics::counter_table::counters!(@all $name shown $crate::metrics::counter_table::Shown<$name>, $rows);
     };
     ($(#[$doc:meta])* pub enum $name:ident $labels:tt of $state:ident $rows:tt) => {
         $crate::metrics::counter_table::counters!($(#[$doc])* pub enum $name $labels $rows);
         $crate::metrics::counter_table::counters!(@write $name $state $rows);
-        $crate::metrics::counter_table::counters!(@all $name tuple ($name, &'static str, &'static str, &'static str), $rows);
-    };
-    (@all $name:ident $form:ident $row:ty, { $($kind:ident $key:ident as $variant:ident(
-        $help:literal $(, $metric:literal $(reason $reason:literal)? $(in $identities:expr)?)?
-    );)* }) => {
-        impl $name {
-            #[doc(hidden)] // For programs of earlier releases.
-            #[cfg_attr(test, allow(dead_code))]
-            pub const ALL: &'static [$row] = &[$($crate::metrics::counter_table::Shown {
-                counter: $name::$variant,
-                metric: concat!($($metric)?),
-                help: $help,
-                key: stringify!($key),
-                counts: matches!(stringify!($kind).as_bytes(), b"counter"),
-                label: &[$($(("reason", $reason))?)?],
-            }.$form(),)*];
-        }
     };
     (@labels [$($label:literal),*]) => { &[$($label),*] };
     (@labels [$($label:literal),*] $reason:literal) => { &[$($label,)* "reason"] };
@@ -216,7 +175,6 @@ macro_rules! counters {
         }
     };
 }
-#[doc(hidden)]
 pub use counters;
 
 #[cfg(test)]

@@ -4,7 +4,6 @@
 
 mod growth;
 #[cfg(any(feature = "ledger", feature = "mirror"))]
-#[doc(hidden)]
 pub mod slow_clients;
 
 use std::fmt::Write;
@@ -169,7 +168,6 @@ pub struct HealthMonitor {
     watched: Vec<Watched>,
 }
 
-#[doc(hidden)]
 pub type Keeper = HealthMonitor;
 
 #[derive(Default, PartialEq, Eq, Debug)]
@@ -275,7 +273,6 @@ pub struct HealthState {
     pub reasons: Vec<Reason>,
 }
 
-#[doc(hidden)]
 pub type Verdict = HealthState;
 
 impl HealthState {
@@ -337,7 +334,6 @@ impl HealthBoard {
     }
 
     /// Takes the result of a reload. It lasts until the next one.
-    #[doc(hidden)]
     pub fn set_reload(&self, sign: Option<Sign>) {
         self.held().reload = sign;
     }

@@ -179,7 +179,6 @@ pub enum SignRule {
     Grows(u64),
 }
 
-#[doc(hidden)]
 pub use self::SignRule as Shape;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -211,7 +210,6 @@ impl Sign {
 }
 
 /// The share of the messages that a side lacks, if that makes it a weak second copy. A few messages can still be on their way.
-#[doc(hidden)]
 pub fn weak_percent(lacks: u64, messages: u64) -> Option<f64> {
     const PERCENT_MAX: f64 = 1.0;
     const MESSAGES_MIN: u64 = 100;

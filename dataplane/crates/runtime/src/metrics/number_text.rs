@@ -16,7 +16,6 @@ pub fn grouped(value: u64) -> String {
 }
 
 /// A number in at most three digits and a unit of its size.
-#[doc(hidden)]
 pub fn scaled(value: f64, step: f64, units: [&str; 5]) -> String {
     let (mut value, mut at) = (value, 0);
     while value >= step && at < units.len() - 1 {
@@ -33,7 +32,6 @@ pub fn bytes(value: f64) -> String {
 }
 
 /// A duration in seconds, minutes, hours or days.
-#[doc(hidden)]
 pub fn lasting(seconds: u64) -> String {
     match seconds {
         0..120 => format!("{seconds} s"),
@@ -78,13 +76,11 @@ pub fn nanos(ns: i64) -> String {
 }
 
 /// The distance of one clock from another, which the caller names: `400.0 ms behind`.
-#[doc(hidden)]
 pub fn ahead_or_behind(ns: i64) -> String {
     format!("{} {}", nanos(ns.saturating_abs()), if ns < 0 { "behind" } else { "ahead of" })
 }
 
 /// The rate of so many bytes within a time, such as `1.25 Gbit/s`.
-#[doc(hidden)]
 pub fn bit_rate(bytes: u64, within_ns: i64) -> String {
     match 8.0 * bytes as f64 / within_ns as f64 {
         gigabits @ 1.0.. => format!("{gigabits:.2} Gbit/s"),

@@ -147,7 +147,6 @@ pub struct ProcessMetrics {
     log: LogReader,
 }
 
-#[doc(hidden)]
 pub type Vitals = ProcessMetrics;
 
 impl ProcessMetrics {

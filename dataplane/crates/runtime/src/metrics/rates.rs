@@ -30,7 +30,6 @@ fn merged(stream: &Value) -> u64 {
 }
 
 /// The id of a stream in [`Rates`].
-#[doc(hidden)]
 pub fn stream_id(feed: &Value, stream: &Value) -> String {
     format!("stream {} {}", word(&feed["feed"]), word(&stream["stream"]))
 }

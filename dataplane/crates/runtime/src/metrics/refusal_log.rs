@@ -12,7 +12,6 @@ const PAUSE_NS: i64 = NANOS_PER_SECOND;
 
 /// Several threads share it. Its numbers order nothing, so all accesses are relaxed.
 #[derive(Default)]
-#[doc(hidden)]
 pub struct RefusalLog {
     count: AtomicU64,
     next_line_ns: AtomicI64,

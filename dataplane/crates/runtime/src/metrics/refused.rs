@@ -2,7 +2,6 @@
 
 /// Why a capture refused the latest packets of a channel.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub enum Refused {
     Checksum,
     Sender,

@@ -236,7 +236,6 @@ fn name_of(host: &str) -> &str {
 
 /// Whether the host of a request is an address, `localhost` or one of this host's own names. Another name can be an attack: a web page in the
 /// browser of a user who can reach this server reads the answers under its own name (DNS rebinding).
-#[doc(hidden)]
 pub fn is_own(host: &str, own_names: &[String]) -> bool {
     let name = name_of(host);
     let address = name.strip_prefix('[').and_then(|name| name.strip_suffix(']')).map_or_else(

@@ -30,7 +30,6 @@ pub struct Sample {
 
 /// Joins the samples with the same name and labels, because Prometheus keeps only one of them. `combine` gives the new value.
 #[cfg(any(feature = "capture", feature = "mirror"))]
-#[doc(hidden)]
 pub fn join_equal(samples: Vec<Sample>, combine: impl Fn(&Sample, f64) -> f64) -> Vec<Sample> {
     let (mut joined, mut places) = (Vec::<Sample>::new(), std::collections::HashMap::new());
     for sample in samples {
@@ -125,13 +124,10 @@ pub trait Source: Send + Sync {
     /// The signs of this moment (`now`: monotonic ns). Called a few times a second.
     fn health(&self, _now: i64, _out: &mut Vec<Sign>) {}
     /// The counts for the charts of the status page. Called once a second, so it must not wait for a worker.
-    #[doc(hidden)]
     fn counts(&self, _out: &mut Vec<Count>) {}
     /// The losses since the start; a count of 0 is none. Called a few times a second. `health` gives their [signs](loss::signs).
-    #[doc(hidden)]
     fn losses(&self, _out: &mut Vec<Loss>) {}
     /// The current trading day of each live feed.
-    #[doc(hidden)]
     fn days(&self, _out: &mut Vec<DayStart>) {}
 }
 
@@ -174,7 +170,6 @@ impl Sources {
     }
 
     /// The losses of all jobs since the start.
-    #[doc(hidden)]
     pub fn losses(&self) -> Vec<Loss> {
         let mut losses = Vec::new();
         self.0.iter().for_each(|source| source.losses(&mut losses));

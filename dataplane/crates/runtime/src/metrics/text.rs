@@ -95,7 +95,6 @@ pub fn kept(store: &Value) -> Option<String> {
 }
 
 /// The state of one destination of a store.
-#[doc(hidden)]
 pub fn destination(destination: &Value) -> String {
     let get = |key: &str| number(&destination[key]);
     let (kind, target) = (word(&destination["destination"]), word(&destination["target"]));

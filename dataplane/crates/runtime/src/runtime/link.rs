@@ -122,14 +122,12 @@ impl<T> LinkSender<T> {
 impl<T> LinkSender<T> {
     /// Whether so many items fit. It asks the reader's core only if the places that it knows of are too few.
     #[inline(always)]
-    #[doc(hidden)]
     pub fn has_places(&self, items: usize) -> bool {
         self.producer.cached_slots() >= items || self.producer.slots() >= items
     }
 
     /// Appends at most `most` items to a link that [has places](LinkSender::has_places) for them. The reader sees all at once.
     #[inline(always)]
-    #[doc(hidden)]
     pub fn put_all(&mut self, most: usize, items: impl Iterator<Item = T>) {
         self.unflushed += self.producer.write_chunk_uninit(most).expect("the link is full").fill_from_iter(items);
     }
@@ -139,14 +137,12 @@ impl<T> LinkSender<T> {
 impl<T> LinkReceiver<T> {
     /// The oldest `count` items, which must be there. The writer gets their places back at once.
     #[inline(always)]
-    #[doc(hidden)]
     pub fn take(&mut self, count: usize) -> impl ExactSizeIterator<Item = T> {
         self.consumer.read_chunk(count).expect("the items were sent").into_iter()
     }
 
     /// Shows at most `most` of the oldest items, which stay in the link.
     #[inline]
-    #[doc(hidden)]
     pub fn look_ahead(&mut self, most: usize, look: impl FnMut(&T)) {
         let chunk = self.consumer.read_chunk(self.len().min(most)).expect("they are there");
         <[_; 2]>::from(chunk.as_slices()).into_iter().flatten().for_each(look);

@@ -8,7 +8,6 @@ const ALL_EVERY_NS: i64 = 50_000;
 /// While a worker finds items in each turn, it reads only the links that had some. A turn without items is followed by one that reads
 /// all links. So no core sleeps while an item waits.
 #[derive(Default)]
-#[doc(hidden)]
 pub struct LinkPoller {
     active: Vec<usize>,
     /// When all links must be read again.

@@ -6,7 +6,6 @@ const REASONS_MAX: usize = 8;
 
 /// The errors that were logged since the last success, and how many were not.
 #[derive(Default)]
-#[doc(hidden)]
 pub struct ErrorLogLimiter {
     reasons: Vec<String>,
     unsaid: u64,
@@ -14,7 +13,6 @@ pub struct ErrorLogLimiter {
 
 impl ErrorLogLimiter {
     /// Whether to log `reason` now. If so: how many attempts failed without a line since the last one.
-    #[doc(hidden)]
     pub fn take(&mut self, reason: &str) -> Option<u64> {
         if self.reasons.len() >= REASONS_MAX || self.reasons.iter().any(|logged| logged == reason) {
             self.unsaid += 1;
@@ -25,7 +23,6 @@ impl ErrorLogLimiter {
     }
 
     /// A connection succeeded: every error is new from now on. Returns how many attempts failed without a line.
-    #[doc(hidden)]
     pub fn clear(&mut self) -> u64 {
         self.reasons.clear();
         std::mem::take(&mut self.unsaid)

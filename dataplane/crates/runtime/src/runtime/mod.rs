@@ -7,14 +7,9 @@ pub mod launch;
 pub mod lending;
 pub mod link;
 #[cfg(feature = "capture")]
-#[doc(hidden)]
 pub mod link_poller;
 #[cfg(feature = "mirror")]
-#[doc(hidden)]
 pub mod log_once;
 pub mod worker;
 
-mod old_paths;
 mod pinning;
-#[doc(hidden)]
-pub use old_paths::*;

@@ -5,7 +5,6 @@
 mod address;
 mod count;
 #[cfg(any(feature = "capture", feature = "store"))]
-#[doc(hidden)]
 pub mod day;
 mod duration;
 mod near;
@@ -19,15 +18,12 @@ mod time;
 pub use address::{address, interface, listen, port_alone, socket, socket_v4};
 pub use count::count;
 pub use duration::{Span, duration, duration_range, nanos};
-#[doc(hidden)]
 pub use near::near;
 pub use path::path;
 #[cfg(feature = "cli")]
 pub use path::path_argument;
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub use path::{archive_argument, is_archive_url, with_variables};
-#[doc(hidden)]
 pub use path::{local, path_or_url};
 pub use range::{TimeRange, range, time_range};
 pub use rate::rate;

@@ -4,7 +4,6 @@
 const BEGINNING_MIN: usize = 3;
 
 /// The most similar name, if one is similar enough. Ignores capital letters. Also finds the only name that begins with the word.
-#[doc(hidden)]
 pub fn near(written: &str, names: &[String]) -> Option<String> {
     let (written, far) = (written.to_lowercase(), (written.len() / 3).clamp(1, 3));
     let distances = names.iter().map(|name| (distance(&written, name), name));

@@ -26,7 +26,6 @@ pub fn path(text: &str) -> Result<PathBuf, String> {
 ///
 /// # Errors
 /// The path begins with `SCHEME://` (RFC 3986, 3.1).
-#[doc(hidden)]
 pub fn local<P: AsRef<Path>>(path: P) -> Result<P, String> {
     let text = path.as_ref().to_string_lossy();
     let is_scheme = |scheme: &str| {
@@ -50,7 +49,6 @@ pub fn local<P: AsRef<Path>>(path: P) -> Result<P, String> {
 ///
 /// # Errors
 /// As [`path()`].
-#[doc(hidden)]
 pub fn path_or_url(text: &str) -> Result<PathBuf, String> {
     VARIABLES.with_borrow(|variables| match variables {
         None => expand(OsStr::new(text), &|name| env::var_os(name)),
@@ -60,7 +58,6 @@ pub fn path_or_url(text: &str) -> Result<PathBuf, String> {
 
 /// While `read` runs, [`path()`] uses these variables instead of those of this process.
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub fn with_variables<T>(variables: BTreeMap<String, String>, read: impl FnOnce() -> T) -> T {
     let before = VARIABLES.replace(Some(variables));
     let result = read();
@@ -77,14 +74,12 @@ pub fn path_argument() -> impl clap::builder::TypedValueParser<Value = PathBuf> 
 
 /// Whether a path is a URL at which a store can be uploaded.
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub fn is_archive_url(path: &Path) -> bool {
     matches!(path.to_str().and_then(|text| text.split_once("://")), Some(("s3" | "gs" | "az" | "file", _)))
 }
 
 /// As [`path_argument`], but it accepts such a URL too.
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub fn archive_argument() -> impl clap::builder::TypedValueParser<Value = PathBuf> {
     use clap::builder::TypedValueParser;
     clap::builder::OsStringValueParser::new().try_map(|text| {

@@ -125,7 +125,6 @@ fn stream_text(wanted: &str, candidates: &[String]) -> String {
 }
 
 /// The first keys, and the number of the others.
-#[doc(hidden)]
 pub fn some_keys(keys: &[String]) -> String {
     let (shown, others) = keys.split_at(keys.len().min(STREAMS_SHOWN));
     match others.len() {

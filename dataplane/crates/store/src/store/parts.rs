@@ -19,18 +19,15 @@ const PREFIX: &str = "part-";
 /// The file with the most parts that the store ever had.
 pub(crate) const COUNT_NAME: &str = "parts";
 /// One for each core of a large host.
-#[doc(hidden)]
 pub const PARTS_MAX: usize = 256;
 
 /// The number in the name of a part's directory.
-#[doc(hidden)]
 pub fn number_of(part: &Path) -> Option<usize> {
     let digits = part.file_name()?.to_str()?.strip_prefix(PREFIX)?;
     digits.parse().ok().filter(|number: &usize| number.to_string() == digits)
 }
 
 /// The directory of a part.
-#[doc(hidden)]
 pub fn path(store: &Path, number: usize) -> PathBuf {
     store.join(store_name(number))
 }
@@ -59,7 +56,6 @@ pub(crate) fn other_stores(store: &Path) -> Vec<String> {
 }
 
 /// The damage of a part whose directory does not exist.
-#[doc(hidden)]
 pub fn missing_damage(part: &Path) -> Damage {
     whole_file(part, 0, "this part of the store is missing".into())
 }
@@ -91,13 +87,11 @@ pub(crate) fn noted_count(store: &Path) -> Option<usize> {
 
 /// Whether a directory has parts, or should have them.
 #[cfg(feature = "ring")]
-#[doc(hidden)]
 pub fn has_parts(store: &Path) -> bool {
     store.join(COUNT_NAME).is_file() || numbers(store).is_ok_and(|numbers| !numbers.is_empty())
 }
 
 /// The paths that can be parts, and the damage of the parts that are missing.
-#[doc(hidden)]
 pub fn list(store: &Path) -> Result<(Vec<PathBuf>, Vec<Damage>), StoreError> {
     // The number comes first: a writer makes the directories before it raises the number.
     let noted = noted_count(store);
@@ -135,7 +129,6 @@ pub(crate) fn nothing_in(store: &Path, missing: &[Damage]) -> StoreError {
 }
 
 /// The format of the newest readable segment in all parts of a store; 1 without one. A stopped store is repaired in it.
-#[doc(hidden)]
 pub fn newest_format(store: &Path) -> Format {
     let newest_of_part = |part: &PathBuf| {
         let files = file_list::list(part).ok()?;
@@ -148,7 +141,6 @@ pub fn newest_format(store: &Path) -> Format {
 }
 
 /// Whether the newest segment of any part has compressed blocks. A stopped store is then repaired with zstd too.
-#[doc(hidden)]
 pub fn is_compressed(store: &Path) -> bool {
     let of_segment = |path: &PathBuf| {
         let file = fs::File::open(path).ok()?;

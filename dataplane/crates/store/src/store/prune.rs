@@ -36,13 +36,11 @@ pub struct Plan {
     destinations: Destinations,
     keeps_waiting: bool,
     /// Segments that exceed a limit and stay, oldest first. The first one waits for a destination.
-    #[doc(hidden)]
     pub held: Vec<Removed>,
 }
 
 /// The destinations of each part of a store, with the segments that they have.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[doc(hidden)]
 pub struct Destinations(Vec<(PathBuf, Entry)>);
 
 impl Destinations {
@@ -60,7 +58,6 @@ impl Destinations {
     }
 
     /// The destinations that lack a segment.
-    #[doc(hidden)]
     pub fn lacking<'a>(&'a self, segment: &'a Path) -> impl Iterator<Item = &'a Label> {
         let entries = self.0.iter().filter(move |(part, _)| segment.parent() == Some(part)).map(|(_, entry)| entry);
         entries.filter(move |entry| !entry.done.contains(delivered::name(segment))).map(|entry| &entry.label)
@@ -78,7 +75,6 @@ impl Plan {
     }
 
     /// As [`Plan::new`]. Without `keeps_waiting` it also selects segments that wait for a destination.
-    #[doc(hidden)]
     pub fn with(directory: &Path, retention: &Retention, utc_ns: i64, keeps_waiting: bool) -> Result<Plan, StoreError> {
         crate::store::segments::lock::refuse_restored(directory)?;
         crate::store::parts::later_format::refuse_later_format(directory)?;
@@ -138,7 +134,6 @@ impl Plan {
     }
 
     #[cfg(feature = "cli")]
-    #[doc(hidden)]
     pub fn destinations(&self) -> &Destinations {
         &self.destinations
     }
@@ -184,7 +179,6 @@ impl Plan {
     }
 
     /// As [`Plan::carry_out`]. Afterwards the plan has the segments that stay because they wait.
-    #[doc(hidden)]
     pub fn delete(
         &mut self,
         directory: &Path,
@@ -329,10 +323,6 @@ pub fn enforce(directory: &Path, retention: &Retention, utc_ns: i64) -> Result<V
     let why = format!("it waits for its delivery; deleted {} before it", counted(removed.len() as u64, "segment"));
     Err(StoreError::io("delete", &first.path, std::io::Error::other(why)))
 }
-
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::LimitNotReached as Unmet;
 
 /// The rest of a store, if a limit is not kept although there are no more sealed segments to delete.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -157,9 +157,6 @@ pub struct Args {
     pub as_server: Option<std::net::SocketAddr>,
 }
 
-#[doc(hidden)]
-pub use crate::ledger::bench::summary::Mode as ModeArg;
-
 /// The comparison.
 #[derive(clap::ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Baseline {

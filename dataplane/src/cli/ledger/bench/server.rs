@@ -13,7 +13,7 @@ use super::settings::Settings;
 use crate::cli::ledger::server::Running;
 use crate::cli::{Exit, Failure, Outcome};
 use crate::config;
-use crate::ledger::metrics::FanoutCounter;
+use crate::ledger::counters::FanoutCounter;
 use crate::ledger::source::Source;
 use crate::ledger::source::captive::{self, CaptiveSettings};
 use crate::ledger::source::pipe::{self, PipeSettings};

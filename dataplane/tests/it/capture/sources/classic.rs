@@ -1,6 +1,6 @@
 //! Classic pcap files, and files of other formats.
 
-use sluice::wire::pcap::{InterfaceName, PACKET_BYTES_MAX, PcapWriter, PcapngWriter};
+use sluice::internal::wire::pcap::{InterfaceName, PACKET_BYTES_MAX, PcapWriter, PcapngWriter};
 
 use super::*;
 

@@ -10,9 +10,9 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 use rand::{RngExt, SeedableRng};
-use sluice::capture::source::file::{Damage, FileSource, SourceError};
-use sluice::wire::packet::{LinkType, UdpHeader, VLAN_NONE};
-use sluice::wire::pcap::ByteOrder;
+use sluice::internal::capture::source::file::{Damage, FileSource, SourceError};
+use sluice::internal::wire::packet::{LinkType, UdpHeader, VLAN_NONE};
+use sluice::internal::wire::pcap::ByteOrder;
 
 /// A packet that outlives its source.
 #[derive(Clone, PartialEq, Eq, Debug)]

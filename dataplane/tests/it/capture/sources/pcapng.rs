@@ -1,6 +1,6 @@
 //! pcapng files: timestamps, sections, damaged and cut blocks.
 
-use sluice::capture::source::file::DAMAGE_MAX;
+use sluice::internal::capture::source::file::DAMAGE_MAX;
 
 use super::*;
 

@@ -83,7 +83,7 @@ fn released_stores_are_read_with_and_without_their_index() {
         let printed = released.printed(&format!("{store}.csv.gz"));
         let has_all_rows = || Rows::read(&released.output(&["store", "query", store])).equal(&printed, records);
         let totals = || {
-            let reader = sluice::store::Reader::open(&released.path(store)).expect("a store");
+            let reader = sluice::internal::store::Reader::open(&released.path(store)).expect("a store");
             format!("{:?} {:?} {:?}", reader.segments()[0].summary, reader.streams(), reader.damage())
         };
         has_all_rows();

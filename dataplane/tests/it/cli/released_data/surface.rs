@@ -33,8 +33,9 @@ fn released_configurations_are_accepted() {
         assert_eq!(names.len(), 13, "{commit}");
         for name in names {
             let text = std::fs::read_to_string(released.path("surface").join(&name)).expect("reads");
-            let config = sluice::config::parse(&text).unwrap_or_else(|error| panic!("{commit} {name}: {error:?}"));
-            assert_eq!(sluice::config::check(&config), [], "{commit} {name}");
+            let config =
+                sluice::internal::config::parse(&text).unwrap_or_else(|error| panic!("{commit} {name}: {error:?}"));
+            assert_eq!(sluice::internal::config::check(&config), [], "{commit} {name}");
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The answers that people send on: lists of gaps, leads, and the sums of many runs.
 
 use serde_json::json;
-use sluice::wire::packet::LinkType;
+use sluice::internal::wire::packet::LinkType;
 
 use super::{Folder, START_NS, cme_packet, mold_packets, without, write};
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use sluice::store::{QueryResult, Reader, RecordKind, Select, parse_key};
+use sluice::internal::store::{QueryResult, Reader, RecordKind, Select, parse_key};
 
 use super::{Folder, Ran, Timed, cme_packet, mold_packets};
 

@@ -1,6 +1,6 @@
 //! One file gives the same store and report with lanes as without. Only Ethernet has short paths, so a cooked capture shows the general one.
 
-use sluice::wire::pcap::{InterfaceName, PcapngWriter};
+use sluice::internal::wire::pcap::{InterfaceName, PcapngWriter};
 
 use super::*;
 

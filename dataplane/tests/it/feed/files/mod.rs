@@ -17,10 +17,10 @@ mod verdict;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
-use sluice::store::{Answer, QueryResult, Selection};
-use sluice::wire::packet::LinkType;
-use sluice::wire::pcap::PcapWriter;
-use sluice::wire::tri::RecordHeader;
+use sluice::internal::store::{Answer, QueryResult, Selection};
+use sluice::internal::wire::packet::LinkType;
+use sluice::internal::wire::pcap::PcapWriter;
+use sluice::internal::wire::tri::RecordHeader;
 
 use crate::support::command::{sluice_line, text};
 use crate::support::frames::Udp;
@@ -129,7 +129,7 @@ impl Folder {
 
     /// The key and the number of messages or packets of each stream of a store, by key.
     fn stored(&self, store: &str) -> Vec<String> {
-        let reader = sluice::store::Reader::open(&self.path(store)).expect("a store");
+        let reader = sluice::internal::store::Reader::open(&self.path(store)).expect("a store");
         let streams = reader.streams().iter().map(|stream| format!("{} {}", stream.key, stream.data_records));
         let mut streams: Vec<String> = streams.collect();
         streams.sort();

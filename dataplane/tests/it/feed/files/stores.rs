@@ -1,7 +1,7 @@
 //! A store as a side of `feed arbitrate`.
 
 use serde_json::json;
-use sluice::store::{QueryResult, Reader, RecordKind, Select};
+use sluice::internal::store::{QueryResult, Reader, RecordKind, Select};
 
 use super::{Folder, START_NS, Timed, cme_packet, frame, mold_packets, without};
 use crate::support::mold;

@@ -1,8 +1,8 @@
 //! Frames that have no messages of a stream: those of the feed are stored whole, and the others are named.
 
 use serde_json::json;
-use sluice::store::{QueryResult, Reader, RecordKind, Select, Wanted};
-use sluice::wire::packet::LinkType;
+use sluice::internal::store::{QueryResult, Reader, RecordKind, Select, Wanted};
+use sluice::internal::wire::packet::LinkType;
 
 use super::{Folder, START_NS, Timed, cme_packet, frame, mold_packets, without, write};
 use crate::support::frames::{Udp, ethernet};

@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
-use sluice::capture::source::file::FileSource;
-use sluice::wire::packet::LinkType;
+use sluice::internal::capture::source::file::FileSource;
+use sluice::internal::wire::packet::LinkType;
 
 use super::{Folder, START_NS, Timed, cme_packet, frame, mold_packets, without, write};
 use crate::support::mold;

@@ -1,6 +1,6 @@
 //! Gaps of one recorded side.
 
-use sluice::feed::gap::{GapScanner, GapSettings, StreamGaps};
+use sluice::internal::feed::gap::{GapScanner, GapSettings, StreamGaps};
 
 use super::*;
 

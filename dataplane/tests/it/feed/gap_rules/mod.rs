@@ -5,8 +5,8 @@ mod runs;
 mod sides;
 mod window;
 
-use sluice::feed::arbiter::{Arbiter, ArbiterSettings};
-use sluice::units::{NANOS_PER_SECOND, Side};
+use sluice::internal::feed::arbiter::{Arbiter, ArbiterSettings};
+use sluice::internal::units::{NANOS_PER_SECOND, Side};
 
 use crate::support::feed::{EPOCH_NS, Event, Packet, Publisher, Recorder};
 

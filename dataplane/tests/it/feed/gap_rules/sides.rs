@@ -1,8 +1,8 @@
 //! Silent sides, limits, and requests for lost messages.
 
-use sluice::feed::arbiter::Arrival;
-use sluice::units::StreamId;
-use sluice::wire::framing::segment::{Framing, Protocol, SegmentKind, SessionId, SessionKey};
+use sluice::internal::feed::arbiter::Arrival;
+use sluice::internal::units::StreamId;
+use sluice::internal::wire::framing::segment::{Framing, Protocol, SegmentKind, SessionId, SessionKey};
 
 use super::*;
 

@@ -1,7 +1,7 @@
 //! Compares the lanes' reader of a described protocol with the general one. A fuzz target uses this file too.
 
-use sluice::wire::framing::envelope::is_padding;
-use sluice::wire::framing::segment::{PlanId, Protocol, SegmentKind, SessionKey};
+use sluice::internal::wire::framing::envelope::is_padding;
+use sluice::internal::wire::framing::segment::{PlanId, Protocol, SegmentKind, SessionKey};
 
 /// Returns the packet's session, if the lanes' reader accepts the packet. The general reader must then find the same.
 pub fn compare(id: PlanId, payload: &[u8]) -> Option<SessionKey> {

@@ -2,11 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
-use sluice::capture::source::file::FileSource;
-use sluice::feed::messages::{Message, MessageError};
-use sluice::feed::rows::{Decoder, RowFormat};
-use sluice::wire::framing::{iextp, moldudp64};
-use sluice::wire::packet::udp;
+use sluice::internal::capture::source::file::FileSource;
+use sluice::internal::feed::messages::{Message, MessageError};
+use sluice::internal::feed::rows::{Decoder, RowFormat};
+use sluice::internal::wire::framing::{iextp, moldudp64};
+use sluice::internal::wire::packet::udp;
 
 use crate::support;
 use crate::support::command::sluice;
@@ -121,7 +121,7 @@ fn moldudp64_is_recognised_by_its_fields() {
     let mut decoder = Decoder::auto(RowFormat::Csv);
     let frame = support::frames::Udp::to([239, 0, 0, 1].into(), 5, &payload).frame();
     let mut rows = Vec::new();
-    decoder.frame(0, &frame, sluice::wire::packet::LinkType::Ethernet, &mut rows);
+    decoder.frame(0, &frame, sluice::internal::wire::packet::LinkType::Ethernet, &mut rows);
     assert_eq!(String::from_utf8_lossy(&rows), "0,000000000A,0,5,b,,,,,,,body=626f6479\n");
     // A byte too many, text, and a heartbeat whose session is no name.
     payload.push(0);

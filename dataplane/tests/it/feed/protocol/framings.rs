@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
-use sluice::capture::source::file::FileSource;
-use sluice::config::capture::protocols;
-use sluice::config::capture::protocols::{ABOUT, built_in, to_toml};
-use sluice::wire::framing::segment::{Protocol, SegmentError, SegmentKind};
-use sluice::wire::packet;
+use sluice::internal::capture::source::file::FileSource;
+use sluice::internal::config::capture::protocols;
+use sluice::internal::config::capture::protocols::{ABOUT, built_in, to_toml};
+use sluice::internal::wire::framing::segment::{Protocol, SegmentError, SegmentKind};
+use sluice::internal::wire::packet;
 
 use super::both_readers;
 use crate::feed::gap_truth::payloads;

@@ -5,12 +5,12 @@ use std::io::Read;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use sluice::capture::source::file::FileSource;
-use sluice::feed::messages::{Message, MessageError, Symbol};
-use sluice::feed::rows::{COLUMNS, Decoder, RowFormat, RunCounter};
-use sluice::wire::framing::segment::{Protocol, SegmentError, SegmentKind};
-use sluice::wire::framing::{iextp, moldudp64};
-use sluice::wire::packet::{UdpView, udp};
+use sluice::internal::capture::source::file::FileSource;
+use sluice::internal::feed::messages::{Message, MessageError, Symbol};
+use sluice::internal::feed::rows::{COLUMNS, Decoder, RowFormat, RunCounter};
+use sluice::internal::wire::framing::segment::{Protocol, SegmentError, SegmentKind};
+use sluice::internal::wire::framing::{iextp, moldudp64};
+use sluice::internal::wire::packet::{UdpView, udp};
 
 use crate::capture::sources::read_all;
 use crate::support::command::{command_in, sluice, text};
@@ -312,7 +312,7 @@ fn text_that_is_not_plain_is_escaped_once() {
     let frame = crate::capture::sources::frame_of(&payload);
     let rows = |format| {
         let mut out = Vec::new();
-        let link = sluice::wire::packet::LinkType::Ethernet;
+        let link = sluice::internal::wire::packet::LinkType::Ethernet;
         Decoder::new(Protocol::IexTp, format).frame(7, &frame, link, &mut out);
         String::from_utf8(out).expect("ASCII")
     };

@@ -4,11 +4,11 @@
 use std::path::Path;
 
 use proptest::prelude::*;
-use sluice::capture::source::file::FileSource;
-use sluice::feed::rows::{COLUMNS, Decoder, RowFormat};
-use sluice::wire::framing::moldudp64;
-use sluice::wire::framing::segment::Protocol;
-use sluice::wire::packet::{LinkType, udp};
+use sluice::internal::capture::source::file::FileSource;
+use sluice::internal::feed::rows::{COLUMNS, Decoder, RowFormat};
+use sluice::internal::wire::framing::moldudp64;
+use sluice::internal::wire::framing::segment::Protocol;
+use sluice::internal::wire::packet::{LinkType, udp};
 
 use crate::capture::no_alloc::allocations;
 use crate::capture::sources::frame_of;

@@ -5,8 +5,8 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 
 use serde_json::Value;
-use sluice::capture::source::file::FileSource;
-use sluice::wire::packet;
+use sluice::internal::capture::source::file::FileSource;
+use sluice::internal::wire::packet;
 
 use super::framings::captures;
 use crate::support::command::{json, sluice, text};

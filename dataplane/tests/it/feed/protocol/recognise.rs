@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use serde_json::{Value, json};
-use sluice::config::capture::protocols;
-use sluice::feed::recognise::{Answer, Sample, recognise};
-use sluice::wire::framing::segment::Protocol;
-use sluice::wire::framing::write::{Packet, key_of, message_of, write};
-use sluice::wire::packet::{LinkType, UdpHeader, VLAN_NONE};
-use sluice::wire::pcap::PcapWriter;
+use sluice::internal::config::capture::protocols;
+use sluice::internal::feed::recognise::{Answer, Sample, recognise};
+use sluice::internal::wire::framing::segment::Protocol;
+use sluice::internal::wire::framing::write::{Packet, key_of, message_of, write};
+use sluice::internal::wire::packet::{LinkType, UdpHeader, VLAN_NONE};
+use sluice::internal::wire::pcap::PcapWriter;
 
 use crate::support::command::sluice_in;
 use crate::support::data;

@@ -8,7 +8,7 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::Output;
 
-use sluice::store::{QueryResult, Reader, RecordKind, Select};
+use sluice::internal::store::{QueryResult, Reader, RecordKind, Select};
 
 use crate::support::command::{sluice_in, text};
 use crate::support::control;
@@ -76,7 +76,7 @@ impl Desk {
 
     /// `sluice run` with a side for each file and its groups. `keys` are those of the feed.
     fn run(&self, protocol: &str, keys: &str, sides: &[(&Path, &[&str])]) -> Stored {
-        let cpu = sluice::sys::process::cpu::allowed()[0];
+        let cpu = sluice::internal::sys::process::cpu::allowed()[0];
         let control = control("listen = '127.0.0.1:0'");
         let mut config = format!(
             "{control}[[core]]\nname = \"all\"\ncpu = {cpu}\n\

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64;
-use sluice::ledger::meta_stream::contents::{self, Contents};
+use sluice::internal::ledger::meta_stream::contents::{self, Contents};
 use stellar_xdr::{LedgerCloseMeta, Limits, ReadXdr, WriteXdr};
 
 use crate::ledger::history::kept::has;

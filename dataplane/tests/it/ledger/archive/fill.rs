@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 
 use serde_json::json;
-use sluice::ledger::archive::Reader;
+use sluice::internal::ledger::archive::Reader;
 
 use super::lake::files;
 use super::whole_lake::hash;

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use serde_json::Value;
-use sluice::ledger::source::generator;
-use sluice::ledger::source::generator::PayloadKind;
+use sluice::internal::ledger::source::generator;
+use sluice::internal::ledger::source::generator::PayloadKind;
 
 use crate::support;
 use crate::support::ledger::command::run_command;

@@ -9,8 +9,8 @@ use std::process::{Command, Stdio};
 use flate2::write::GzEncoder;
 use nix::sys::signal::Signal;
 use sha2::{Digest, Sha256};
-use sluice::ledger::meta_stream::newer;
-use sluice::ledger::meta_stream::{Part, RecordReader, mark};
+use sluice::internal::ledger::meta_stream::newer;
+use sluice::internal::ledger::meta_stream::{Part, RecordReader, mark};
 
 use crate::support::ledger::command::{
     PASSPHRASE, command, import, import_of, path_text, printed, run, run_command, stored,
@@ -386,7 +386,7 @@ fn the_rows_of_a_measurement_replace_no_file_of_another_program() {
     };
     let rows = home.path().join("rows.csv");
     // Another harness writes the same columns.
-    let same_columns = format!("{}\n7,5000,1,0,0,,,,0\n", sluice::ledger::bench::csv::HEADER);
+    let same_columns = format!("{}\n7,5000,1,0,0,,,,0\n", sluice::internal::ledger::bench::csv::HEADER);
     for foreign in ["date,amount\n2026-01-01,7\n", &same_columns] {
         fs::write(&rows, foreign).expect("written");
         assert!(bench(2, &[]).contains("rows.csv: exists"));

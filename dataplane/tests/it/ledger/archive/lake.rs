@@ -5,11 +5,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-use sluice::ledger::archive::Reader;
-use sluice::ledger::meta_stream::{Part, RecordReader, mark};
-use sluice::ledger::source::generator;
-use sluice::ledger::source::generator::PayloadKind;
-use sluice::ledger::transfer::galexie;
+use sluice::internal::ledger::archive::Reader;
+use sluice::internal::ledger::meta_stream::{Part, RecordReader, mark};
+use sluice::internal::ledger::source::generator;
+use sluice::internal::ledger::source::generator::PayloadKind;
+use sluice::internal::ledger::transfer::galexie;
 
 use crate::support::ledger::command::{PASSPHRASE, command, import, import_of, path_text, run};
 use crate::support::{self, Process};

@@ -13,14 +13,14 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
-use sluice::ledger::archive::writer::SyncPolicy;
-use sluice::ledger::archive::{
+use sluice::internal::ledger::archive::writer::SyncPolicy;
+use sluice::internal::ledger::archive::{
     Archive, ArchiveError, ArchiveSettings, ArchiveStart, IMPORTED, Reader, RecordError, Recorder, segment_name,
 };
-use sluice::ledger::buffer::StoredLedger;
-use sluice::ledger::source::generator;
-use sluice::ledger::source::generator::PayloadKind;
-use sluice::sys::clock;
+use sluice::internal::ledger::buffer::StoredLedger;
+use sluice::internal::ledger::source::generator;
+use sluice::internal::ledger::source::generator::PayloadKind;
+use sluice::internal::sys::clock;
 
 use crate::support::Process;
 use crate::support::command::text;

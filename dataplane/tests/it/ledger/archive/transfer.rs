@@ -6,9 +6,9 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::process::Command;
 
 use nix::sys::signal::Signal;
-use sluice::ledger::archive::Reader;
-use sluice::ledger::source::generator;
-use sluice::ledger::source::generator::PayloadKind;
+use sluice::internal::ledger::archive::Reader;
+use sluice::internal::ledger::source::generator;
+use sluice::internal::ledger::source::generator::PayloadKind;
 
 use crate::support::Process;
 use crate::support::ledger::command::{command, import, path_text, printed, real_ledgers, run, stored};
@@ -80,7 +80,7 @@ fn generated_ledgers_go_through_one_file() {
     assert!(told.contains("ledger 6 at byte 27012: it is cut off, 10 bytes are missing"), "{told}");
     assert_eq!(stored(&at("cut")), (3, 5));
     // Records without a sequence.
-    let marked = [&sluice::ledger::meta_stream::mark(8)[..], &[0; 8]].concat();
+    let marked = [&sluice::internal::ledger::meta_stream::mark(8)[..], &[0; 8]].concat();
     fs::write(at("zeros.xdr"), marked).expect("written");
     assert!(import(3, &at("zeros.xdr"), &at("zeros"), &["--opaque"]).contains("ledger-<sequence>.xdr"));
 }

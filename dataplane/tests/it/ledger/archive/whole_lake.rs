@@ -137,7 +137,7 @@ fn stored_ledgers_with_a_broken_chain_are_exported_up_to_the_break() {
 fn a_wrong_passphrase_is_refused_before_anything_is_written() {
     let Some(site) = Site::new() else { return };
     let ledger = fs::read(site.data.join("stellar/lcm/pubnet-36154623-v0.xdr")).expect("read");
-    let stream = [&sluice::ledger::meta_stream::mark(ledger.len())[..], &ledger].concat();
+    let stream = [&sluice::internal::ledger::meta_stream::mark(ledger.len())[..], &ledger].concat();
     fs::write(site.at("node/meta"), stream).expect("written");
     site.order("lcl", 36_154_622);
     site.order("tip", 36_154_623);

@@ -3,15 +3,15 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use sluice::ledger::client::ClientError;
-use sluice::ledger::client::assemble::{AssemblyError, Limits, StreamError};
-use sluice::ledger::client::follow::{FollowError, FollowSettings, Follower, Notice};
-use sluice::ledger::client::query::Range;
-use sluice::ledger::client::socket::tls::TlsError;
-use sluice::ledger::client::token;
-use sluice::ledger::meta_stream::mark;
-use sluice::ledger::metrics::FanoutCounter;
-use sluice::ledger::server::tls::TlsServer;
+use sluice::internal::ledger::client::ClientError;
+use sluice::internal::ledger::client::assemble::{AssemblyError, Limits, StreamError};
+use sluice::internal::ledger::client::follow::{FollowError, FollowSettings, Follower, Notice};
+use sluice::internal::ledger::client::query::Range;
+use sluice::internal::ledger::client::socket::tls::TlsError;
+use sluice::internal::ledger::client::token;
+use sluice::internal::ledger::counters::FanoutCounter;
+use sluice::internal::ledger::meta_stream::mark;
+use sluice::internal::ledger::server::tls::TlsServer;
 
 use crate::ledger::client::follow::{manifest, metas};
 use crate::support;
@@ -129,7 +129,7 @@ fn a_thread_that_spins_inside_ledgers_gets_the_same() {
     server.begin(2);
     server.chunks(&ledger(2)[..50_000]);
     // Longer than it looks for bytes: it sleeps, and is woken.
-    sluice::sys::clock::sleep(Duration::from_millis(60));
+    sluice::internal::sys::clock::sleep(Duration::from_millis(60));
     server.chunks(&ledger(2)[50_000..]);
     server.end();
     (3..=4).for_each(|sequence| server.ledger(sequence, &ledger(sequence)));
@@ -165,7 +165,9 @@ fn ledger_tls_is_spoken_with_an_authority_that_is_trusted_and_with_no_other() {
     let told = Told {
         start: 1,
         flows: 2,
-        tls: Some(sluice::ledger::client::socket::tls::ClientTls::new(Some(&authority)).expect("an authority")),
+        tls: Some(
+            sluice::internal::ledger::client::socket::tls::ClientTls::new(Some(&authority)).expect("an authority"),
+        ),
         ..Told::default()
     };
     let relay = Relay::start(&url, &told);

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use sluice::ledger::client::files;
-use sluice::ledger::client::follow::{FollowSettings, Follower};
-use sluice::ledger::client::query::Range;
+use sluice::internal::ledger::client::files;
+use sluice::internal::ledger::client::follow::{FollowSettings, Follower};
+use sluice::internal::ledger::client::query::Range;
 
 use crate::support::ledger::command::{path_text, run_follow};
 use crate::support::ledger::proxy::Between;
@@ -34,7 +34,7 @@ fn publish(server: &LedgerServer) -> std::thread::JoinHandle<()> {
     std::thread::spawn(move || {
         for sequence in 2..=LEDGERS {
             shared.lock().expect("the server is well").ledger(sequence, &ledger(sequence));
-            sluice::sys::clock::sleep(Duration::from_millis(20));
+            sluice::internal::sys::clock::sleep(Duration::from_millis(20));
         }
     })
 }

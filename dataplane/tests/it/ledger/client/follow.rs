@@ -3,13 +3,13 @@
 use std::path::Path;
 use std::time::Duration;
 
-use sluice::ledger::client::assemble::{AssemblyError, StreamError};
-use sluice::ledger::client::files;
-use sluice::ledger::client::follow::{FollowError, FollowSettings, Follower, Notice};
-use sluice::ledger::client::query::Range;
-use sluice::ledger::client::{ClientError, Truncated};
-use sluice::ledger::meta_stream::order::{OrderError, SequenceCheck};
-use sluice::ledger::meta_stream::{Part, RecordReader, ledger_sequence, mark};
+use sluice::internal::ledger::client::assemble::{AssemblyError, StreamError};
+use sluice::internal::ledger::client::files;
+use sluice::internal::ledger::client::follow::{FollowError, FollowSettings, Follower, Notice};
+use sluice::internal::ledger::client::query::Range;
+use sluice::internal::ledger::client::{ClientError, Truncated};
+use sluice::internal::ledger::meta_stream::order::{OrderError, SequenceCheck};
+use sluice::internal::ledger::meta_stream::{Part, RecordReader, ledger_sequence, mark};
 
 use crate::support;
 use crate::support::ledger::command::run_follow;
@@ -176,7 +176,7 @@ fn live_ledgers_are_stamped_and_printed() {
     let follower = std::thread::spawn(move || run_follow(&[&url, "--start", "1", "--end", "3", "--json"]));
     server.publisher().ledger(1, &generated_ledger(1));
     for sequence in 2..=3 {
-        sluice::sys::clock::sleep(Duration::from_millis(20));
+        sluice::internal::sys::clock::sleep(Duration::from_millis(20));
         server.publisher().ledger(sequence, &generated_ledger(sequence));
     }
     let output = follower.join().expect("the follower ends");
@@ -233,13 +233,13 @@ fn a_server_that_lies_is_found_out() {
         let (mut stream, _) = listener.accept().expect("a follower");
         let mut request = vec![0; 4096];
         let bytes = stream.read(&mut request).expect("a request");
-        let parsed = sluice::wire::http::parse_request(&request[..bytes]).expect("HTTP").expect("whole");
-        let accept = sluice::wire::http::judge_upgrade(&parsed).expect("an upgrade");
-        let mut answer = sluice::wire::http::upgrade_response(&accept, &[]);
-        let begin = sluice::wire::ledger::Begin { sequence: 7, emit_start_ns: 0 };
-        let end = sluice::wire::ledger::End { sequence: 7, chunks: 0, bytes: 0, emit_end_ns: 0, xxh64: 1 };
-        sluice::wire::websocket::write_binary(&begin.encode(), None, &mut answer);
-        sluice::wire::websocket::write_binary(&end.encode(), None, &mut answer);
+        let parsed = sluice::internal::wire::http::parse_request(&request[..bytes]).expect("HTTP").expect("whole");
+        let accept = sluice::internal::wire::http::judge_upgrade(&parsed).expect("an upgrade");
+        let mut answer = sluice::internal::wire::http::upgrade_response(&accept, &[]);
+        let begin = sluice::internal::wire::ledger::Begin { sequence: 7, emit_start_ns: 0 };
+        let end = sluice::internal::wire::ledger::End { sequence: 7, chunks: 0, bytes: 0, emit_end_ns: 0, xxh64: 1 };
+        sluice::internal::wire::websocket::write_binary(&begin.encode(), None, &mut answer);
+        sluice::internal::wire::websocket::write_binary(&end.encode(), None, &mut answer);
         stream.write_all(&answer).expect("sent");
         let mut close = Vec::new();
         let _ = stream.read_to_end(&mut close);
@@ -290,7 +290,7 @@ fn a_follower_is_cancelled_wherever_it_waits() {
                 }
             }
         });
-        sluice::sys::clock::sleep(Duration::from_millis(150));
+        sluice::internal::sys::clock::sleep(Duration::from_millis(150));
         cancel.cancel();
         support::wait::wait("the follower ends", || waits.is_finished());
         let (ended, then_silent) = waits.join().expect("the follower ends");

@@ -5,8 +5,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 
-use sluice::ledger::client::follow::Notice;
-use sluice::ledger::client::stream::LedgerStream;
+use sluice::internal::ledger::client::follow::Notice;
+use sluice::internal::ledger::client::stream::LedgerStream;
 
 use crate::ledger::client::connections::{flows, ledger, range};
 use crate::support::ledger::proxy::Between;

@@ -71,7 +71,7 @@ fn only_a_segment_after_a_gap_has_the_version_that_releases_refuse() {
         site.cat(&site.stream(stream), &[]).end(0);
     }
     // The version is at byte 24 of a segment.
-    let segment = |number| site.path("data/ledgers").join(sluice::ledger::archive::segment_name(number));
+    let segment = |number| site.path("data/ledgers").join(sluice::internal::ledger::archive::segment_name(number));
     assert_eq!([1, 2, 3, 4, 5, 6].map(|number| fs::read(segment(number)).expect("a segment")[24]), [1, 1, 2, 1, 2, 2]);
     site.assert_stored("data", &[(2, 15)]);
 }

@@ -10,7 +10,7 @@ use crate::support::wait::until;
 
 /// A configuration with a ledger server on `data`.
 pub(super) fn configure(site: &Site, more: &str) {
-    let cpu = sluice::sys::process::cpu::allowed()[0];
+    let cpu = sluice::internal::sys::process::cpu::allowed()[0];
     let control = control("listen = \"127.0.0.1:0\"");
     let serve = "[ledger.serve]\ncore = \"one\"\nspin = \"never\"\ndata_dir = \"data\"\ndrain = \"1h\"";
     let text =
@@ -77,7 +77,7 @@ fn half_a_ledger_decides_nothing() {
 /// Changes a bit in the stored frames of a ledger. Returns the segment's file.
 pub(super) fn damage(site: &Site, sequence: u32) -> std::path::PathBuf {
     let record = *site.reader("data").record(sequence).expect("stored");
-    let path = site.path("data/ledgers").join(sluice::ledger::archive::segment_name(record.stored.segment));
+    let path = site.path("data/ledgers").join(sluice::internal::ledger::archive::segment_name(record.stored.segment));
     let mut bytes = fs::read(&path).expect("a segment");
     bytes[(record.stored.offset + record.frames_at() + 100) as usize] ^= 1;
     fs::write(&path, bytes).expect("written");

@@ -6,8 +6,8 @@ use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
-use sluice::ledger::archive::writer::WriterSettings;
-use sluice::ledger::archive::{ArchiveSettings, Recorder, segment_name};
+use sluice::internal::ledger::archive::writer::WriterSettings;
+use sluice::internal::ledger::archive::{ArchiveSettings, Recorder, segment_name};
 
 use super::gaps::{configure, damage};
 use super::site::{HISTORY, NETWORK, PUBNET, Site, framed};
@@ -101,7 +101,7 @@ fn files(site: &Site) -> usize {
     let entries = fs::read_dir(site.path("data/ledgers")).expect("a directory").flatten();
     entries
         .filter(|entry| !entry.file_name().to_string_lossy().starts_with("aside-") && entry.file_name() != "node-reset")
-        .filter(|entry| entry.file_name() != sluice::sys::file::LOCK_NAME)
+        .filter(|entry| entry.file_name() != sluice::internal::sys::file::LOCK_NAME)
         .count()
 }
 

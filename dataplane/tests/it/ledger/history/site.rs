@@ -9,7 +9,7 @@ use std::process::Command;
 
 use nix::sys::signal::Signal;
 use sha2::{Digest, Sha256};
-use sluice::ledger::archive::Reader;
+use sluice::internal::ledger::archive::Reader;
 
 use crate::support::command::command_in;
 use crate::support::ledger::command::{LONG_DRAIN, path_text, run};

@@ -69,7 +69,7 @@ fn a_relay_logs_an_expired_certificate_and_reads_a_new_token() {
         .relay(&[], &["--upstream", &url, "--upstream-ca", path_text(&ca), "--upstream-token-file", path_text(&token)]);
     relay.process.logs(&["no connection", "refused"]);
     write("token", "fedcba9876543210");
-    let cpu = sluice::sys::process::cpu::allowed()[0];
+    let cpu = sluice::internal::sys::process::cpu::allowed()[0];
     let section = crate::support::control(&format!("listen = '{control}'"));
     write(
         "sluice.toml",

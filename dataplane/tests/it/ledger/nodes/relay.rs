@@ -51,7 +51,7 @@ fn two_servers_that_are_killed_in_turns_make_one_stream() {
 fn an_upstream_that_hangs_falls_behind_or_stops_is_left_and_counted() {
     let Some(site) = Site::new() else { return };
     let (a, b) = (site.server("a", address(), First, (2, 4)), site.server("b", address(), FirstExtended, (2, 4)));
-    let (at, control, cpu) = (address(), address(), sluice::sys::process::cpu::allowed()[0]);
+    let (at, control, cpu) = (address(), address(), sluice::internal::sys::process::cpu::allowed()[0]);
     let section = support::control(&format!("listen = '{control}'"));
     let config = format!(
         "{section}[[core]]\nname = 'relay'\ncpu = {cpu}\nidle = 'park'\n[ledger.serve]\ncore = 'relay'\n\

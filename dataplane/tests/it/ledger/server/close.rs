@@ -4,14 +4,14 @@ use std::io::Write;
 use std::net::TcpListener;
 use std::time::Duration;
 
-use sluice::ledger::buffer::Outcome;
-use sluice::ledger::client::follow::{FollowError, FollowSettings, Follower};
-use sluice::ledger::client::query::Range;
-use sluice::ledger::client::{ClientError, Truncated};
-use sluice::ledger::encode::item::SourceEvent;
-use sluice::ledger::metrics::FanoutCounter;
-use sluice::ledger::server::fanout_worker::FanoutSettings;
-use sluice::wire::ledger::{Begin, Message, decode};
+use sluice::internal::ledger::buffer::Outcome;
+use sluice::internal::ledger::client::follow::{FollowError, FollowSettings, Follower};
+use sluice::internal::ledger::client::query::Range;
+use sluice::internal::ledger::client::{ClientError, Truncated};
+use sluice::internal::ledger::counters::FanoutCounter;
+use sluice::internal::ledger::encode::item::SourceEvent;
+use sluice::internal::ledger::server::fanout_worker::FanoutSettings;
+use sluice::internal::wire::ledger::{Begin, Message, decode};
 
 use crate::support::ledger::fanout::{Fanout, ledger_bytes, settings};
 use crate::support::ledger::wire::{Frame, Wire};
@@ -187,7 +187,7 @@ fn our_client_closes_with_the_reasons_of_the_protocol() {
     // A server that continues after the complete range; a subscriber that closes; a server that closes itself.
     let server = std::thread::spawn(move || {
         let empty = |sequence: u32| {
-            let end = sluice::wire::ledger::End {
+            let end = sluice::internal::wire::ledger::End {
                 sequence,
                 chunks: 0,
                 bytes: 0,
@@ -218,13 +218,13 @@ fn our_client_closes_with_the_reasons_of_the_protocol() {
 
 #[test]
 fn a_consumer_can_end_the_stream() {
-    let mut client = sluice::ledger::client::Client::new(Range::TIP, Default::default()).expect("zstd");
-    let url = sluice::ledger::client::url::Url::parse("ws://h").expect("a URL");
+    let mut client = sluice::internal::ledger::client::Client::new(Range::TIP, Default::default()).expect("zstd");
+    let url = sluice::internal::ledger::client::url::Url::parse("ws://h").expect("a URL");
     client.connect(&url, None, [7; 24]);
-    let key = sluice::wire::http::base64(&[7; 16]);
-    let accept = sluice::wire::http::accept_of(&key);
+    let key = sluice::internal::wire::http::base64(&[7; 16]);
+    let accept = sluice::internal::wire::http::accept_of(&key);
     client.sent(client.output().len());
-    client.feed(&sluice::wire::http::upgrade_response(&accept, &[]));
+    client.feed(&sluice::internal::wire::http::upgrade_response(&accept, &[]));
     assert!(client.poll().is_ok() && client.is_streaming());
     client.stop();
     let frame = client.output().to_vec();

@@ -5,10 +5,10 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use sluice::ledger::metrics::FanoutCounter;
-use sluice::ledger::server::fanout_worker::FanoutSettings;
-use sluice::sys::clock;
-use sluice::wire::websocket::{self, ControlKind};
+use sluice::internal::ledger::counters::FanoutCounter;
+use sluice::internal::ledger::server::fanout_worker::FanoutSettings;
+use sluice::internal::sys::clock;
+use sluice::internal::wire::websocket::{self, ControlKind};
 
 use crate::support::ledger::fanout::{Fanout, Got, Raw, ledger_bytes, request, settings};
 use crate::support::wait::{BOUND, Deadline, until};

@@ -5,14 +5,14 @@ use std::io::Write;
 use std::net::TcpListener;
 use std::time::Duration;
 
-use sluice::ledger::client::ClientError;
-use sluice::ledger::client::assemble::{Assembler, AssemblyError, Gap, Limits, StreamError};
-use sluice::ledger::client::follow::{FollowError, FollowSettings, Follower};
-use sluice::ledger::client::query::Range;
-use sluice::ledger::encode::chunker::{ChunkSizes, Chunker, ChunkerError};
-use sluice::ledger::encode::compress::ChunkCompressor;
-use sluice::ledger::encode::item::Outcome;
-use sluice::wire::ledger::{Begin, ChunkHeader, Codec, End, LEDGER_BYTES_MAX, SEQUENCE_MAX};
+use sluice::internal::ledger::client::ClientError;
+use sluice::internal::ledger::client::assemble::{Assembler, AssemblyError, Gap, Limits, StreamError};
+use sluice::internal::ledger::client::follow::{FollowError, FollowSettings, Follower};
+use sluice::internal::ledger::client::query::Range;
+use sluice::internal::ledger::encode::chunker::{ChunkSizes, Chunker, ChunkerError};
+use sluice::internal::ledger::encode::compress::ChunkCompressor;
+use sluice::internal::ledger::encode::item::Outcome;
+use sluice::internal::wire::ledger::{Begin, ChunkHeader, Codec, End, LEDGER_BYTES_MAX, SEQUENCE_MAX};
 
 use crate::support::ledger::command::run;
 use crate::support::ledger::fanout::{Fanout, settings};
@@ -32,7 +32,7 @@ fn served(messages: Vec<Vec<u8>>) -> (String, std::thread::JoinHandle<Option<u16
         let (mut wire, _) = Wire::accept(&listener);
         for message in messages {
             let mut frame = Vec::new();
-            sluice::wire::websocket::write_binary(&message, None, &mut frame);
+            sluice::internal::wire::websocket::write_binary(&message, None, &mut frame);
             // The client may have had enough.
             if wire.stream.write_all(&frame).is_err() {
                 break;

@@ -1,9 +1,9 @@
 //! Relays: servers whose source is another server.
 
-use sluice::ledger::client::follow::{FollowSettings, Follower};
-use sluice::ledger::client::query::Range;
-use sluice::ledger::metrics::RelayCounter;
-use sluice::wire::ledger::End;
+use sluice::internal::ledger::client::follow::{FollowSettings, Follower};
+use sluice::internal::ledger::client::query::Range;
+use sluice::internal::ledger::counters::RelayCounter;
+use sluice::internal::wire::ledger::End;
 
 use crate::ledger::client::follow::{manifest, metas};
 use crate::support;

@@ -4,13 +4,13 @@
 use std::io::Write;
 use std::net::TcpListener;
 
-use sluice::ledger::buffer::Outcome;
-use sluice::ledger::client::follow::{FollowSettings, Follower};
-use sluice::ledger::client::query::Range;
-use sluice::ledger::metrics::FanoutCounter;
-use sluice::ledger::source::generator;
-use sluice::ledger::source::generator::PayloadKind;
-use sluice::wire::ledger::{Begin, ChunkHeader, Codec, End, Message, decode};
+use sluice::internal::ledger::buffer::Outcome;
+use sluice::internal::ledger::client::follow::{FollowSettings, Follower};
+use sluice::internal::ledger::client::query::Range;
+use sluice::internal::ledger::counters::FanoutCounter;
+use sluice::internal::ledger::source::generator;
+use sluice::internal::ledger::source::generator::PayloadKind;
+use sluice::internal::wire::ledger::{Begin, ChunkHeader, Codec, End, Message, decode};
 use xxhash_rust::xxh64::xxh64;
 
 use crate::support::ledger::fanout::{Fanout, RUN, settings};

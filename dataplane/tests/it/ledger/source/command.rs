@@ -1,7 +1,7 @@
 //! Ledgers from the pipe of a command or of a captive core.
 
-use sluice::ledger::source::captive;
-use sluice::ledger::source::captive::CaptiveSettings;
+use sluice::internal::ledger::source::captive;
+use sluice::internal::ledger::source::captive::CaptiveSettings;
 
 use super::*;
 use crate::support::in_own_process;

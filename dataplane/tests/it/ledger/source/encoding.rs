@@ -1,6 +1,6 @@
 //! Encoders, the schedule of ledgers, and a core that is behind.
 
-use sluice::ledger::source::synthetic as synthetic_source;
+use sluice::internal::ledger::source::synthetic as synthetic_source;
 
 use super::*;
 use crate::support::wait::wait;

@@ -1,10 +1,10 @@
 //! Ledgers from files.
 
-use sluice::ledger::archive::{ArchiveSettings, Recorder};
-use sluice::ledger::client::files::DumpWriter;
-use sluice::ledger::meta_stream::order::SequenceCheck;
-use sluice::ledger::source::file;
-use sluice::ledger::source::file::FileSettings;
+use sluice::internal::ledger::archive::{ArchiveSettings, Recorder};
+use sluice::internal::ledger::client::files::DumpWriter;
+use sluice::internal::ledger::meta_stream::order::SequenceCheck;
+use sluice::internal::ledger::source::file;
+use sluice::internal::ledger::source::file::FileSettings;
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! The order of a source's ledgers, and its end.
 
-use sluice::ledger::source::{Poll, SourceError};
+use sluice::internal::ledger::source::{Poll, SourceError};
 
 use super::*;
 

@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use std::process::Stdio;
 
 use serde_json::Value;
-use sluice::ledger::client::follow::{FollowSettings, Follower};
-use sluice::ledger::client::query::Range;
-use sluice::ledger::{Event, EventFilter, Events};
+use sluice::internal::ledger::client::follow::{FollowSettings, Follower};
+use sluice::internal::ledger::client::query::Range;
+use sluice::internal::ledger::{Event, EventFilter, Events};
 
 use super::super::history::site::{NETWORK, OTHER, Site};
 use super::{RPC, STANDALONE, loaded};
@@ -216,7 +216,7 @@ fn a_place_that_may_have_more_events_does_not_end_with_0() {
     fs::rename(&oldest, oldest.with_extension("zstd")).expect("an object");
     assert!(events(&site, 3, &["lake"]).1.contains("FFFFFFFD--2.xdr.zstd"));
     events(&site, 0, &["lake", "--start", "2", "--end", "7"]);
-    fs::write(site.path("data/ledgers").join(sluice::ledger::archive::segment_name(1)), [b'X'; 8_192])
+    fs::write(site.path("data/ledgers").join(sluice::internal::ledger::archive::segment_name(1)), [b'X'; 8_192])
         .expect("written");
     assert!(events(&site, 3, &["data", "--end", "7"]).1.contains("it may have more ledgers"));
     // The output is deleted, as after a rotation.

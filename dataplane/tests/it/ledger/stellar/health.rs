@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::Write;
 
 use serde_json::Value;
-use sluice::sys::clock;
+use sluice::internal::sys::clock;
 
 use super::{Client, healthz};
 use crate::ledger::history::kept::{chain, has, stream};

@@ -4,9 +4,9 @@ use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 
 use serde_json::json;
-use sluice::ledger::archive::format::{Record, SEGMENT_HEADER_BYTES, SegmentHeader, seal};
-use sluice::ledger::archive::segment_name;
-use sluice::ledger::buffer::StoredLedger;
+use sluice::internal::ledger::archive::format::{Record, SEGMENT_HEADER_BYTES, SegmentHeader, seal};
+use sluice::internal::ledger::archive::segment_name;
+use sluice::internal::ledger::buffer::StoredLedger;
 
 use super::super::history::site::{PUBNET, Site};
 use super::{Client, RPC};

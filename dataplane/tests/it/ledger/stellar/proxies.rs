@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use sluice::sys::clock;
+use sluice::internal::sys::clock;
 
 use super::{Client, healthz};
 use crate::ledger::history::kept::{chain, stream};

@@ -183,7 +183,7 @@ fn a_damaged_ledger_ends_a_page_and_then_counts_as_missing() {
     let Some(site) = imported() else { return };
     let stored = site.reader("data").record(15).expect("imported").stored;
     let end = site.reader("data").record(16).expect("imported").stored.offset;
-    let path = site.path("data/ledgers").join(sluice::ledger::archive::segment_name(stored.segment));
+    let path = site.path("data/ledgers").join(sluice::internal::ledger::archive::segment_name(stored.segment));
     let mut bytes = fs::read(&path).expect("a segment");
     bytes[(stored.offset + end) as usize / 2] ^= 1;
     fs::write(&path, bytes).expect("written");
@@ -243,7 +243,7 @@ fn a_server_without_a_source_deletes_nothing() {
 #[test]
 fn the_toml_starts_it_beside_the_cores_with_the_lowest_priority() {
     let Some(site) = imported() else { return };
-    let cpus = sluice::sys::process::cpu::allowed();
+    let cpus = sluice::internal::sys::process::cpu::allowed();
     let control = control("listen = \"127.0.0.1:0\"");
     let config = format!(
         "[[core]]\nname = \"c\"\ncpu = {}\nidle = \"park\"\n{control}[process]\nlock_memory = false\n\

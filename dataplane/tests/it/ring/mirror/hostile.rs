@@ -5,8 +5,8 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;
 
-use sluice::ring::raw::RawWriter;
-use sluice::sys::clock::monotonic_ns;
+use sluice::internal::ring::raw::RawWriter;
+use sluice::internal::sys::clock::monotonic_ns;
 
 use crate::support::ring::mirrors::{
     Checker, Shm, Source, Way, group, mirror, serve, tcp_address, terminate_json, udp_port,

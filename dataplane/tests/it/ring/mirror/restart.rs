@@ -1,6 +1,6 @@
 //! A restarted mirror keeps its copied records, and does not replace the records of another source.
 
-use sluice::ring::raw::RawWriter;
+use sluice::internal::ring::raw::RawWriter;
 
 use crate::support::Process;
 use crate::support::ring::mirrors::{Checker, Shm, Source, Way, mirror, serve, tcp_address};

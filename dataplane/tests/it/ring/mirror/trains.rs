@@ -2,13 +2,13 @@
 
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
-use sluice::ring::mirror::auth::{Opener, TagKey};
-use sluice::ring::mirror::datagram_sender::{
+use sluice::internal::ring::mirror::auth::{Opener, TagKey};
+use sluice::internal::ring::mirror::datagram_sender::{
     GroupSettings, Linger, LiveSender, LiveSettings, LiveTarget, LiveUpdate, SessionId,
 };
-use sluice::ring::mirror::{Datagrams, Destination, SendOutcome};
-use sluice::ring::{BlobProducer, RingSettings};
-use sluice::wire::mirror::{DATAGRAM_BYTES_MAX, HEADER_BYTES, Header, Records};
+use sluice::internal::ring::mirror::{Datagrams, Destination, SendOutcome};
+use sluice::internal::ring::{BlobProducer, RingSettings};
+use sluice::internal::wire::mirror::{DATAGRAM_BYTES_MAX, HEADER_BYTES, Header, Records};
 
 use crate::support::ring::mirrors::Shm;
 

@@ -48,7 +48,7 @@ fn blobs_are_read_in_batches() {
     let path = Shm::new("blobbatch");
     let mut producer = BlobProducer::<u64>::create(&path, &small(16), 256).expect("made");
     let mut reader = BlobConsumer::<u64>::open(&path, StartAt::Oldest, &settings()).expect("a ring");
-    let empty = (sluice::ring::BlobRecord { sequence: 0, meta: 0, flags: 0 }, 0..0);
+    let empty = (sluice::internal::ring::BlobRecord { sequence: 0, meta: 0, flags: 0 }, 0..0);
     let (mut records, mut out) = (vec![empty; 4], vec![0xee]);
     assert_eq!((reader.recv_batch(&mut records, &mut out), out.len()), (0, 0));
     // The arena holds the last four blobs only: the first two are lost on the way.

@@ -47,7 +47,7 @@ fn a_damaged_slot_does_not_hold_a_reader_up() {
 fn read_through(path: &Path) -> usize {
     const READS: u64 = 200;
     let mut read = 0;
-    let _ = sluice::ring::inspect::inspect(path);
+    let _ = sluice::internal::ring::inspect::inspect(path);
     if let Ok(mut reader) = RawReader::open(path, true) {
         let (first, mut out) = (reader.oldest(), Vec::new());
         for sequence in first..first.saturating_add(READS) {

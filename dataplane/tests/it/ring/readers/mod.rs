@@ -10,13 +10,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use sluice::ring::producer_liveness::Producer;
-use sluice::ring::raw::{RawRead, RawReader, RawSettings, RawWriter};
-use sluice::ring::{
+use sluice::internal::ring::producer_liveness::Producer;
+use sluice::internal::ring::raw::{RawRead, RawReader, RawSettings, RawWriter};
+use sluice::internal::ring::{
     BlobConsumer, BlobProducer, ConsumerSettings, Received, RingConsumer, RingError, RingProducer, RingSettings,
     StartAt, Wait,
 };
-use sluice::wire::ring::Stride;
+use sluice::internal::wire::ring::Stride;
 
 use crate::support::ring::lines::{Line, line, small};
 use crate::support::ring::mirrors::Shm;

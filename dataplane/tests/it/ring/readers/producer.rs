@@ -1,6 +1,6 @@
 //! Readers that sleep, and producers that stop, stall or are replaced.
 
-use sluice::wire::ring::{Geometry, RingLayoutRequest};
+use sluice::internal::wire::ring::{Geometry, RingLayoutRequest};
 
 use super::*;
 use crate::support::ring::lines::{sleeper, woken};
@@ -168,7 +168,7 @@ fn a_stall_and_its_end_are_reported() {
     std::thread::sleep(Duration::from_millis(300));
     assert_eq!(reader.recv(Wait::Backoff, Duration::from_millis(100)).expect("readable"), Received::TimedOut);
     assert_eq!(reader.producer(), Producer::Alive);
-    let inspected = || sluice::ring::inspect::inspect(&path).expect("a ring").producer;
+    let inspected = || sluice::internal::ring::inspect::inspect(&path).expect("a ring").producer;
     assert_eq!(inspected(), Producer::Alive);
     stopped.store(false, Ordering::Relaxed);
     assert_eq!(told(&mut reader, Wait::Backoff), Received::Stalled);
@@ -220,7 +220,7 @@ fn a_copy_is_adopted_only_if_it_is_the_same_ring() {
     assert_eq!((&out[24..124], &out[148..]), (&[9; 100][..], &[8; 100][..]));
     drop(writer);
     drop(RawWriter::create(&path, &source, 1, 78, &settings).expect("a fresh one"));
-    assert_eq!(reader.path_now(), Some(sluice::sys::shared_memory::PathState::Replaced));
+    assert_eq!(reader.path_now(), Some(sluice::internal::sys::shared_memory::PathState::Replaced));
     assert_eq!(RawWriter::resume_point(&path).map(|resume| (resume.next, resume.incarnation)), Some((1, 78)));
 }
 
@@ -258,7 +258,7 @@ fn a_writer_that_only_beats_is_back() {
         for dead in [false, true] {
             wait(&format!("the reader finds dead = {dead}"), || {
                 writer.iter().for_each(RawWriter::beat);
-                (reader.producer(sluice::sys::clock::monotonic_ns()) == Producer::Died) == dead
+                (reader.producer(sluice::internal::sys::clock::monotonic_ns()) == Producer::Died) == dead
             });
             writer = match writer.take() {
                 None => RawWriter::adopt(&path, &geometry, &settings).expect("free"),

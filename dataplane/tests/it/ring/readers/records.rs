@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use sluice::ring::InlineSender;
+use sluice::internal::ring::InlineSender;
 
 use super::*;
 
@@ -59,7 +59,7 @@ fn batches_keep_order_and_number() {
 
 #[test]
 fn records_of_any_size_are_complete() {
-    fn run<T: sluice::ring::Record + PartialEq + std::fmt::Debug>(value: T, element: u32) {
+    fn run<T: sluice::internal::ring::Record + PartialEq + std::fmt::Debug>(value: T, element: u32) {
         for stride in [Stride::Exact, Stride::Line] {
             let path = Shm::new("size");
             let settings = RingSettings { stride, interop: stride == Stride::Exact, ..small(4) };
@@ -75,7 +75,7 @@ fn records_of_any_size_are_complete() {
     trait CloneBytes {
         fn clone_bytes(&self) -> Self;
     }
-    impl<T: sluice::ring::Record> CloneBytes for T {
+    impl<T: sluice::internal::ring::Record> CloneBytes for T {
         fn clone_bytes(&self) -> T {
             T::read_from_bytes(self.as_bytes()).expect("its own bytes")
         }
@@ -231,8 +231,9 @@ fn no_record_is_mixed_under_continuous_lapping() {
                     break;
                 }
             }
-            let words =
-                |view: &sluice::ring::BlobView<'_>| (0..view.len() / 8).map(|at| view.word(at)).collect::<Vec<_>>();
+            let words = |view: &sluice::internal::ring::BlobView<'_>| {
+                (0..view.len() / 8).map(|at| view.word(at)).collect::<Vec<_>>()
+            };
             if let Some(Ok((record, words))) = blob_reader.view(words) {
                 let all = words.iter().all(|word| *word == Some(record.sequence));
                 assert!(all && record.meta == record.sequence, "blob {} is torn: {words:?}", record.sequence);
@@ -276,7 +277,7 @@ fn readers_make_no_pages() {
     file.set_len(128 + CAPACITY * 64).expect("holes need no room");
     let pages = || std::fs::metadata(&*path).expect("there").blocks() * 512 / 4096;
     assert_eq!(pages(), 1);
-    let seen = sluice::ring::inspect::inspect(&path).expect("a ring");
+    let seen = sluice::internal::ring::inspect::inspect(&path).expect("a ring");
     assert_eq!((seen.header.geometry.capacity, seen.head, seen.producer), (CAPACITY, 0, Producer::Died));
     assert_eq!(pages(), 1, "inspected");
     let reader = RawReader::open(&path, true).expect("a ring");
@@ -337,8 +338,8 @@ fn a_wait_for_a_blob_reports_the_restart_that_a_poll_has_followed() {
 #[test]
 fn a_smaller_record_is_refused_without_a_signature() {
     let path = Shm::new("smaller");
-    let record = sluice::ring::RecordType { bytes: 56, align: 8, name: None };
-    let _producer = sluice::ring::BytesProducer::create(&path, &small(8), &record, None).expect("made");
+    let record = sluice::internal::ring::RecordType { bytes: 56, align: 8, name: None };
+    let _producer = sluice::internal::ring::BytesProducer::create(&path, &small(8), &record, None).expect("made");
     let error = RingConsumer::<[u64; 6]>::open(&path, StartAt::Oldest, &settings()).expect_err("another size");
     assert!(matches!(error, RingError::Element { found: 64, wanted: 56, .. }), "{error}");
 }

@@ -14,8 +14,8 @@ use std::process::Command;
 
 use nix::sys::signal::Signal;
 use serde_json::Value;
-use sluice::sys::clock;
-use sluice::sys::process::cpu;
+use sluice::internal::sys::clock;
+use sluice::internal::sys::process::cpu;
 
 use crate::support::command::{command_in, sluice_in, text};
 use crate::support::wait::until;

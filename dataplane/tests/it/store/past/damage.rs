@@ -11,7 +11,7 @@ fn played(site: &Site, more: &[&str]) -> (i32, i32, String) {
     let ring = Shm::new("past-played");
     let args = ["ring", "play", site.path(), ring.text(), "--flat-out", "--arena", "1MiB", "--capacity", "1024"];
     let mut player = Process::sluice(&[&args, more].concat());
-    until("the ring is there", || sluice::ring::inspect::inspect(&ring).ok());
+    until("the ring is there", || sluice::internal::ring::inspect::inspect(&ring).ok());
     let tail = sluice(&["ring", "tail", ring.text(), "--from", "oldest", "--json"]);
     (player.wait().code().expect("a code"), tail.status.code().expect("a code"), Ranges::of_lines(&text(&tail.stdout)))
 }

@@ -16,13 +16,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde_json::Value;
-use sluice::feed::arbiter::publish::{PublishedMessage, Publisher};
-use sluice::history::{Begin, CursorReader, HistoryError, HistorySettings, Save};
-use sluice::ring::feed::publish::{FeedPublisher, PublishSettings};
-use sluice::ring::{Received, Wait};
-use sluice::store::{FLAG_LATE_FILL, RecordKind, RecordMeta, SyncSettings, SyncStore, parse_key};
-use sluice::units::{CaptureClock, Side, StreamId};
-use sluice::wire::feed_record::{FeedMeta, FeedRecord, StampOrigin};
+use sluice::internal::feed::arbiter::publish::{PublishedMessage, Publisher};
+use sluice::internal::history::{Begin, CursorReader, HistoryError, HistorySettings, Save};
+use sluice::internal::ring::feed::publish::{FeedPublisher, PublishSettings};
+use sluice::internal::ring::{Received, Wait};
+use sluice::internal::store::{FLAG_LATE_FILL, RecordKind, RecordMeta, SyncSettings, SyncStore, parse_key};
+use sluice::internal::units::{CaptureClock, Side, StreamId};
+use sluice::internal::wire::feed_record::{FeedMeta, FeedRecord, StampOrigin};
 
 use crate::support::command::{sluice, text};
 use crate::support::ring::mirrors::Shm;

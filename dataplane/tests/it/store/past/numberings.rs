@@ -1,8 +1,8 @@
 //! The order of runs and the place of a cursor, where clocks, damage or a crash mislead. `accounting --backtests` has the usual cases.
 
 use serde_json::json;
-use sluice::history::answer::RequestServer;
-use sluice::store::{Answer, QueryResult, Selection, StampSource};
+use sluice::internal::history::answer::RequestServer;
+use sluice::internal::store::{Answer, QueryResult, Selection, StampSource};
 
 use super::repaired::{SECOND_RUN, add, repaired};
 use super::*;

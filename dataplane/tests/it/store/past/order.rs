@@ -1,6 +1,6 @@
 //! Without parts, the reader takes from the store only the records that the ring no longer has.
 
-use sluice::ring::StartAt;
+use sluice::internal::ring::StartAt;
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! Each reader gives each stored message once and in the order of its number, whatever its flag says. Otherwise it ends with 3.
 
-use sluice::store::StampSource;
+use sluice::internal::store::StampSource;
 
 use super::repaired::{add, replay};
 use super::*;

@@ -1,6 +1,6 @@
 //! A repair stores older messages behind newer ones. The history reader and a replay return them in their place.
 
-use sluice::store::StampSource;
+use sluice::internal::store::StampSource;
 
 use super::*;
 use crate::support::Process;
@@ -83,7 +83,7 @@ pub(super) fn replay(site: &Site, selection: &[&str]) -> (Option<i32>, String) {
     let ring = Shm::new("past-replay");
     let play = ["ring", "play", site.path(), ring.text(), "--flat-out", "--arena", "1MiB"];
     let mut player = Process::start(&mut tied_in(site.folder.path(), &[&play, selection].concat()));
-    crate::support::wait::wait("the ring is there", || sluice::ring::inspect::inspect(ring.path()).is_ok());
+    crate::support::wait::wait("the ring is there", || sluice::internal::ring::inspect::inspect(ring.path()).is_ok());
 
     let printed = sluice(&["ring", "tail", ring.text(), "--json", "--from", "oldest"]);
     (player.wait().code(), Ranges::of_lines(&text(&printed.stdout)))

@@ -1,6 +1,6 @@
 //! The past without a ring, late fills in their place, and the arguments that select the beginning.
 
-use sluice::ring::ConsumerSettings;
+use sluice::internal::ring::ConsumerSettings;
 
 use super::*;
 use crate::support::Process;

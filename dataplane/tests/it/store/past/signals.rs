@@ -4,9 +4,9 @@ use std::io::Read;
 use std::process::Stdio;
 
 use nix::sys::signal::Signal;
-use sluice::ring::feed::follow::FeedFollower;
-use sluice::ring::inspect::inspect;
-use sluice::ring::{ConsumerSettings, StartAt};
+use sluice::internal::ring::feed::follow::FeedFollower;
+use sluice::internal::ring::inspect::inspect;
+use sluice::internal::ring::{ConsumerSettings, StartAt};
 
 use super::*;
 use crate::support::Process;

@@ -1,7 +1,7 @@
 //! `store coverage` and `store repair`, and the same verdict in the other readers.
 
 use serde_json::Value;
-use sluice::store::RecordKind;
+use sluice::internal::store::RecordKind;
 
 use super::*;
 use crate::store::serve::Server;

@@ -169,8 +169,8 @@ fn a_segment_that_begins_inside_a_packet_says_so_in_each_selection() {
     assert!(run("run site.toml").status.success());
 
     let begins_empty = |segment: &&std::path::PathBuf| {
-        let mut answer = sluice::store::Answer::open(segment, &Default::default()).unwrap();
-        matches!(answer.step().unwrap(), Some(sluice::store::QueryResult::Record(first)) if first.body.is_empty())
+        let mut answer = sluice::internal::store::Answer::open(segment, &Default::default()).unwrap();
+        matches!(answer.step().unwrap(), Some(sluice::internal::store::QueryResult::Record(first)) if first.body.is_empty())
     };
     let segments = sealed(&folder.path().join("store"));
     let cut = segments.iter().find(begins_empty).expect("one of so many segments begins inside a packet");

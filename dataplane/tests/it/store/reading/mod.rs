@@ -3,9 +3,9 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
-use sluice::store::{Reader, RecordMeta, SyncSettings, SyncStore};
-use sluice::units::{Side, StreamId};
-use sluice::wire::framing::segment::{Protocol, SessionId, SessionKey};
+use sluice::internal::store::{Reader, RecordMeta, SyncSettings, SyncStore};
+use sluice::internal::units::{Side, StreamId};
+use sluice::internal::wire::framing::segment::{Protocol, SessionId, SessionKey};
 
 use crate::store::operation::sealed;
 

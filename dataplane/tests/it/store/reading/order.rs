@@ -2,7 +2,7 @@
 
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
-use sluice::store::{Answer, FLAG_LATE_FILL, QueryResult, RecordKind, Selection};
+use sluice::internal::store::{Answer, FLAG_LATE_FILL, QueryResult, RecordKind, Selection};
 
 use super::*;
 

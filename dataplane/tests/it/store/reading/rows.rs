@@ -3,8 +3,8 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use serde_json::{Value, json};
-use sluice::store::{NO_TIME, RecordKind};
-use sluice::wire::tri::{FLAG_DEVICE_TIME, FLAG_NIC_TIME};
+use sluice::internal::store::{NO_TIME, RecordKind};
+use sluice::internal::wire::tri::{FLAG_DEVICE_TIME, FLAG_NIC_TIME};
 
 use super::*;
 use crate::support::command::{sluice_in, text};

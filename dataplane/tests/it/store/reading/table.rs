@@ -3,7 +3,7 @@
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Command, Stdio};
 
-use sluice::store::{Answer, QueryResult, RecordKind, Selection};
+use sluice::internal::store::{Answer, QueryResult, RecordKind, Selection};
 
 use super::*;
 use crate::store::serve::Server;

@@ -8,8 +8,8 @@ use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use sluice::store::{Reader, RecordMeta, SyncSettings, SyncStore};
-use sluice::units::{Side, StreamId};
+use sluice::internal::store::{Reader, RecordMeta, SyncSettings, SyncStore};
+use sluice::internal::units::{Side, StreamId};
 
 use super::sources::{exported, mitch};
 use super::{HOUR_MS, MESSAGES, MONDAY_S, Server, bodies, count_of, expect, import, import_payloads, two_hosts};

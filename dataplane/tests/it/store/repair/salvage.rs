@@ -9,10 +9,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde_json::Value;
-use sluice::store::repair::inbox::Inbox;
-use sluice::store::salvage::{Salvage, salvage};
-use sluice::store::{QueryResult, Reader, RecordKind, RecordMeta, Select, SyncSettings, SyncStore};
-use sluice::units::{Side, StreamId};
+use sluice::internal::store::repair::inbox::Inbox;
+use sluice::internal::store::salvage::{Salvage, salvage};
+use sluice::internal::store::{QueryResult, Reader, RecordKind, RecordMeta, Select, SyncSettings, SyncStore};
+use sluice::internal::units::{Side, StreamId};
 
 use super::night::{append, segments, shell, write};
 use super::sources::{exported, mitch};
@@ -200,7 +200,7 @@ fn one_repair_gives_a_running_store_the_end_of_a_run_that_has_lost_each_record()
         let repair = scope.spawn(|| expect(folder, "store repair own other --time 2024-01-09", 0));
         wait("the repair ends", || {
             while inbox.serve(&mut writer).unwrap() {
-                sluice::sys::clock::sleep(Duration::from_millis(1));
+                sluice::internal::sys::clock::sleep(Duration::from_millis(1));
             }
             repair.is_finished()
         });

@@ -5,8 +5,8 @@ use std::ops::{Range, RangeInclusive};
 use std::path::Path;
 
 use serde_json::Value;
-use sluice::store::{RecordKind, RecordMeta, SyncSettings, SyncStore};
-use sluice::units::{Side, StreamId};
+use sluice::internal::store::{RecordKind, RecordMeta, SyncSettings, SyncStore};
+use sluice::internal::units::{Side, StreamId};
 
 use super::from_a_server::cut_off_last;
 use super::{HOUR_MS, MONDAY_S, Server, count_of, expect, import_payloads, messages};
@@ -233,7 +233,10 @@ fn a_recorded_ring_is_repaired_and_its_lap_ends() {
     let at_ns = |number: u64| (i64::from(MONDAY_S) + number as i64) * 1_000_000_000;
     let message = |number| RecordMeta::message(StreamId(0), Side::A, number, at_ns(number));
     let mut store = SyncStore::create(&folder.join("own"), SyncSettings::default()).unwrap();
-    store.stream_begin_key(StreamId(0), &sluice::store::Reader::open(&folder.join("other")).unwrap().streams()[0].key);
+    store.stream_begin_key(
+        StreamId(0),
+        &sluice::internal::store::Reader::open(&folder.join("other")).unwrap().streams()[0].key,
+    );
     (1..40).for_each(|number| store.append(&message(number), &mold::body(number)).unwrap());
     store.append(&RecordMeta { kind: RecordKind::Gap, ..message(40) }, &49_u64.to_le_bytes()).unwrap();
     (50..=99).for_each(|number| store.append(&message(number), &mold::body(number)).unwrap());
@@ -267,7 +270,7 @@ fn a_lost_morning_of_more_than_one_batch_becomes_one_run() {
 
     let printed = expect(folder, "store repair own other --check --time 2024-01-08T00:00:01..04:11:00", 0);
     assert!(printed.contains("15000 messages stored"), "{printed}");
-    let repaired = sluice::store::Reader::open(&folder.join("own/part-0")).unwrap();
+    let repaired = sluice::internal::store::Reader::open(&folder.join("own/part-0")).unwrap();
     assert_eq!(repaired.streams().len(), 1);
     // Only the second batch finds a gap.
     assert!(printed.contains("gaps of the store were filled"), "{printed}");
@@ -278,7 +281,7 @@ fn a_capture_replaces_a_damaged_block_of_the_asked_time() {
     let folder = tempfile::tempdir().unwrap();
     let folder = folder.path();
     import(folder, "own", 1..=1, &[0..500, 500..1_000], |_| 0);
-    let segment = sluice::store::Reader::open(&folder.join("own")).unwrap().segments()[0].path.clone();
+    let segment = sluice::internal::store::Reader::open(&folder.join("own")).unwrap().segments()[0].path.clone();
     let mut bytes = std::fs::read(&segment).unwrap();
     let body = &mitch(500, 1)[8..19];
     let at = bytes.windows(body.len()).position(|stored| stored == body).unwrap();

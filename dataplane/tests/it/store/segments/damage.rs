@@ -4,7 +4,7 @@ use super::*;
 
 /// Bytes of a block that matter: its padding may be cut off without loss.
 fn block_end(bytes: &[u8], begin: usize) -> usize {
-    sluice::wire::tri::BlockHeader::parse(&bytes[begin..]).unwrap().block_bytes() + begin
+    sluice::internal::wire::tri::BlockHeader::parse(&bytes[begin..]).unwrap().block_bytes() + begin
 }
 
 #[test]
@@ -71,7 +71,10 @@ fn a_writer_seals_the_complete_blocks_of_a_cut_segment_and_continues() {
 }
 
 fn block_fits(bytes: &[u8], end: usize, cut: usize) -> bool {
-    let begin = (4096..end).step_by(4096).rev().find(|&at| sluice::wire::tri::BlockHeader::parse(&bytes[at..]).is_ok());
+    let begin = (4096..end)
+        .step_by(4096)
+        .rev()
+        .find(|&at| sluice::internal::wire::tri::BlockHeader::parse(&bytes[at..]).is_ok());
     block_end(bytes, begin.unwrap()) <= cut
 }
 
@@ -161,7 +164,7 @@ fn random_bytes_are_refused_without_a_panic() {
 /// Writes the checksums of the block at `begin` again, so that only what its fields say is wrong; false where that
 /// cannot even be parsed.
 fn forge(bytes: &mut [u8], begin: usize, chunks_too: bool) -> bool {
-    use sluice::wire::tri::{BlockHeader, BlockIndex, CHUNK_ENTRY_BYTES, HEADER_BYTES, chunk_checksum};
+    use sluice::internal::wire::tri::{BlockHeader, BlockIndex, CHUNK_ENTRY_BYTES, HEADER_BYTES, chunk_checksum};
     let block = &mut bytes[begin..];
     let Ok(header) = BlockHeader::parse(block) else { return false };
     if header.block_bytes() > block.len() {
@@ -184,7 +187,7 @@ fn forge(bytes: &mut [u8], begin: usize, chunks_too: bool) -> bool {
 #[test]
 #[ignore = "slow"]
 fn wild_fields_under_right_checksums_are_refused_or_read_without_a_panic() {
-    use sluice::store::known_runs;
+    use sluice::internal::store::known_runs;
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("0000000001-aabbccdd.tri");
     let file = directory.path().join("whole.tri");
@@ -196,7 +199,7 @@ fn wild_fields_under_right_checksums_are_refused_or_read_without_a_panic() {
     store.close().unwrap();
     let whole = fs::read(&file).unwrap();
     fs::remove_file(&file).unwrap();
-    let magic = |at: &usize| whole[*at..].starts_with(&sluice::wire::tri::MAGIC);
+    let magic = |at: &usize| whole[*at..].starts_with(&sluice::internal::wire::tri::MAGIC);
     let begins: Vec<usize> = (4096..whole.len()).step_by(4096).filter(magic).collect();
     let wild = [0, 1, u64::from(u32::MAX), u64::MAX, i64::MAX as u64, 1 << 31, 0xffff];
     for seed in 0..250 {
@@ -205,7 +208,7 @@ fn wild_fields_under_right_checksums_are_refused_or_read_without_a_panic() {
         let mut forged = false;
         for _ in 0..random.random_range(1..4) {
             let begin = begins[random.random_range(0..begins.len())];
-            let header = sluice::wire::tri::BlockHeader::parse(&whole[begin..]).unwrap();
+            let header = sluice::internal::wire::tri::BlockHeader::parse(&whole[begin..]).unwrap();
             let records = if random.random() { 0 } else { header.records_bytes as usize };
             let from = if random.random_range(0..4) == 0 { 64 } else { 128 + records };
             let at = begin + random.random_range(from..header.block_bytes() - 8);
@@ -232,7 +235,7 @@ fn wild_fields_under_right_checksums_are_refused_or_read_without_a_panic() {
                 let _ = verify(directory.path(), |_, _| ());
                 known_runs(directory.path()).unwrap();
                 if partial {
-                    let _ = sluice::store::segment_files::recover(&path);
+                    let _ = sluice::internal::store::segment_files::recover(&path);
                 }
             });
             assert!(read.is_ok(), "seed {seed}, partial {partial}, forged {forged}");

@@ -2,10 +2,10 @@
 
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
-use sluice::store::{DiskError, Op, RecordKind, RecordMeta, StoreWriter, WriterSettings};
-use sluice::units::{NANOS_PER_MILLI, Side, StreamId};
-use sluice::wire::absent::{Absent, Cause, Owner};
-use sluice::wire::tri::{BlockHeader, Extent, HEADER_BYTES, Records};
+use sluice::internal::store::{DiskError, Op, RecordKind, RecordMeta, StoreWriter, WriterSettings};
+use sluice::internal::units::{NANOS_PER_MILLI, Side, StreamId};
+use sluice::internal::wire::absent::{Absent, Cause, Owner};
+use sluice::internal::wire::tri::{BlockHeader, Extent, HEADER_BYTES, Records};
 
 /// The sequences of a stream begin at its number times this. A message's capture time is its sequence.
 const APART: u64 = 1_000_000;

@@ -12,14 +12,14 @@ use std::path::Path;
 
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
-use sluice::store::retention::list;
-use sluice::store::scan::ScanMode;
-use sluice::store::{
+use sluice::internal::store::retention::list;
+use sluice::internal::store::scan::ScanMode;
+use sluice::internal::store::{
     FLAG_LATE_FILL, NO_TIME, QueryResult, Reader, RecordKind, RecordMeta, Select, StoreError, SyncSettings, SyncStore,
     verify,
 };
-use sluice::units::{Side, StreamId};
-use sluice::wire::framing::segment::{Protocol, SessionId, SessionKey};
+use sluice::internal::units::{Side, StreamId};
+use sluice::internal::wire::framing::segment::{Protocol, SessionId, SessionKey};
 
 const SESSION: SessionKey = SessionKey {
     protocol: Protocol::IexTp,

@@ -1,11 +1,11 @@
 //! Random operations on a store, compared with a model.
 
-use sluice::store::{
+use sluice::internal::store::{
     DiskError, LostCause, Op, RecordMeta, SegmentGrant, StampSource, StoreWriter, SyncPolicy, WriterSettings,
 };
-use sluice::units::{NANOS_PER_MILLI, NANOS_PER_SECOND, Side, StreamId};
-use sluice::wire::framing::segment::Framing;
-use sluice::wire::tri::SegmentInfo;
+use sluice::internal::units::{NANOS_PER_MILLI, NANOS_PER_SECOND, Side, StreamId};
+use sluice::internal::wire::framing::segment::Framing;
+use sluice::internal::wire::tri::SegmentInfo;
 
 const STREAM: StreamId = StreamId(0);
 
@@ -314,8 +314,8 @@ fn a_run_that_does_not_fit_is_split_over_blocks_and_its_rest_counted() {
 
 #[test]
 fn a_block_is_stamped_by_hardware_only_if_each_of_its_messages_is() {
-    use sluice::store::{RecordKind, clock_flag};
-    use sluice::units::CaptureClock::{Device, Nic, Recorder};
+    use sluice::internal::store::{RecordKind, clock_flag};
+    use sluice::internal::units::CaptureClock::{Device, Nic, Recorder};
     for (clocks, source) in [
         ([Device, Nic], StampSource::Hardware),
         ([Device, Recorder], StampSource::Unknown),
@@ -331,14 +331,14 @@ fn a_block_is_stamped_by_hardware_only_if_each_of_its_messages_is() {
         writer.append(&RecordMeta { kind: RecordKind::StreamEnd, ..message(0) }, &[], 0).expect("there is room");
         writer.flush(0);
         let (slot, _, _) = writes(&ops(&mut writer))[0];
-        let header = sluice::wire::tri::BlockHeader::parse(writer.block(slot)).expect("a header");
+        let header = sluice::internal::wire::tri::BlockHeader::parse(writer.block(slot)).expect("a header");
         assert_eq!(header.stamp_source, source, "{clocks:?}");
     }
 }
 
 #[test]
 fn a_block_of_another_clock_begins_with_the_change() {
-    use sluice::store::ClockState;
+    use sluice::internal::store::ClockState;
     let mut writer = machine(WriterSettings::default(), 4);
     writer.segment_ready(grant(1), 0);
     append(&mut writer, 1..=2, 0);
@@ -347,7 +347,7 @@ fn a_block_of_another_clock_begins_with_the_change() {
     writer.flush(0);
     let headers = writes(&ops(&mut writer));
     let headers = headers.iter().map(|(slot, _, _)| {
-        let header = sluice::wire::tri::BlockHeader::parse(writer.block(*slot)).unwrap();
+        let header = sluice::internal::wire::tri::BlockHeader::parse(writer.block(*slot)).unwrap();
         (header.record_count, header.clock_epoch, header.tai_offset_s, header.stamp_source)
     });
     let expected = [(2, 0, 0, StampSource::Unknown), (1, 1, 37, StampSource::Hardware)];

@@ -1,6 +1,6 @@
 //! Records are read as they were written, also while the store is being written.
 
-use sluice::store::Codec;
+use sluice::internal::store::Codec;
 
 use super::*;
 

@@ -9,7 +9,7 @@ use crate::support::wait::wait;
 
 #[test]
 fn a_process_that_continues_a_store_knows_the_used_segment_numbers() {
-    use sluice::store::{KnownRuns, known_runs, raw_key};
+    use sluice::internal::store::{KnownRuns, known_runs, raw_key};
     let directory = tempfile::tempdir().unwrap();
     let other = SessionKey { session: SessionId::from_u32(7), ..SESSION };
     let raw = raw_key("feed/r9", Side::A);
@@ -46,7 +46,7 @@ type Change<'a> = &'a dyn Fn(&mut Vec<u8>);
 
 #[test]
 fn recovery_deletes_only_files_without_records() {
-    use sluice::store::segment_files::recover;
+    use sluice::internal::store::segment_files::recover;
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("0000000003-00000000.tri.partial");
     let (whole, _, ends) = unsealed(31, 60, 20);

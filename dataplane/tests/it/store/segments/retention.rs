@@ -2,7 +2,8 @@
 
 use std::path::PathBuf;
 
-use sluice::store::retention::{Retention, RetentionTask, SWEEP_EVERY_NS, enforce};
+use sluice::internal::store::prune::enforce;
+use sluice::internal::store::retention::{Retention, RetentionTask, SWEEP_EVERY_NS};
 
 use super::*;
 
@@ -45,7 +46,7 @@ fn retention_deletes_the_oldest_one_at_a_time_until_each_bound_holds() {
     assert_eq!(removed.iter().map(|removed| (&removed.path, removed.bound)).collect::<Vec<_>>(), [(&files[1], "age")]);
     let free = Retention { free_bytes_min: Some(1), ..Retention::default() };
     assert_eq!(enforce(directory.path(), &free, newest).unwrap(), []);
-    let total = sluice::sys::file::space(directory.path()).unwrap().total_bytes;
+    let total = sluice::internal::sys::file::space(directory.path()).unwrap().total_bytes;
     let unreachable = Retention { free_bytes_min: Some(total + 1), ..Retention::default() };
     let refused = enforce(directory.path(), &unreachable, newest).expect_err("no deletion reaches that");
     assert!(refused.to_string().contains("set a lower limit"), "{refused}");
@@ -61,7 +62,7 @@ fn open_segments_do_not_count_against_the_bound_and_left_over_ones_do() {
     let (directory, files) = filled(4);
     let open = [directory.path().join("0000000090-aa.tri.partial"), directory.path().join("0000000091-bb.tri.partial")];
     open.iter().for_each(|path| fs::write(path, vec![1; 128 << 10]).unwrap());
-    let sealed = |files: &[sluice::store::retention::SegmentFile]| -> u64 {
+    let sealed = |files: &[sluice::internal::store::retention::SegmentFile]| -> u64 {
         files.iter().filter(|file| file.sealed).map(|file| file.disk_bytes).sum()
     };
     let retention = Retention { bytes_max: Some(sealed(&list(directory.path()).unwrap())), ..Retention::default() };

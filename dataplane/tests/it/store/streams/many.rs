@@ -3,13 +3,13 @@
 use std::path::Path;
 use std::time::Duration;
 
-use sluice::feed::arbiter::publish::{PublishedMessage, Publisher};
-use sluice::ring::feed::follow::FeedFollower;
-use sluice::ring::feed::publish::{FeedPublisher, PublishSettings};
-use sluice::ring::{ConsumerSettings, Received, StartAt, Wait};
-use sluice::store::{QueryResult, Reader, RecordKind, Select};
-use sluice::units::{CaptureClock, Side, StreamId};
-use sluice::wire::feed_record::{FeedRecord, StampOrigin};
+use sluice::internal::feed::arbiter::publish::{PublishedMessage, Publisher};
+use sluice::internal::ring::feed::follow::FeedFollower;
+use sluice::internal::ring::feed::publish::{FeedPublisher, PublishSettings};
+use sluice::internal::ring::{ConsumerSettings, Received, StartAt, Wait};
+use sluice::internal::store::{QueryResult, Reader, RecordKind, Select};
+use sluice::internal::units::{CaptureClock, Side, StreamId};
+use sluice::internal::wire::feed_record::{FeedRecord, StampOrigin};
 
 use super::*;
 use crate::support::feed::session;

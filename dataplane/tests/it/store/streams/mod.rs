@@ -105,7 +105,7 @@ impl Folder {
 
     /// Writes `run.toml`. `keys` are those of the store.
     fn configure(&self, protocol: &str, files: [&str; 2], keys: &str) {
-        let cpu = sluice::sys::process::cpu::allowed()[0];
+        let cpu = sluice::internal::sys::process::cpu::allowed()[0];
         let control = control("listen = '127.0.0.1:0'");
         let mut config = format!(
             "{control}\
@@ -156,7 +156,7 @@ impl Folder {
     }
 
     fn segments(&self) -> Vec<PathBuf> {
-        sluice::store::retention::list(&self.path("s")).unwrap().into_iter().map(|file| file.path).collect()
+        sluice::internal::store::retention::list(&self.path("s")).unwrap().into_iter().map(|file| file.path).collect()
     }
 }
 

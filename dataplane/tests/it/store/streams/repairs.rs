@@ -80,9 +80,9 @@ fn fills_that_outlive_their_day_prove_nothing_and_lack_nothing() {
 
 #[test]
 fn a_segment_that_is_pruned_during_the_comparison_is_not_stored_again() {
-    use sluice::store::repair::import::{Step, target::Target};
-    use sluice::store::{RecordKind, RecordMeta, SyncSettings, parse_key};
-    use sluice::units::{Side, StreamId};
+    use sluice::internal::store::repair::import::{Step, target::Target};
+    use sluice::internal::store::{RecordKind, RecordMeta, SyncSettings, parse_key};
+    use sluice::internal::units::{Side, StreamId};
 
     let folder = Folder::new();
     for last in [50, 90] {
@@ -106,8 +106,8 @@ fn a_segment_that_is_pruned_during_the_comparison_is_not_stored_again() {
 
 #[test]
 fn a_live_store_proves_no_time_before_its_start_and_its_pruned_time_never_shrinks() {
-    use sluice::store::coverage::Watched;
-    use sluice::store::{SyncSettings, SyncStore};
+    use sluice::internal::store::coverage::Watched;
+    use sluice::internal::store::{SyncSettings, SyncStore};
 
     let folder = Folder::new();
     for packets in [day(0, |_, number| number != 30), day(1, |_, _| true), day(0, |_, _| true), day(2, |_, _| true)] {

@@ -1,6 +1,6 @@
 //! Time while a store is written from files: steps of the capture's clock, and a slow disk.
 
-use sluice::store::{QueryResult, Reader, RecordKind, Select};
+use sluice::internal::store::{QueryResult, Reader, RecordKind, Select};
 
 use super::*;
 

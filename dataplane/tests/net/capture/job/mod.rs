@@ -13,8 +13,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use sluice::sys::clock;
-use sluice::sys::net::interface::Interface;
+use sluice::internal::sys::clock;
+use sluice::internal::sys::net::interface::Interface;
 
 use crate::appliance::{
     Config, Publisher, Run, check_sent, check_store, done, emitted, get, number, output, queues, read_rows, set,

@@ -9,8 +9,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use serde_json::Value;
-use sluice::cli::reference::metrics_page;
-use sluice::sys::clock;
+use sluice::internal::sys::clock;
 
 use super::Server;
 use crate::appliance::workspace;
@@ -124,7 +123,7 @@ fn messages_that_were_not_requested_are_left_out_and_counted() {
         assert_eq!(streams(&report)[0]["sides"][1]["side"], "recover");
         assert!(report["capture"]["sides"].as_array().expect("sides").iter().all(|side| side["side"] != "B"));
         assert!(stat.contains("recover: 100 arrived first") && !stat.contains("side B"), "{stat}");
-        let names = metrics_page::table().into_iter().flat_map(|(_, metrics)| metrics).map(|of| of.scraped_name());
+        let names = crate::support::metrics_page::listed_metrics().into_iter().map(|metric| metric.scraped_name);
         for name in names.filter(|name| name.starts_with("sluice_capture_recover_")) {
             assert!(metrics.contains(&format!("\n{name}{{feed=\"deep\"")), "{name}");
         }
@@ -226,7 +225,7 @@ fn a_second_box_answers_within_three_seconds() {
         configure(second.path(), &other_side, "", "listen = \"127.0.0.1:9481\"");
         let mut capture = Process::start(&mut tied_in(second.path(), &["run", "config.toml"]));
         let control = "127.0.0.1:9481".parse().expect("an address");
-        capture.until("the second box captures", |_| sluice::cli::stat::get(control, "/readyz").ok());
+        capture.until("the second box captures", |_| sluice::internal::metrics::client::get(control, "/readyz").ok());
         let run = start(folder.path(), &side, "hold = \"3s\"\nside_timeout = \"1min\"");
         send(&other_side, (0..21).map(|at| packet(1 + 5 * at, 5, body)));
         send(&side, lossy(10));

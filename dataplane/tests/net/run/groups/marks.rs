@@ -5,7 +5,7 @@ use super::*;
 /// Waits until the store has the end mark of a run.
 #[track_caller]
 fn stored_end(store: &Path, key: &str) -> u64 {
-    until("the stored end mark", || Some(sluice::store::coverage::marks(store).ok()?.get(key)?.end?.next))
+    until("the stored end mark", || Some(sluice::internal::store::coverage::marks(store).ok()?.get(key)?.end?.next))
 }
 
 #[test]

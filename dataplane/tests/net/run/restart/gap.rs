@@ -6,8 +6,8 @@ use std::process::Command;
 
 use nix::sys::signal::Signal;
 use serde_json::Value;
-use sluice::ring::raw::RawReader;
-use sluice::sys::net::interface::Interface;
+use sluice::internal::ring::raw::RawReader;
+use sluice::internal::sys::net::interface::Interface;
 
 use super::Manager;
 use crate::appliance::{Config, Publisher, Run, emitted, stored, workspace};

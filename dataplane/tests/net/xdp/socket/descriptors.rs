@@ -178,11 +178,7 @@ fn any_descriptors_give_their_packet_or_a_counted_loss() {
             driver.queue.refill();
             let mut free = Vec::from_iter(std::iter::from_fn(|| driver.fill.pop()).map(|at| at as u32 / frame_bytes));
             free.sort_unstable();
-            assert_eq!(
-                (free, driver.queue.frames_at_home()),
-                (Vec::from_iter(0..FRAMES), 0),
-                "each frame is free, once"
-            );
+            assert_eq!((free, driver.queue.refill()), (Vec::from_iter(0..FRAMES), 0), "each frame is free, once");
         }
     });
 }

@@ -13,13 +13,13 @@ use std::net::Ipv4Addr;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use sluice::sys::clock;
-use sluice::sys::net::interface::{FrameChoice, Interface, NicError, XdpAttached, choose_frames};
-use sluice::sys::net::multicast::Memberships;
-use sluice::sys::xdp::frame::{FrameArea, FrameToken};
-use sluice::sys::xdp::program::{BpfError, Destination, Reason, XdpMode, XdpProgram, XdpSettings};
-use sluice::sys::xdp::socket::{XskQueue, XskSettings};
-use sluice::units::{AreaId, NANOS_PER_SECOND};
+use sluice::internal::sys::clock;
+use sluice::internal::sys::net::interface::{FrameChoice, Interface, NicError, XdpAttached, choose_frames};
+use sluice::internal::sys::net::multicast::Memberships;
+use sluice::internal::sys::xdp::frame::{FrameArea, FrameToken};
+use sluice::internal::sys::xdp::program::{BpfError, Destination, Reason, XdpMode, XdpProgram, XdpSettings};
+use sluice::internal::sys::xdp::socket::{XskQueue, XskSettings};
+use sluice::internal::units::{AreaId, NANOS_PER_SECOND};
 
 use crate::support::frames::Udp;
 use crate::support::netns;

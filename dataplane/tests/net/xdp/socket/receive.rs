@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use sluice::sys::net::multicast::{LinkEvent, LinkWatcher};
-use sluice::sys::xdp::socket::BusyPoll;
+use sluice::internal::sys::net::multicast::{LinkEvent, LinkWatcher};
+use sluice::internal::sys::xdp::socket::BusyPoll;
 
 use super::*;
 use crate::support::frames::{SERVICE, VLAN, ethernet, ipv4};

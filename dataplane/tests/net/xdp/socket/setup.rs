@@ -1,7 +1,7 @@
 //! Attaching and detaching, refused settings, and what the interface reports.
 
-use sluice::sys::net::multicast::{ReceiveFilter, ReceiveMode};
-use sluice::sys::xdp::socket::{XskError, ZeroCopy};
+use sluice::internal::sys::net::multicast::{ReceiveFilter, ReceiveMode};
+use sluice::internal::sys::xdp::socket::{XskError, ZeroCopy};
 
 use super::*;
 use crate::support::netns::command;

@@ -29,7 +29,6 @@ static GRANTED: Once = Once::new();
 
 /// How the rings of this process reach the kernel.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub struct Backend {
     refusal: Option<&'static str>,
 }
@@ -49,7 +48,6 @@ impl Backend {
 /// The backend of this process. If no ring was made yet, it makes one as a trial.
 ///
 /// A later refusal changes the answer, for example after a change of the user.
-#[doc(hidden)]
 pub fn backend() -> Backend {
     if !GRANTED.is_completed() {
         drop(open(1));

@@ -3,13 +3,11 @@
 //! The kernel gets the request's index in this table as `user_data`. The completion gets the caller's `user_data` back, and the
 //! caller can take the memory.
 
-use std::ffi::CString;
 use std::os::fd::{FromRawFd, OwnedFd};
-use std::sync::Arc;
 
 use io_uring::cqueue;
 
-use super::send_batch::{Batch, SharedBytes};
+use super::send_batch::Batch;
 
 /// The upper 16 bits of `user_data` that mark an index of this table. Other requests have the worker's number there, or 65,535 for
 /// the runtime. No core has 65,534 workers.
@@ -29,14 +27,6 @@ pub(super) enum InFlightBuffer {
     Receive(Vec<u8>),
     Send(Vec<u8>),
     Batch(Box<Batch>),
-    Open(CString),
-    Name(CString),
-    Names(CString, CString),
-    /// A write: the kernel's list of pieces, and their owners.
-    Gather {
-        vectors: Vec<libc::iovec>,
-        _pieces: Vec<Arc<dyn SharedBytes>>,
-    },
 }
 
 struct Request {
@@ -102,7 +92,7 @@ impl InFlightTable {
         let at = (key & !MARK) as usize;
         let Some(Some(request)) = self.requests.get(at) else { return key };
         let user_data = request.user_data;
-        if matches!(request.buffer, InFlightBuffer::Accept | InFlightBuffer::Open(_)) && result >= 0 {
+        if matches!(request.buffer, InFlightBuffer::Accept) && result >= 0 {
             // SAFETY: the kernel made this descriptor for this request, and nothing else uses it.
             self.descriptor = Some(unsafe { OwnedFd::from_raw_fd(result) });
         }

@@ -17,24 +17,17 @@ use super::file::{AlignedBuffer, Arena};
 mod choice;
 mod epoll;
 mod in_flight;
-mod released;
 mod request;
 pub mod send_batch;
 #[cfg(test)]
 mod socket_tests;
 mod sockets;
 #[cfg(any(feature = "ledger", feature = "mirror"))]
-#[doc(hidden)]
 pub mod tcp;
 
-// Paths of earlier releases.
-#[doc(hidden)]
-pub use self::send_batch as shared;
-
-#[doc(hidden)]
 pub use choice::{Backend, backend};
 pub use request::Completion;
-pub use send_batch::{Frozen, SharedBytes};
+pub use send_batch::SharedBytes;
 
 use epoll::EpollRing;
 use in_flight::InFlightTable;

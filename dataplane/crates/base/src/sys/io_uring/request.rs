@@ -19,8 +19,6 @@ pub(super) enum Request {
     Blocking(BlockingCall),
     /// Ends the request with this key.
     Cancel(u64),
-    /// A request of `released.rs`, which epoll does not support.
-    Released(Entry),
 }
 
 /// A call that waits until its descriptor is ready.
@@ -62,7 +60,6 @@ impl Request {
             Request::Socket(fd, call) => call.entry(Fd(fd)),
             Request::Blocking(call) => call.entry(),
             Request::Cancel(key) => opcode::AsyncCancel::new(key).build(),
-            Request::Released(entry) => entry,
         }
     }
 }

@@ -15,10 +15,6 @@ pub trait SharedBytes: Send + Sync + 'static {
     fn bytes(&self) -> &[u8];
 }
 
-// The name of earlier releases.
-#[doc(hidden)]
-pub use SharedBytes as Frozen;
-
 impl SharedBytes for Vec<u8> {
     fn bytes(&self) -> &[u8] {
         self

@@ -1,14 +1,13 @@
-//! Sockets on the loopback, futexes and files on the ring. Both backends must give the same results.
+//! Sockets on the loopback, and futexes, on the ring. Both backends must give the same results.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
-use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 use std::time::Duration;
 
-use super::{Completion, CoreRing, Kernel};
+use super::{Completion, CoreRing};
 use crate::sys::net::tcp;
 
 fn rings() -> [CoreRing; 2] {
@@ -206,36 +205,6 @@ fn no_completion_is_lost_when_the_queue_is_full() {
             crate::sys::clock::sleep(Duration::from_millis(1));
         }
         assert_eq!(seen.len(), pairs.len());
-    }
-}
-
-#[test]
-fn a_file_is_written_read_renamed_and_deleted() {
-    for mut ring in rings() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let directory = std::fs::File::open(folder.path()).expect("opens");
-        let queued = ring.create_at(directory.as_fd(), c"a".into(), 1);
-        if matches!(ring.kernel, Kernel::Epoll(_)) {
-            assert_eq!(queued.map_err(|error| error.raw_os_error()), Err(Some(libc::EOPNOTSUPP)));
-            continue;
-        }
-        queued.expect("queues");
-        wait(&mut ring, 1);
-        let file = ring.take_descriptor().expect("a file");
-        ring.write_gathered(file.as_fd(), &[Arc::new(b"one".to_vec()), Arc::new(b"two".to_vec())], 1, 0, 2)
-            .expect("queues");
-        assert_eq!(wait(&mut ring, 2).outcome(), Ok(5));
-        ring.sync(file.as_fd(), true, 3).expect("queues");
-        assert_eq!(wait(&mut ring, 3).outcome(), Ok(0));
-        ring.read_at(file.as_fd(), Vec::with_capacity(8), 8, 1, 4).expect("queues");
-        wait(&mut ring, 4);
-        assert_eq!(ring.take_bytes().expect("bytes"), b"etwo");
-        ring.close(file, 5).expect("queues");
-        assert_eq!(wait(&mut ring, 5).outcome(), Ok(0));
-        ring.rename_at(directory.as_fd(), c"a".into(), c"b".into(), 6).expect("queues");
-        assert_eq!(wait(&mut ring, 6).outcome(), Ok(0));
-        ring.unlink_at(directory.as_fd(), c"b".into(), 7).expect("queues");
-        assert_eq!(wait(&mut ring, 7).outcome(), Ok(0));
     }
 }
 

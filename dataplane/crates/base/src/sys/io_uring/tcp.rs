@@ -11,38 +11,27 @@ use super::CoreRing;
 use crate::sys::net::tcp;
 
 /// Kinds of requests. The lower bits of a tag are the connection's index. A worker's own kinds begin at `8 << 40`.
-#[doc(hidden)]
 pub const KIND: u64 = 0xFF << 40;
-#[doc(hidden)]
 pub const ACCEPT: u64 = 1 << 40;
-#[doc(hidden)]
 pub const CONNECT: u64 = 2 << 40;
-#[doc(hidden)]
 pub const RECEIVE: u64 = 3 << 40;
-#[doc(hidden)]
 pub const SEND: u64 = 4 << 40;
-#[doc(hidden)]
 pub const CANCEL: u64 = 5 << 40;
 
 #[derive(Default)]
-#[doc(hidden)]
 pub struct Listener {
-    #[doc(hidden)]
     pub socket: Option<OwnedFd>,
-    #[doc(hidden)]
     pub accepting: bool,
 }
 
 impl Listener {
     /// Starts to accept, also after a failure.
-    #[doc(hidden)]
     pub fn accept(&mut self, ring: &mut CoreRing, base: u64) {
         if let Some(socket) = self.socket.as_ref().filter(|_| !self.accepting) {
             self.accepting = ring.accept(socket.as_fd(), base | ACCEPT).is_ok();
         }
     }
 
-    #[doc(hidden)]
     pub fn accepted(&mut self, ring: &mut CoreRing) -> Option<(Stream, SocketAddr)> {
         self.accepting = ring.more();
         let socket = ring.take_descriptor().filter(|_| self.socket.is_some())?;
@@ -51,7 +40,6 @@ impl Listener {
         Some((Stream::new(socket), peer))
     }
 
-    #[doc(hidden)]
     pub fn close(&mut self, ring: &mut CoreRing, base: u64) {
         // The request holds the listener open.
         let _ = ring.cancel(base | ACCEPT, base | CANCEL);
@@ -60,7 +48,6 @@ impl Listener {
 }
 
 /// Puts `connection` at a free index, and returns the index.
-#[doc(hidden)]
 pub fn insert<T>(all: &mut Vec<Option<T>>, free: &mut Vec<u32>, connection: T) -> usize {
     let at = free.pop().map_or(all.len(), |at| at as usize);
     all.resize_with(all.len().max(at + 1), || None);
@@ -69,14 +56,10 @@ pub fn insert<T>(all: &mut Vec<Option<T>>, free: &mut Vec<u32>, connection: T) -
 }
 
 /// A socket and its requests in flight. `tag` is `base` with the connection's index.
-#[doc(hidden)]
 pub struct Stream {
     socket: OwnedFd,
-    #[doc(hidden)]
     pub connecting: bool,
-    #[doc(hidden)]
     pub receiving: bool,
-    #[doc(hidden)]
     pub sending: bool,
 }
 
@@ -85,42 +68,35 @@ impl Stream {
         Stream { socket, connecting: false, receiving: false, sending: false }
     }
 
-    #[doc(hidden)]
     pub fn connect(ring: &mut CoreRing, address: SocketAddr, tag: u64) -> Result<Stream, String> {
         let socket = tcp::stream(&address).map_err(|error| format!("socket: {error}"))?;
         ring.connect(socket.as_fd(), &address, tag | CONNECT).map_err(|error| format!("{address}: {error}"))?;
         Ok(Stream { connecting: true, ..Stream::new(socket) })
     }
 
-    #[doc(hidden)]
     pub fn receive(&mut self, ring: &mut CoreRing, bytes: Vec<u8>, max: usize, tag: u64) -> Queued {
         ring.receive(self.socket.as_fd(), bytes, max, tag | RECEIVE).map(|()| self.receiving = true)
     }
 
-    #[doc(hidden)]
     pub fn send(&mut self, ring: &mut CoreRing, bytes: Vec<u8>, part: Range<usize>, tag: u64) -> Queued {
         ring.send(self.socket.as_fd(), bytes, part, tag | SEND).map(|()| self.sending = true)
     }
 
-    #[doc(hidden)]
     pub fn received(&mut self, ring: &mut CoreRing) -> Option<Vec<u8>> {
         self.receiving = false;
         ring.take_bytes()
     }
 
-    #[doc(hidden)]
     pub fn sent(&mut self, ring: &mut CoreRing) -> Option<Vec<u8>> {
         self.sending = false;
         ring.take_bytes()
     }
 
     /// Closes it. Its requests then complete.
-    #[doc(hidden)]
     pub fn cut(&self) {
         tcp::shutdown(self.socket.as_fd(), Shutdown::Both);
     }
 
-    #[doc(hidden)]
     pub fn is_idle(&self) -> bool {
         !self.connecting && !self.receiving && !self.sending
     }
@@ -135,7 +111,6 @@ impl AsFd for Stream {
 }
 
 /// Why a receive with this result ends the connection to `peer`.
-#[doc(hidden)]
 pub fn end_reason(result: i32, peer: &str) -> String {
     match result {
         0 => format!("the {peer} closed the connection"),

@@ -8,7 +8,6 @@ use super::netlink;
 /// The settings of an interface that open its filters without sluice.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
-#[doc(hidden)]
 pub struct Admitted {
     /// Set by `ip link set promisc on`. The request of a program does not count, because it ends with the program.
     pub promiscuous: bool,
@@ -25,7 +24,6 @@ impl Admitted {
 }
 
 impl Interface {
-    #[doc(hidden)]
     pub fn admitted(&self) -> Result<Admitted, NicError> {
         let own = link_message(&self.name, &netlink::ifinfo(self.index))?;
         let flags = own.get(8..).and_then(netlink::word).unwrap_or(0);

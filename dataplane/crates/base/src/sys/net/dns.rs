@@ -10,7 +10,6 @@ use crate::sys::process::{privilege, signal};
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The addresses of a host, those of IPv4 first. For a start, a check and a command, which may wait.
-#[doc(hidden)]
 pub fn lookup(host: &str, port: u16) -> Result<Vec<SocketAddr>, String> {
     let resolver = Resolver::new(&format!("{host}:{port}"))?;
     resolver.ask();

@@ -236,9 +236,6 @@ fn bytes_of(words: &[u32]) -> Vec<u8> {
     words.iter().flat_map(|word| word.to_ne_bytes()).collect()
 }
 
-#[doc(hidden)] // For programs of earlier releases.
-pub use super::steering::FlowRule;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,10 +1,8 @@
 //! Sockets, interfaces and names of the network.
 
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub mod admitted;
 #[cfg(feature = "capture")]
-#[doc(hidden)]
 pub mod datagrams;
 #[cfg(feature = "runtime")]
 pub mod dns;
@@ -34,5 +32,4 @@ pub mod tcp;
 #[cfg(feature = "mirror")]
 pub mod udp;
 #[cfg(feature = "capture")]
-#[doc(hidden)]
 pub mod vlan;

@@ -30,7 +30,6 @@ struct Config {
 
 /// A NIC that timestamps every received frame. Dropping it restores the old setting, if this process still has the right.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct NicTime {
     interface: Interface,
     device: File,
@@ -127,7 +126,6 @@ fn unopened(interface: &str, path: &str, error: &io::Error) -> String {
 
 /// How far a NIC's clock is ahead of the host's, without the leap seconds if it counts TAI.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub struct ClockDistance {
     pub ns: i64,
 }

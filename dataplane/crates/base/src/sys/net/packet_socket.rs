@@ -72,7 +72,6 @@ pub enum Sent {
 pub struct PacketSender {
     fd: OwnedFd,
     interface: String,
-    bypass: bool,
     sent: u64,
 }
 
@@ -101,17 +100,12 @@ impl PacketSender {
         if unsafe { libc::bind(fd.as_raw_fd(), (&raw const address).cast(), bytes) } != 0 {
             return Err(kernel("binding a packet socket"));
         }
-        let bypass = set(&fd, libc::SOL_PACKET, libc::PACKET_QDISC_BYPASS, 1);
-        // Both are wishes: without CAP_NET_ADMIN the second is bounded by net.core.wmem_max.
+        set(&fd, libc::SOL_PACKET, libc::PACKET_QDISC_BYPASS, 1);
+        // Without CAP_NET_ADMIN, the buffer is bounded by net.core.wmem_max.
         if !set(&fd, libc::SOL_SOCKET, libc::SO_SNDBUFFORCE, BUFFER_BYTES) {
             set(&fd, libc::SOL_SOCKET, libc::SO_SNDBUF, BUFFER_BYTES);
         }
-        Ok(PacketSender { fd, interface: interface.to_owned(), bypass, sent: 0 })
-    }
-
-    #[doc(hidden)] // For programs of earlier releases.
-    pub fn bypasses_queueing(&self) -> bool {
-        self.bypass
+        Ok(PacketSender { fd, interface: interface.to_owned(), sent: 0 })
     }
 
     /// Frames that the kernel took so far.
@@ -217,7 +211,6 @@ impl Frames {
     }
 
     /// Moves the frames of each lane to `targets[lane]`, and keeps their order.
-    #[doc(hidden)]
     pub fn move_lanes(&mut self, targets: &[u16]) {
         self.index.iter_mut().for_each(|entry| entry.lane = targets[usize::from(entry.lane)]);
     }

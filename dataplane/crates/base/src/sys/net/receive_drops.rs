@@ -17,7 +17,6 @@ const RX_MISSED_ERRORS: usize = 15;
 
 /// Dropped frames of any kind, since the driver began to count.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[doc(hidden)]
 pub struct ReceiveDrops {
     /// The NIC had no buffer.
     pub no_buffer: u64,
@@ -63,7 +62,6 @@ const OWN_COUNTERS: [OwnCounters; 6] = [
 
 impl Interface {
     /// The frames that the NIC or its driver dropped.
-    #[doc(hidden)]
     pub fn receive_drops(&self) -> Result<ReceiveDrops, NicError> {
         let answer = link_message(&self.name, &netlink::ifinfo(self.index))?;
         let mut attributes = netlink::attributes(answer.get(netlink::IFINFO_BYTES..).unwrap_or_default());

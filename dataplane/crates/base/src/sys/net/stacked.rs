@@ -15,14 +15,12 @@ const MASTERS: [&str; 5] = ["bonding", "bridge", "hv_netvsc", "net_failover", "t
 
 impl Interface {
     /// The top bond or bridge above this port. It gets the port's IGMP and MLD queries.
-    #[doc(hidden)]
     pub fn top_master(&self) -> Option<Interface> {
         std::iter::successors(self.master(), Interface::master).take(DEPTH_MAX).last()
     }
 
     /// The ports that run a native XDP program in its place (`bond_xdp_set`, `netvsc_vf_setxdp`). `None` if it runs the program itself.
     /// Its sockets get no frame of such a port, and no counter shows it (`xsk_rcv_check`).
-    #[doc(hidden)]
     pub fn xdp_ports(&self) -> Option<Vec<String>> {
         let ports = || all().filter(|port| port.attribute(IFLA_MASTER) == Some(self.index)).map(|port| port.name);
         match self.driver().as_str() {
@@ -33,7 +31,6 @@ impl Interface {
     }
 
     /// This interface, and all that get frames through it.
-    #[doc(hidden)]
     pub fn with_uppers(&self) -> Vec<Interface> {
         let stacked: Vec<(u32, Interface)> = all().filter_map(|upper| Some((upper.lower()?, upper))).collect();
         let (mut found, mut next) = (Vec::<Interface>::new(), vec![self.clone()]);

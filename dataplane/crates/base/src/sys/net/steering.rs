@@ -77,7 +77,6 @@ impl FlowRule {
 
 /// Why frames of a group can arrive on a queue without a socket.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub enum Astray {
     /// No rule matches all of them: the NIC chooses the queue.
     NoRule,
@@ -86,13 +85,11 @@ pub enum Astray {
 }
 
 /// Whether the rules lead every frame of the group to one of the first `queues` queues; if not, why.
-#[doc(hidden)]
 pub fn astray(rules: &[FlowRule], group: SocketAddr, queues: u32) -> Option<Astray> {
     astray_from(rules, group, |queue| queue < queues)
 }
 
 /// The same for any set of queues.
-#[doc(hidden)]
 pub fn astray_from(rules: &[FlowRule], group: SocketAddr, is_right: impl Fn(u32) -> bool) -> Option<Astray> {
     let mut rules: Vec<&FlowRule> = rules.iter().filter(|rule| rule.concerns(group)).collect();
     rules.sort_unstable_by_key(|rule| rule.location);
@@ -109,13 +106,11 @@ pub fn astray_from(rules: &[FlowRule], group: SocketAddr, is_right: impl Fn(u32)
 
 /// The reason why an interface cannot steer any group.
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub const NO_RULES: &str = "the driver has no steering rules";
 
 /// The field by which a driver can steer a group, as the sources of Linux 6.12 have it.
 #[cfg(feature = "cli")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub enum RuleKind {
     /// ice, i40e, ixgbe, mlx5, bnxt and sfc, and every unknown driver.
     AddressAndPort,
@@ -148,7 +143,6 @@ impl RuleKind {
 impl Interface {
     /// The size of its table of rules; `None` if the driver does not report it.
     #[cfg(feature = "cli")]
-    #[doc(hidden)]
     pub fn flow_rules_max(&self) -> Option<u32> {
         // SAFETY: `read_rules_max` gives a `struct ethtool_rxnfc` with room for as many locations as it asks for.
         read_rules_max(|words| unsafe { self.ethtool(words) })

@@ -61,7 +61,6 @@ impl UdpSocket {
 
     /// A socket that only sends, from this socket's port and the address `from`. It has a send buffer of its own.
     #[cfg(feature = "mirror")]
-    #[doc(hidden)]
     pub fn sibling(&self, from: IpAddr) -> io::Result<UdpSocket> {
         let address = SocketAddr::new(from, self.local_address()?.port());
         // Both sockets need the option during the bind (`udp_lib_lport_inuse` in Linux's net/ipv4/udp.c). If it stayed, other

@@ -10,7 +10,6 @@ use std::thread::JoinHandle;
 ///
 /// # Errors
 /// As `pthread_create(3)`.
-#[doc(hidden)]
 pub fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
     #[cfg(feature = "runtime")]
     let waits = super::privilege::renounces();

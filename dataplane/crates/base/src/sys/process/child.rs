@@ -90,7 +90,6 @@ pub fn start(command: &PipedCommand) -> io::Result<(Group, PipeReader)> {
 }
 
 /// As [`start`], with another standard error.
-#[doc(hidden)]
 pub fn start_with_errors(command: &PipedCommand, errors: Stdio) -> io::Result<(Group, PipeReader)> {
     let (reader, writer) = pipe2(OFlag::O_CLOEXEC)?;
     set_nonblocking(reader.as_fd())?;

@@ -18,7 +18,6 @@ pub fn allowed() -> Vec<usize> {
 ///
 /// `isolcpus`, `taskset` and `CPUAffinity=` only narrow the inherited mask. The kernel cuts a new mask to the cpuset
 /// (sched_setaffinity(2)), so a thread asks for all CPUs and reads the result.
-#[doc(hidden)]
 pub fn cpuset() -> Vec<usize> {
     let widest = || allow(&Vec::from_iter(0..CpuSet::count())).ok().map(|()| allowed());
     let thread = super::signal::shielded(|| std::thread::Builder::new().spawn(widest));
@@ -27,7 +26,6 @@ pub fn cpuset() -> Vec<usize> {
 
 /// A thread of this process.
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub struct Thread(Pid);
 
 impl Thread {
@@ -59,7 +57,6 @@ pub fn pin(cpu: usize) -> bool {
 
 /// Gives the calling thread and its future children the lowest priority for CPU and disks. If the kernel refuses, the
 /// priority stays as it is.
-#[doc(hidden)]
 pub fn lower_priority() {
     const IOPRIO_WHO_PROCESS: libc::c_int = 1;
     const IOPRIO_CLASS_IDLE: libc::c_int = 3 << 13;
@@ -100,7 +97,6 @@ impl Event {
 
     /// Sleeps until it is readable, for at most `time`. Then it is 0 again.
     #[cfg(feature = "runtime")]
-    #[doc(hidden)]
     pub fn wait(&self, time: std::time::Duration) {
         let mut wanted = [nix::poll::PollFd::new(self.as_fd(), nix::poll::PollFlags::POLLIN)];
         if nix::poll::ppoll(&mut wanted, Some(time.into()), None) == Ok(1) {
@@ -130,14 +126,6 @@ pub fn busy_ns() -> Option<i64> {
     // user, nice, system, idle, iowait, irq, softirq; USER_HZ is 100 on every architecture of Linux that we build for.
     let busy = ticks.get(0..3)?.iter().chain(ticks.get(5..7)?).sum::<i64>();
     Some(busy.saturating_mul(10_000_000))
-}
-
-/// Clock ticks that the hypervisor has taken from all CPUs.
-#[doc(hidden)] // For programs of earlier releases.
-pub fn steal_ticks() -> u64 {
-    let stat = std::fs::read_to_string("/proc/stat").unwrap_or_default();
-    let first = stat.lines().next().unwrap_or_default();
-    first.split_whitespace().nth(8).and_then(|field| field.parse().ok()).unwrap_or(0)
 }
 
 #[cfg(test)]

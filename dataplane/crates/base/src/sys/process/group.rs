@@ -20,7 +20,6 @@ use super::child::{Exit, end, start_guard};
 
 /// A started command. Dropping it kills the whole group, unless the command has succeeded.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct CommandGroup {
     leader: Pid,
     exit: Option<Exit>,
@@ -30,7 +29,6 @@ pub struct CommandGroup {
 
 impl CommandGroup {
     /// Starts a program without input. Both its outputs are our standard error.
-    #[doc(hidden)]
     pub fn start(program: &OsStr, arguments: &[&OsStr]) -> io::Result<CommandGroup> {
         let mut guard = match start_guard() {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
@@ -46,7 +44,6 @@ impl CommandGroup {
     }
 
     /// How the first process ended; `None` while it runs.
-    #[doc(hidden)]
     pub fn exit(&mut self) -> Option<Exit> {
         self.exit = self.exit.or_else(|| match waitpid(self.leader, Some(WaitPidFlag::WNOHANG)) {
             Ok(WaitStatus::Exited(_, code)) => Some(Exit::Code(code)),

@@ -30,7 +30,6 @@ pub fn kernel() -> Option<(u32, u32)> {
 }
 
 /// `MemAvailable`, bytes.
-#[doc(hidden)]
 pub fn host_memory() -> Option<u64> {
     let text = std::fs::read_to_string("/proc/meminfo").ok()?;
     let line = text.lines().find_map(|line| line.strip_prefix("MemAvailable:"))?;
@@ -118,7 +117,6 @@ pub fn nic_clock(index: u32) -> io::Result<NicClock> {
 }
 
 /// How far an open `/dev/ptpN` is ahead of CLOCK_REALTIME, ns.
-#[doc(hidden)]
 pub fn minus_utc_ns(device: &std::fs::File) -> io::Result<i64> {
     let (time, at) = read_between(clock_id(device))?;
     Ok(time - at - clock::utc_minus_monotonic_ns())

@@ -1,17 +1,14 @@
 //! This process and its children: CPUs, signals, privileges, resource usage.
 
 #[cfg(any(feature = "ring", feature = "runtime"))]
-#[doc(hidden)]
 pub mod background;
 #[cfg(feature = "runtime")]
-#[doc(hidden)]
 pub mod cgroup;
 #[cfg(any(feature = "capture", feature = "ledger"))]
 pub mod child;
 #[cfg(feature = "runtime")]
 pub mod cpu;
 #[cfg(any(feature = "capture", feature = "ledger"))]
-#[doc(hidden)]
 pub mod group;
 #[cfg(feature = "runtime")]
 pub mod host;
@@ -23,8 +20,3 @@ pub mod signal;
 pub mod stop;
 #[cfg(feature = "runtime")]
 pub mod usage;
-
-// Paths of earlier releases.
-#[cfg(feature = "ledger")]
-#[doc(hidden)]
-pub use child::*;

@@ -125,7 +125,6 @@ pub fn is_root() -> bool {
 }
 
 /// Until its drop, this thread of root uses files as another user (setfsuid(2)). Threads that it starts meanwhile keep that user.
-#[doc(hidden)]
 pub struct FileUser {
     before: (Uid, Gid),
     _of_this_thread: std::marker::PhantomData<*const ()>,
@@ -274,7 +273,6 @@ pub struct Barrier {
 }
 
 /// A user's name, or its number where it has none.
-#[doc(hidden)]
 pub fn user_name(user: u32) -> String {
     let known = User::from_uid(Uid::from_raw(user)).ok().flatten();
     known.map_or_else(|| user.to_string(), |known| known.name)
@@ -282,7 +280,6 @@ pub fn user_name(user: u32) -> String {
 
 /// A group's name, or its number where it has none.
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub fn group_name(group: u32) -> String {
     let known = Group::from_gid(Gid::from_raw(group)).ok().flatten();
     known.map_or_else(|| group.to_string(), |known| known.name)
@@ -290,7 +287,6 @@ pub fn group_name(group: u32) -> String {
 
 /// A user's home directory.
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub fn home(identity: &Identity) -> Option<PathBuf> {
     Some(User::from_uid(identity.user).ok()??.dir)
 }
@@ -319,21 +315,18 @@ impl Rights {
 
     /// The rights of a user who owns no file, and has only this group.
     #[cfg(feature = "cli")]
-    #[doc(hidden)]
     pub fn of_member(group: u32) -> Rights {
         Rights { user: u32::MAX, groups: vec![group] }
     }
 
     /// The same user with more groups.
     #[cfg(feature = "cli")]
-    #[doc(hidden)]
     pub fn with_groups(mut self, groups: Vec<u32>) -> Rights {
         self.groups.extend(groups);
         self
     }
 
     #[cfg(feature = "cli")]
-    #[doc(hidden)]
     pub fn groups(&self) -> &[u32] {
         &self.groups
     }
@@ -344,14 +337,12 @@ impl Rights {
     }
 
     /// The same with the obstacle's path.
-    #[doc(hidden)]
     pub fn may_create(&self, directory: &Path) -> Result<(), Barrier> {
         self.reaches(directory, 0o3)
     }
 
     /// Whether it may run a program or enter a directory; if not, the obstacle.
     #[cfg(feature = "cli")]
-    #[doc(hidden)]
     pub fn may_run(&self, path: &Path) -> Result<(), Barrier> {
         self.reaches(path, 0o1)
     }
@@ -459,7 +450,6 @@ pub fn raise_limits() {
 }
 
 /// Raises the limit on descriptors to the hard limit.
-#[doc(hidden)]
 pub fn raise_descriptor_limit() {
     raise(Resource::RLIMIT_NOFILE, 0);
 }

@@ -67,7 +67,6 @@ const LAST_NS: i64 = 500 * NANOS_PER_MILLI;
 /// Opens a file for reading. After [`listen`] it does not wait for the writer of a named pipe, because no signal would end that
 /// wait (fifo(7)). [`Stoppable`] then waits: until the first writer comes, poll(2) reports no end of the pipe.
 #[cfg_attr(not(any(feature = "cli", feature = "ledger")), allow(dead_code, reason = "only commands read pipes"))]
-#[doc(hidden)]
 pub fn open(path: &Path) -> io::Result<File> {
     if STOP.get().is_none() || !std::fs::metadata(path)?.file_type().is_fifo() {
         return File::open(path);
@@ -78,7 +77,6 @@ pub fn open(path: &Path) -> io::Result<File> {
 }
 
 /// A pipe, a terminal or standard input whose data ends soon after a signal, also while nothing comes.
-#[doc(hidden)]
 pub struct Stoppable {
     file: File,
     /// When reading ends, from the signal on.

@@ -14,7 +14,6 @@ use super::{Mapping, RingFile, lock, open_plain};
 
 /// Holds the locks of one open file description for this process alone, until it is dropped.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct HeldLocks {
     address: usize,
     pid: u32,
@@ -47,7 +46,6 @@ impl Drop for HeldLocks {
 
 impl RingFile {
     /// Opens the same file again for writing, with locks of its own. Through `/proc` this also works for a deleted file.
-    #[doc(hidden)]
     pub fn reopen(&self) -> Option<RingFile> {
         let by_number = PathBuf::from(format!("/proc/self/fd/{}", self.file.as_raw_fd()));
         [&by_number, &self.path].into_iter().find_map(|path| {
@@ -57,7 +55,6 @@ impl RingFile {
     }
 
     /// Closes a file that was never mapped, and keeps its locks. Returns the file if the kernel refuses.
-    #[doc(hidden)]
     pub fn into_locks(self) -> Result<HeldLocks, RingFile> {
         // There, munmap(2) refuses a length that is less than a huge page.
         if is_hugetlbfs(&self.file) {
@@ -76,7 +73,6 @@ impl RingFile {
     }
 
     /// The same file with the creator's lock, if no process has that lock.
-    #[doc(hidden)]
     pub fn succeed_creator(&self) -> Option<RingFile> {
         let again = self.reopen()?;
         lock(&again.file, libc::LOCK_EX).ok()?.then(|| again.hide_lock())
@@ -95,7 +91,6 @@ impl Mapping {
     ///
     /// # Errors
     /// As `mmap(2)`.
-    #[doc(hidden)]
     pub fn wiped_by_fork() -> io::Result<Mapping> {
         let (access, flags) = (libc::PROT_READ | libc::PROT_WRITE, libc::MAP_PRIVATE | libc::MAP_ANONYMOUS);
         // SAFETY: a new mapping at an address of the kernel's choice touches no memory that exists.

@@ -182,7 +182,6 @@ impl Mapping {
     ///
     /// # Panics
     /// If the two are not mappings of the same size and access, or if `other` has more handles.
-    #[doc(hidden)]
     pub fn replace_with(&self, other: Mapping) -> io::Result<()> {
         let other = Arc::into_inner(other.0).expect("the only handle");
         let (ours, bytes) = (&*self.0, other.bytes);

@@ -23,14 +23,12 @@ use std::path::{Path, PathBuf};
 use std::ptr::NonNull;
 use std::sync::Mutex;
 
-#[doc(hidden)]
 pub use self::fork::HeldLocks;
 pub use self::mapping::{
     HalfAt, Halves, Mapping, ReadHalf, ReadHalfAt, ReadRows, ReadWord, ReadWordAt, ReadWords, Rows, WordAt, Words,
 };
 use self::owner_lock::lock;
 pub use self::owner_lock::{process_exists, process_started, ticks_since_boot};
-#[doc(hidden)]
 pub use super::random::nonzero as random_nonzero;
 
 /// How often a creator tries again when another one replaces the file under it, or a watcher probes its lock. More than
@@ -145,7 +143,6 @@ fn hint(doing: &str, path: &Path, error: &io::Error) -> String {
     hint.to_string()
 }
 
-#[doc(hidden)]
 pub use self::PathState as PathNow;
 
 /// The file at a path now, compared with the file that was opened there.
@@ -351,7 +348,6 @@ impl RingFile {
     }
 
     /// Gives the file the group and the permissions of `other`, as far as the kernel allows it.
-    #[doc(hidden)]
     pub fn copy_access(&self, other: &RingFile) {
         if let Ok(other) = other.file.metadata() {
             let _ = std::os::unix::fs::fchown(&self.file, None, Some(other.gid()));
@@ -363,7 +359,6 @@ impl RingFile {
     ///
     /// # Errors
     /// As `renameat2(2)`.
-    #[doc(hidden)]
     pub fn rename(&mut self, to: &Path) -> Result<(), ShmError> {
         use std::os::unix::ffi::OsStrExt;
         let name = |path: &Path| {
@@ -381,7 +376,6 @@ impl RingFile {
     }
 
     /// The same file under a path that does not depend on the working directory.
-    #[doc(hidden)]
     pub fn with_absolute_path(mut self) -> RingFile {
         self.path = std::path::absolute(&self.path).unwrap_or(self.path);
         self

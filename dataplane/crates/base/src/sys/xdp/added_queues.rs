@@ -6,21 +6,18 @@
 use crate::sys::net::interface::{Interface, NicError, XdpAttached};
 
 /// Whether an XDP program in this driver can change the number of receive queues. The device has at most `queues_max`.
-#[doc(hidden)]
 pub fn adds_queues(driver: &str, queues_max: u32) -> bool {
     driver == "virtio_net" && queues_max > 1
 }
 
 impl Interface {
     /// As [`adds_queues`].
-    #[doc(hidden)]
     pub fn adds_queues(&self) -> bool {
         adds_queues(&self.driver(), self.rx_queues_max)
     }
 
     /// The receive queues that the interface will have with an XDP program, for commands that attach none. `generic`: the
     /// program will not run in the driver.
-    #[doc(hidden)]
     pub fn rx_queues_attached(&self, generic: bool) -> Result<u32, NicError> {
         let now = self.rx_queues()?;
         if generic || !self.adds_queues() || matches!(self.xdp, Some((XdpAttached::Native, _))) {

@@ -27,7 +27,6 @@ pub struct DriverNote {
 /// How a driver uses a chunk in zero-copy mode. The kernel offers it 1,792 of 2,048 bytes, or 3,840 of 4,096
 /// (`xsk_pool_get_rx_frame_size`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub enum ChunkUse {
     /// A frame that fits the offered bytes arrives complete.
     Complete,
@@ -39,7 +38,6 @@ pub enum ChunkUse {
 
 /// MTUs above the driver's `single_buffer_mtu_max` at which it accepts a single-buffer program, but loses the longest frames.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub struct LossyMtus {
     pub up_to: u32,
     /// Only while the NIC writes its timestamps into the buffers.
@@ -47,7 +45,6 @@ pub struct LossyMtus {
 }
 
 /// One driver of the table.
-#[doc(hidden)]
 pub struct DriverRow {
     pub note: DriverNote,
     pub chunk_use: ChunkUse,
@@ -91,7 +88,6 @@ impl DriverRow {
 
 /// Intel's drivers have buffers of 3,072 bytes, and count 26 for header, check sequence and two tags. Most others have a page, minus
 /// 256 bytes before the frame and 320 behind it: 3,520 bytes.
-#[doc(hidden)]
 pub const DRIVERS: [DriverRow; 12] = [
     // Steps of 128 bytes. In 7.3 the size follows the MTU, not the chunk (`ice_rxq_pp_create`): at most 1,792 up to MTU 1754.
     // The MTU: `ice_max_xdp_frame_size`.
@@ -137,20 +133,17 @@ pub fn note_of(driver: &str) -> Option<&'static DriverNote> {
 ///
 /// An XDP program reopens ixgbe and vmxnet3, which then write their default table (`ixgbe_setup_reta`, `vmxnet3_setup_driver_shared`).
 /// hv_netvsc also gets the frames of a virtual function, which has its own table.
-#[doc(hidden)]
 pub fn follows_rss_table(driver: &str) -> bool {
     !matches!(driver, "ixgbe" | "vmxnet3" | "hv_netvsc")
 }
 
 /// Whether `ethtool -L` always fails: `efx_ethtool_ops` and `vmxnet3_ethtool_ops` have no `set_channels`.
-#[doc(hidden)]
 pub fn has_fixed_queues(driver: &str) -> bool {
     matches!(driver, "sfc" | "vmxnet3")
 }
 
 /// The driver of one interface. The default is a driver of which nothing is known.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[doc(hidden)]
 pub struct DriverFacts {
     pub name: String,
     /// Whether the kernel's sockets take frames of several buffers; `None` if it was not tried.

@@ -71,7 +71,6 @@ impl FrameToken {
 
     /// Notes the place of the UDP payload.
     #[inline(always)]
-    #[doc(hidden)]
     pub fn with_payload(self, offset: u32, bytes: u32) -> FrameToken {
         FrameToken { payload: [offset as u16, bytes as u16], ..self }
     }

@@ -1,11 +1,9 @@
 //! The XDP program, AF_XDP sockets and their frames.
 
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub mod added_queues;
 #[cfg(feature = "capture")]
 #[cfg_attr(not(feature = "cli"), allow(dead_code))]
-#[doc(hidden)]
 pub mod drivers;
 pub mod frame;
 #[cfg(feature = "capture")]
@@ -15,5 +13,4 @@ pub mod program;
 #[cfg(feature = "capture")]
 pub mod socket;
 #[cfg(feature = "capture")]
-#[doc(hidden)]
 pub mod trial;

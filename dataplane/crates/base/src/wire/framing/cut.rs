@@ -16,7 +16,6 @@ pub fn blank(bytes: usize) -> &'static [u8] {
 
 /// Whether a block stands for messages that were not captured.
 #[inline]
-#[doc(hidden)]
 pub fn is_blank(block: &[u8]) -> bool {
     std::ptr::eq(block.as_ptr(), NOT_CAPTURED.as_ptr())
 }

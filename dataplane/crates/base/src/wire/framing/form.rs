@@ -111,11 +111,9 @@ pub struct Form {
     /// Test: this last message of a packet ends the session. Positions count as in `message_type`. The message has a sequence
     /// number, and is stored. Without `messages` it must be alone in its packet. Compressed messages are not read.
     #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "Option::is_none"))]
-    #[doc(hidden)]
     pub end_message: Option<String>,
     /// The length of the `end_message` in bytes, if it is fixed. This makes the test faster.
     #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "is_zero"))]
-    #[doc(hidden)]
     pub end_message_bytes: u16,
     /// Test: the sequence numbers restart with this packet.
     #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "Option::is_none"))]
@@ -136,7 +134,6 @@ pub struct Form {
     pub message_type: Option<String>,
     /// Bytes of a message before the header of its SBE schema, such as its length.
     #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "is_zero"))]
-    #[doc(hidden)]
     pub schema_offset: u16,
     /// How many messages a packet has, if that is not `count`. sluice fills in this field when it exports or generates packets.
     #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "Option::is_none"))]
@@ -159,11 +156,9 @@ pub struct Form {
     /// The sequence numbers restart each day, so a higher one after 16 silent hours begins a new run. By default this holds for a
     /// protocol with `end`, `end_message` or `reset`. It has no effect with a `session` of more than 8 bits.
     #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "Option::is_none"))]
-    #[doc(hidden)]
     pub daily: Option<bool>,
     /// Further numeric fields of the header, by name, such as `{ flags = "u16@6" }`. Tables and `feed decode` show them.
     #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "BTreeMap::is_empty"))]
-    #[doc(hidden)]
     pub fields: BTreeMap<String, String>,
 }
 

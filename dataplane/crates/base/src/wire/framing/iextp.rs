@@ -49,7 +49,6 @@ pub struct Header {
 
 impl Header {
     /// The fields that all packets of a session share. The others are 0.
-    #[doc(hidden)]
     pub fn of(key: &SessionKey) -> Header {
         let SessionKey { protocol_id, channel, session, .. } = *key;
         Header { version: VERSION, protocol_id, channel, session: session.as_u32(), ..Header::default() }
@@ -98,7 +97,6 @@ fn field<const N: usize>(bytes: &[u8; HEADER_BYTES], at: usize) -> [u8; N] {
 
 /// Whether the messages under this protocol id are known: TOPS 1.5, TOPS 1.6, DEEP 1.0, DEEP+ 1.0.
 #[inline]
-#[doc(hidden)]
 pub fn known_messages(protocol_id: u16) -> bool {
     matches!(protocol_id, TOPS_1_5 | TOPS_1_6 | DEEP_1_0 | DEEP_PLUS_1_0)
 }
@@ -152,7 +150,6 @@ pub(super) fn parse_header(payload: &[u8]) -> Result<Segment<'_>, SegmentError> 
 
 /// The packet whose header states the length of this payload. The caller checks the version and the messages.
 #[inline(always)]
-#[doc(hidden)]
 pub fn parse_exact(payload: &[u8]) -> Option<Segment<'_>> {
     let (header, block) = (Header::read(payload)?, &payload[HEADER_BYTES..]);
     (usize::from(header.payload_length) == block.len()).then(|| segment(&header, block))

@@ -14,13 +14,11 @@ pub fn escaped(bytes: &[u8]) -> String {
 }
 
 /// Leaves the spaces at the end out. The width is fixed, so two ids never become the same text.
-#[doc(hidden)]
 pub fn without_padding(id: &[u8]) -> &[u8] {
     &id[..id.iter().rposition(|&byte| byte != b' ').map_or(0, |last| last + 1)]
 }
 
 /// The bytes of an escaped id, padded with spaces; `None` if [`escaped`] cannot have written the text.
-#[doc(hidden)]
 pub fn unescape(text: &str, id: &mut [u8]) -> Option<()> {
     id.fill(b' ');
     let mut places = id.iter_mut();

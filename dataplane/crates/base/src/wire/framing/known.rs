@@ -36,7 +36,6 @@ pub fn know(plan: Plan) -> Result<Protocol, FormError> {
 }
 
 /// As [`know`], but [`named`] does not find it. So the description in a store never replaces the one that the user has given.
-#[doc(hidden)]
 pub fn without_name(plan: Plan) -> Result<Protocol, FormError> {
     let mut count = COUNT.lock().unwrap_or_else(PoisonError::into_inner);
     let known = (0..*count).find(|at| PLANS[*at].get() == Some(&plan));

@@ -9,7 +9,6 @@ pub mod emdi;
 #[cfg(feature = "runtime")]
 mod end_mark;
 #[cfg(feature = "runtime")]
-#[doc(hidden)]
 pub mod envelope;
 #[cfg(feature = "runtime")]
 pub mod field;
@@ -22,7 +21,6 @@ pub mod key_text;
 #[cfg(feature = "runtime")]
 pub mod known;
 #[cfg(feature = "runtime")]
-#[doc(hidden)]
 pub mod marks;
 #[cfg(feature = "runtime")]
 pub mod moldudp64;

@@ -53,7 +53,6 @@ pub fn recognise(payload: &[u8]) -> bool {
 
 /// As [`recognise`], by the header alone: for a payload whose end was not captured.
 #[inline]
-#[doc(hidden)]
 pub fn recognise_header(payload: &[u8]) -> bool {
     const SEQUENCE_MAX: u64 = 1 << 48;
     Header::read(payload).is_some_and(|header| {
@@ -79,7 +78,6 @@ pub fn parse(payload: &[u8]) -> Result<Segment<'_>, SegmentError> {
 
 /// As [`parse`], without a check of the messages. The block has all bytes after the header.
 #[inline(always)]
-#[doc(hidden)]
 pub fn parse_header(payload: &[u8]) -> Result<Segment<'_>, SegmentError> {
     let header = Header::read(payload).ok_or(SegmentError::Short)?;
     let (kind, count) = match header.count {

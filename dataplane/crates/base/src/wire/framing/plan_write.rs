@@ -82,7 +82,6 @@ impl Plan {
     }
 
     /// As [`Plan::write`]. The bytes of the header that the form does not describe come from `head`.
-    #[doc(hidden)]
     pub fn write_over(&self, head: &[u8], key: &SessionKey, packet: &Packet<'_>, out: &mut Vec<u8>) -> bool {
         let start = out.len();
         out.extend_from_slice(head);

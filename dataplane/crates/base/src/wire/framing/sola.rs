@@ -111,7 +111,6 @@ impl Head {
 }
 
 /// Appends the type of a message, which follows its number.
-#[doc(hidden)]
 pub fn message_type(message: &[u8], out: &mut Vec<u8>) -> bool {
     let head = Head::read(message);
     head.is_ok_and(|head| {

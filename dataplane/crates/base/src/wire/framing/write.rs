@@ -53,7 +53,6 @@ fn without_number(message: &[u8]) -> &[u8] {
 }
 
 /// Whether packets without a number show that the feed is alive.
-#[doc(hidden)]
 pub fn has_heartbeats(protocol: Protocol) -> bool {
     match protocol {
         Protocol::IexTp | Protocol::MoldUdp64 | Protocol::Sola => true,
@@ -99,7 +98,6 @@ pub fn message_of(protocol: Protocol, body: &[u8]) -> Vec<u8> {
 }
 
 /// A generated message that ends a session. `None` if the protocol has no end mark, or marks its end with a packet.
-#[doc(hidden)]
 pub fn end_message_of(protocol: Protocol) -> Option<Vec<u8>> {
     match protocol {
         Protocol::Described(plan) => plan.get().generated_end_message(),

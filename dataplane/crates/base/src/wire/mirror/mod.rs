@@ -6,7 +6,6 @@
 
 mod handshake;
 mod records;
-#[doc(hidden)]
 pub mod reports;
 
 use core::net::Ipv4Addr;
@@ -93,7 +92,6 @@ pub mod heartbeat_flag {
     /// Ours, only to an extended mirror: the source answers, but its ring's producer is stopped or stuck.
     pub const NO_PRODUCER: u8 = 0x80;
     /// With [`NO_PRODUCER`]: the ring can still grow, because its producer only stalls, or is a mirror.
-    #[doc(hidden)]
     pub const MAY_GROW: u8 = 0x40;
 }
 

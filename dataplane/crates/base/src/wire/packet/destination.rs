@@ -60,14 +60,12 @@ pub fn outer(frame: &[u8], link: LinkType) -> Destination {
 
 /// Whether the frame can belong to this VLAN (0: none), by its outer tag. Also true if the frame ends before its tag.
 #[cold]
-#[doc(hidden)]
 pub fn may_be_on(vlan: u16, frame: &[u8], link: LinkType) -> bool {
     network(frame, link).map_or(true, |network| network.vlan == vlan)
 }
 
 /// The frame's VLAN (0: none), and the length that it has by its first IP header, with the link's header.
 #[cold]
-#[doc(hidden)]
 pub fn vlan_and_length(frame: &[u8], link: LinkType) -> Option<(u16, usize)> {
     let Network { vlan, kind, packet } = network(frame, link).ok()?;
     let field = |at: usize| Some(usize::from(u16::from_be_bytes(*packet.get(at..)?.first_chunk()?)));
@@ -126,7 +124,6 @@ fn network(frame: &[u8], link: LinkType) -> Result<Network<'_>, Short> {
 /// For a frame of another link: the Ethernet header that it would have, and its bytes after that header. `None` for Ethernet, and if
 /// the link's header cannot be read.
 #[inline]
-#[doc(hidden)]
 pub fn as_ethernet(frame: &[u8], link: LinkType) -> Option<([u8; ETHERNET_BYTES], &[u8])> {
     let (kind, rest) = match link {
         LinkType::Ethernet | LinkType::Other(_) => return None,

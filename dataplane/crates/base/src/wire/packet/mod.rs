@@ -5,13 +5,11 @@
 //! This module does not check checksums, because captures with changed addresses have wrong ones; see [`ipv4_checksum_ok`] and
 //! [`udp_checksum_ok`].
 
-#[doc(hidden)]
 pub mod checksum;
 #[cfg(feature = "capture")]
 pub mod destination;
 #[cfg(feature = "capture")]
 pub mod layers;
-#[doc(hidden)]
 pub mod lent;
 #[cfg(feature = "capture")]
 #[cfg(feature = "capture")]
@@ -182,7 +180,6 @@ impl UdpView<'_> {
         SocketAddr::new(self.dst, self.dst_port)
     }
 
-    #[doc(hidden)]
     pub fn dst_v4(&self) -> Option<Ipv4Addr> {
         if let IpAddr::V4(address) = self.dst { Some(address) } else { None }
     }
@@ -273,7 +270,6 @@ fn shaped_v6<const TAGS: usize>(frame: &[u8], vlan: [u16; VLAN_TAGS_MAX]) -> Opt
 
 /// As [`fast`], for any link. `None` also for a datagram that can be a tunnel.
 #[inline(always)]
-#[doc(hidden)]
 pub fn plain(frame: &[u8], link: LinkType) -> Option<UdpView<'_>> {
     if link != LinkType::Ethernet {
         return None;
@@ -290,7 +286,6 @@ pub fn udp(frame: &[u8], link: LinkType) -> Result<UdpView<'_>, PacketReason> {
 
 /// As [`udp`], and gives the datagram to `read`. Each path has its own call, so on the fast path the view stays in registers.
 #[inline(always)]
-#[doc(hidden)]
 pub fn udp_with<'a, R>(
     frame: &'a [u8],
     link: LinkType,
@@ -430,7 +425,6 @@ pub fn multicast_mac(group: impl Into<IpAddr>) -> [u8; 6] {
 }
 
 /// The last four bytes of an address: an IPv4 address is all of them.
-#[doc(hidden)]
 pub fn last_bytes(address: IpAddr) -> [u8; 4] {
     match address {
         IpAddr::V4(address) => address.octets(),

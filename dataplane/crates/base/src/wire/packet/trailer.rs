@@ -127,7 +127,6 @@ impl TrailerFormat {
 ///
 /// A clear [`FCS_VALID`] alone proves nothing. cPacket has a version in that byte (SolarCapture, `cpacket_offsets.h`), and a tool
 /// can leave both the flags and the original check sequence unfilled.
-#[doc(hidden)]
 pub struct TapCheck {
     /// Each device and port that has set the flag.
     ports: Vec<u32>,

@@ -7,7 +7,6 @@
 mod layout;
 mod signature;
 
-#[doc(hidden)]
 pub use self::layout::RingLayoutRequest as Shape;
 pub use self::layout::{Geometry, LayoutError, RingLayoutRequest, Stride, oldest, padded};
 pub use self::signature::{signature, signature_of};
@@ -36,15 +35,12 @@ pub const BLOB_ALIGN: u64 = 64;
 
 /// The file has lost its path, and has all records so far. Another file of the same ring may be at the path.
 #[cfg(feature = "ring")]
-#[doc(hidden)]
 pub const MOVING: u64 = 0x4D4F_5645_0000_0001;
 /// The writer has left the file, and continues the ring in the one at the path.
 #[cfg(feature = "ring")]
-#[doc(hidden)]
 pub const MOVED: u64 = 0x4D4F_5645_0000_0002;
 /// A process that serves the ring to mirrors holds a read lock on this byte of the file.
 #[cfg(feature = "ring")]
-#[doc(hidden)]
 pub const SERVED_BYTE: u64 = 0;
 
 /// Position of each header field, in bytes from the start of the file.
@@ -65,7 +61,6 @@ pub mod offset {
     pub const READ_SEQ: usize = 64;
     /// Ours, in a word that only several producers use: [`super::MOVING`], [`super::MOVED`] or 0.
     #[cfg(feature = "ring")]
-    #[doc(hidden)]
     pub const MOVE: usize = READ_SEQ;
     pub const SCHEMA_SIG: usize = 72;
     pub const ARENA_OFFSET: usize = 80;

@@ -7,7 +7,6 @@ const INDEX_BYTES_AT: usize = 80;
 
 /// The version of a segment. Each of its blocks names it, so an earlier release misreads none of them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[doc(hidden)]
 pub enum Format {
     /// A record for each message. Every release reads it.
     #[default]

@@ -43,7 +43,6 @@ impl SegmentInfo {
     }
 
     /// As [`SegmentInfo::encode`], for a segment of any format.
-    #[doc(hidden)]
     pub fn encode_as(&self, format: Format) -> [u8; SECTOR_BYTES] {
         let mut out = [0; SECTOR_BYTES];
         let mut put = Put { bytes: &mut out[HEADER_BYTES..HEADER_BYTES + SEGMENT_BODY_BYTES], at: 0 };
@@ -269,7 +268,6 @@ impl SegmentIndex {
     }
 
     /// As [`SegmentIndex::encode_footer`], for a segment of any format.
-    #[doc(hidden)]
     pub fn encode_footer_as(&self, format: Format, info: &SegmentInfo, offset: u64) -> Vec<u8> {
         let keys: usize = self.streams.iter().map(|key| STREAM_ENTRY_BYTES + key.len()).sum();
         let body =

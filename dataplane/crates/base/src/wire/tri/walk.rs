@@ -12,7 +12,6 @@ pub struct Records<'a> {
 
 /// Where a walk continues.
 #[derive(Clone, Copy, Default, Debug)]
-#[doc(hidden)]
 pub struct Bookmark {
     /// The first byte of the stored record.
     pub record_at: usize,
@@ -30,7 +29,6 @@ impl Bookmark {
 
 /// The bytes of the stored record at the start of `bytes`, of any kind. `None` if it does not fit.
 #[inline(always)]
-#[doc(hidden)]
 pub fn record_bytes(bytes: &[u8]) -> Option<usize> {
     let body_bytes = u32::from_le_bytes(*bytes.first_chunk()?) as usize & super::BODY_BYTES_MAX;
     Some(RECORD_HEADER_BYTES + body_bytes).filter(|all| *all <= bytes.len())
@@ -67,13 +65,11 @@ impl<'a> Records<'a> {
 
     /// As [`Records::from`], in constant time.
     #[inline(always)]
-    #[doc(hidden)]
     pub fn resumed(bytes: &'a [u8], bookmark: Bookmark) -> Records<'a> {
         Records { bytes, bookmark }
     }
 
     #[inline(always)]
-    #[doc(hidden)]
     pub fn bookmark(&self) -> Bookmark {
         self.bookmark
     }
@@ -123,7 +119,6 @@ impl<'a> Iterator for Records<'a> {
 
 /// A stored record, as the index of its block counts it.
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub struct IndexedRecord {
     /// For a datagram, it has the sequence of the first message.
     pub header: RecordHeader,
@@ -134,7 +129,6 @@ pub struct IndexedRecord {
 
 /// Checks the same as [`Records`], but takes a datagram in one step.
 #[inline(always)]
-#[doc(hidden)]
 pub fn for_each_indexed(bytes: &[u8], mut visit: impl FnMut(IndexedRecord)) -> Result<(), BlockError> {
     let mut at = 0;
     while at < bytes.len() {

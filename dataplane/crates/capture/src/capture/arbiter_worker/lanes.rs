@@ -104,7 +104,6 @@ fn as_arbiter(worker: &mut Box<dyn Worker>) -> Option<&mut ArbiterWorker> {
 
 impl ArbiterWorker {
     /// The frames that lanes have taken. Tests ask, because no result shows the path of a frame.
-    #[doc(hidden)]
     pub fn frames_in_lanes(&self) -> u64 {
         self.lanes.taken
     }

@@ -9,7 +9,6 @@ use crate::wire::framing::segment::Protocol;
 use crate::wire::packet::{LinkType, UdpView};
 
 /// Takes a number of damaged packets, and their times. It is set when the store is open.
-#[doc(hidden)]
 pub type OnDamaged = Arc<OnceLock<Box<dyn Fn(u64, (i64, i64)) + Send + Sync>>>;
 
 pub(super) struct Doubts {

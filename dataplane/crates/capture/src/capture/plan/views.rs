@@ -61,7 +61,6 @@ pub struct FeedView {
 
 impl FeedView {
     /// The time from which silence counts, UTC ns. `None` outside the trading hours; `i64::MIN` for a feed without any.
-    #[doc(hidden)]
     pub fn open_since(&self, utc_ns: i64) -> Option<i64> {
         self.desk.hours.as_ref().map_or(Some(i64::MIN), |hours| hours.open_since(utc_ns))
     }

@@ -14,7 +14,6 @@ use crate::units::NANOS_PER_SECOND;
 
 /// One group of one side.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct GroupDay {
     feed: String,
     side: String,

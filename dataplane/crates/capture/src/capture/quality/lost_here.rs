@@ -14,7 +14,6 @@ use crate::metrics::loss::Loss;
 
 /// The complete report of a day.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct FullReport {
     #[serde(flatten)]
     pub day: DayReport,
@@ -43,7 +42,6 @@ pub struct FullReport {
 
 /// The answer of `store coverage` for the day.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct DayCoverage {
     pub store: String,
     pub complete: bool,
@@ -70,7 +68,6 @@ impl FullReport {
 
 /// Makes the day's losses from those of one process.
 #[derive(Default)]
-#[doc(hidden)]
 pub struct LossRecorder {
     /// The losses of the day's earlier processes.
     earlier: Vec<HostLoss>,

@@ -14,25 +14,17 @@ use crate::units::Side;
 
 pub(crate) mod bursts;
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub mod clock_errors;
 pub(crate) mod groups;
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub mod lines;
 #[cfg(feature = "cli")]
 mod losses;
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub mod lost_here;
 pub(crate) mod restart;
 mod text;
 pub(crate) mod unplaced;
-
-#[doc(hidden)] // Names of earlier releases.
-pub use self::{
-    FeedCounters as FeedBooks, QualityCounters as Books, SideCounters as SideBooks, feed_counters as feed_books,
-};
 
 pub use crate::values::day::{Day, instant, parse_instant};
 
@@ -486,7 +478,6 @@ impl Recorder {
     }
 
     /// Names the sessions and runs that this process continues. They do not count again after an earlier part of the day.
-    #[doc(hidden)]
     pub fn set_restarts(&mut self, restarts: &[Restart]) {
         self.restarts = restarts.to_vec();
     }

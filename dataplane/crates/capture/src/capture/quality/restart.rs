@@ -10,7 +10,6 @@ use crate::feed::arbiter::{ArbiterReport, SUM_OF_ENDED};
 /// Messages of a feed that were not captured while sluice was stopped. They are a part of its gaps.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[doc(hidden)]
 pub struct NotRunning {
     pub feed: String,
     pub messages: u64,
@@ -22,7 +21,6 @@ pub struct NotRunning {
 
 /// The start of this process, for one feed.
 #[derive(Clone, Debug)]
-#[doc(hidden)]
 pub struct Restart {
     /// Sessions and runs that an earlier process has begun.
     pub(crate) sessions: i64,

@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 
 /// Packets by feed and reason.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct UnplacedPackets(BTreeMap<String, BTreeMap<String, i64>>);
 
 impl UnplacedPackets {

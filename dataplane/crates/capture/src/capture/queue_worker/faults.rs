@@ -15,7 +15,6 @@ const NO_VLAN: u32 = u32::MAX;
 
 /// The second table of a queue's counters. Each of these frames is also in `raw_only`.
 #[derive(Default)]
-#[doc(hidden)]
 pub struct FrameFaults {
     cut: AtomicU64,
     /// Of the longest cut frame: the stated length in the upper half, the length that arrived in the lower one.

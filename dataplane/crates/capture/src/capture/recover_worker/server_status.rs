@@ -40,7 +40,6 @@ pub(crate) fn metrics() -> Vec<Metric> {
 }
 
 /// The request server of one feed.
-#[doc(hidden)]
 pub struct ServerView {
     pub(super) server: String,
     pub(super) counters: CounterReader<ServerCounter>,
@@ -56,7 +55,6 @@ impl ServerView {
 }
 
 /// The requests and the server of each feed that has one. Both lists have the same order.
-#[doc(hidden)]
 pub struct RequestServers(pub RecoverCounts, pub Vec<ServerView>);
 
 impl RequestServers {

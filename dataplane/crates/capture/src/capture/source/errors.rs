@@ -49,7 +49,6 @@ pub(super) const EMPTY: &str = "the file is empty";
 
 impl SourceError {
     /// Whether the input has no byte, also after decompression.
-    #[doc(hidden)]
     pub fn is_empty_file(&self) -> bool {
         matches!(self, SourceError::Format { what, .. } if what.ends_with(EMPTY))
     }

@@ -4,7 +4,6 @@
 //! uncompressed stream. All complete packets before and after it are read.
 
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub mod cursor;
 
 use std::fs::File;
@@ -143,7 +142,6 @@ impl FileSource {
 
     /// Lets a second thread read and decompress the rest of a large file. A pipe gets none: a packet must not wait for the next ones.
     #[cfg(feature = "cli")]
-    #[doc(hidden)]
     pub fn read_ahead(&mut self) {
         self.input.wants_thread = self.input.is_file();
     }
@@ -152,7 +150,6 @@ impl FileSource {
     /// others this returns `None`, and changes nothing.
     #[cfg(feature = "cli")]
     #[inline(always)]
-    #[doc(hidden)]
     pub fn next_ordinary(&mut self) -> Option<FilePacket<'_>> {
         if self.trailer.is_some() {
             return None;
@@ -163,14 +160,12 @@ impl FileSource {
     /// The bytes of the packet that came last.
     #[cfg(feature = "cli")]
     #[inline(always)]
-    #[doc(hidden)]
     pub fn last_frame(&self) -> &[u8] {
         self.input.bytes(self.last.0, self.last.1)
     }
 
     /// A cursor at `last`, the packet that came last. `None` unless that is a whole Ethernet frame with the time of the file.
     #[cfg(feature = "cli")]
-    #[doc(hidden)]
     pub fn cursor<'a>(&'a self, last: &FilePacket<'a>) -> Option<cursor::Cursor<'a>> {
         let is_whole = last.link == LinkType::Ethernet && last.data.len() == last.original_bytes as usize;
         (is_whole && last.stamped && self.trailer.is_none() && !self.ended)
@@ -179,7 +174,6 @@ impl FileSource {
 
     /// Goes to a cursor that has advanced: its packet is the next one.
     #[cfg(feature = "cli")]
-    #[doc(hidden)]
     pub fn skip(&mut self, skipped: cursor::Skipped) {
         self.input.consume(skipped.bytes);
         self.packets += skipped.packets - 1;

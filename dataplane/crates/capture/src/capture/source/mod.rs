@@ -5,7 +5,6 @@
 pub mod af_xdp;
 mod classic;
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub mod day_file;
 mod erf;
 mod errors;
@@ -19,10 +18,4 @@ pub mod libpcap;
 pub mod live;
 mod pcap_header;
 mod pcapng;
-#[doc(hidden)]
 pub mod times;
-
-// Paths of earlier releases.
-#[cfg(feature = "libpcap")]
-#[doc(hidden)]
-pub use self::libpcap as libpcap_queue;

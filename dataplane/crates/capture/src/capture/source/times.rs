@@ -8,7 +8,6 @@ const BACK_NS: i64 = NANOS_PER_SECOND;
 
 /// The wrong times of one or more files.
 #[derive(Clone, Copy, Debug, Default)]
-#[doc(hidden)]
 pub struct WrongTimes {
     last_ns: Option<i64>,
     back: u64,

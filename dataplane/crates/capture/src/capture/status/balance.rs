@@ -11,7 +11,6 @@ use crate::metrics::table::StoredCounts;
 
 impl CaptureStatus {
     /// Whether there are feeds of files, and no message of them is unread or on its way.
-    #[doc(hidden)]
     pub fn files_are_stored(&self) -> bool {
         if !self.feeds.iter().any(|feed| feed.from_files) || !self.files_ended() {
             return false;

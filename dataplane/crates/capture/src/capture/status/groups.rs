@@ -17,7 +17,6 @@ use crate::sys::clock;
 
 impl CaptureStatus {
     /// Sets the watches of the live feeds, once.
-    #[doc(hidden)]
     pub fn set_groups(&self, watches: Vec<Arc<GroupWatch>>) {
         let _ = self.groups.set(watches);
     }
@@ -47,7 +46,6 @@ impl CaptureStatus {
     }
 
     /// Whether a silence of this side is no fault now.
-    #[doc(hidden)]
     pub fn is_excused(&self, feed: &str, side: &str) -> bool {
         let at = self.watch(feed).and_then(|watch| watch.feed.sides.iter().position(|own| own.name == side));
         !self.expects_packets(feed) || at.is_some_and(|at| self.ended_sides(feed) >> at & 1 == 1)
@@ -65,7 +63,6 @@ impl CaptureStatus {
     }
 
     /// Whether a silent side of this feed is a fault: the feed is open, and its first packets are due.
-    #[doc(hidden)]
     pub fn expects_packets(&self, feed: &str) -> bool {
         let (now_ns, opening_ns) = (clock::utc_ns(), self.watch(feed).map_or(0, GroupWatch::opening_ns));
         let since_ns = self.feeds.iter().find(|view| view.name == feed).and_then(|view| view.open_since(now_ns));
@@ -73,7 +70,6 @@ impl CaptureStatus {
     }
 
     /// Each group since the start, for the daily report.
-    #[doc(hidden)]
     pub fn group_totals(&self) -> Vec<GroupDay> {
         let watches = self.groups.get().into_iter().flatten();
         watches.flat_map(|watch| watch.rows().into_iter().map(|row| GroupDay::of(&watch.feed.name, &row))).collect()

@@ -13,18 +13,15 @@ use crate::metrics::table::Sample;
 #[cfg(feature = "cli")]
 impl CaptureStatus {
     /// Adds the second table of each queue's counters, by the queue's place in the plan.
-    #[doc(hidden)]
     pub fn with_faults(self, faults: Vec<Arc<FrameFaults>>) -> CaptureStatus {
         CaptureStatus { faults, ..self }
     }
 
     /// Sets the sides whose frames a NIC's filter is expected to drop, once.
-    #[doc(hidden)]
     pub fn set_filtered(&self, filtered: Vec<HostLoss>) {
         let _ = self.filtered.set(filtered);
     }
 
-    #[doc(hidden)]
     pub fn set_nic_removes_tags(&self, interface: &str, removes: bool) {
         let queues = self.queues.iter().zip(&self.faults).filter(|(queue, _)| queue.source == interface);
         queues.for_each(|(_, faults)| faults.set_nic_removes_tags(removes));
@@ -33,7 +30,6 @@ impl CaptureStatus {
 
 impl CaptureStatus {
     /// Everything that this host has lost since the start, before an arbiter.
-    #[doc(hidden)]
     pub fn host_losses(&self) -> Vec<HostLoss> {
         let mut losses = Vec::new();
         let mut add = |facts: &LossFacts<'_>, queue: Option<u32>, counts: &[(LossReason, u64)]| {

@@ -74,7 +74,6 @@ impl CaptureStatus {
 #[cfg(feature = "cli")]
 impl CaptureStatus {
     /// Each side since the start or [`CaptureStatus::begin_day`], as of the last reports.
-    #[doc(hidden)]
     pub fn lines_of_day(&self) -> Vec<LineDay> {
         let mut all = Vec::new();
         for (at, feed) in self.feeds.iter().enumerate() {
@@ -87,7 +86,6 @@ impl CaptureStatus {
         all
     }
 
-    #[doc(hidden)]
     pub fn begin_day(&self) {
         for (at, feed) in self.feeds.iter().enumerate() {
             self.lines(at).day.begin_day();

@@ -18,14 +18,12 @@ use super::quality::{self, FeedCounters, SideTerms};
 use super::queue_worker::faults::FrameFaults;
 use super::recover_worker::server_status::{RECOVER_SIDE, name_recover_side};
 use super::stats::{ArbiterCounter, QueueCounter, RejectReason, SideCounter};
-#[doc(hidden)] // Paths of earlier releases.
-pub use super::stats::{InterfaceMode, StoreBooks, XdpQueue, XdpReader};
+use super::stats::{InterfaceMode, StoreBooks, XdpReader};
 use crate::feed::arbiter::ArbiterReport;
 use crate::metrics::counter_table::add_json;
 use crate::metrics::health_sign::Sign;
 use crate::metrics::history::Count;
 use crate::metrics::loss::{self, DayStart};
-#[doc(hidden)]
 pub use crate::metrics::table::StoredCounts as StoreBook;
 use crate::metrics::table::{Sample, Source, join_equal};
 use crate::wire::packet::trailer::TrailerFaults;
@@ -115,7 +113,6 @@ impl CaptureStatus {
     }
 
     /// Whether all files were read. Live feeds do not count.
-    #[doc(hidden)]
     pub fn files_ended(&self) -> bool {
         let mut files = self.queues.iter().filter(|queue| queue.source.starts_with(&super::plan::files_of("")));
         files.all(|queue| queue.counters.get(QueueCounter::Ended) == 1)
@@ -165,14 +162,12 @@ impl CaptureStatus {
     }
 
     /// The effect of this process's start on each feed, by the last reports.
-    #[doc(hidden)]
     pub fn restarts(&self) -> Vec<quality::restart::Restart> {
         self.feeds.iter().map(|feed| quality::restart::Restart::of(feed, feed.desk.newest().as_deref())).collect()
     }
 
     /// The unplaced packets since the start.
     #[cfg(feature = "cli")]
-    #[doc(hidden)]
     pub fn unplaced(&self) -> quality::unplaced::UnplacedPackets {
         let mut all = quality::unplaced::UnplacedPackets::default();
         for feed in &self.feeds {

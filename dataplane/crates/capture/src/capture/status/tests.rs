@@ -1,4 +1,5 @@
 use super::*;
+use crate::capture::stats::XdpQueue;
 use crate::metrics::counter::counters;
 use crate::metrics::health_sign::{HealthReason, SignRule};
 use crate::runtime::link::{Doorbell, link};

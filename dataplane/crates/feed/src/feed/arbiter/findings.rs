@@ -16,7 +16,6 @@ pub(super) type Source = (Side, Option<SocketAddr>);
 
 /// One line for the operator.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub enum Notice {
     /// Two sources have different messages with this number.
     Differ { session: SessionKey, sources: [Source; 2], sequence: u64 },
@@ -106,7 +105,6 @@ impl fmt::Display for Notice {
 
 /// The sums of the streams that a report no longer lists one by one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[doc(hidden)]
 pub struct Summed {
     pub sessions: u64,
     pub runs: u64,
@@ -115,7 +113,6 @@ pub struct Summed {
 
 /// The findings since the start.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[doc(hidden)]
 pub struct Findings {
     pub unplaced: UnplacedCounts,
     pub notices: Vec<Notice>,

@@ -10,16 +10,11 @@
 //! - A message that comes after its gap was declared is a late fill. It never changes the order of the others.
 //! - A message is a duplicate only if it has the fingerprint of its original. A packet with any other message is *unplaced*.
 
-#[doc(hidden)]
 pub mod delays;
-#[doc(hidden)]
 pub mod draft;
-#[doc(hidden)]
 pub mod findings;
 mod fingerprints;
-#[doc(hidden)]
 pub mod group_counts;
-#[doc(hidden)]
 pub mod lanes;
 mod marks;
 mod memory;
@@ -30,9 +25,7 @@ mod report;
 mod resent;
 mod resumed;
 mod settings;
-#[doc(hidden)]
 pub mod settled;
-#[doc(hidden)]
 pub mod short_path;
 mod sides;
 mod stream;
@@ -40,25 +33,20 @@ mod stream_slots;
 mod suspects;
 #[cfg(test)]
 mod tests;
-#[doc(hidden)]
 pub mod unplaced;
 
 use core::net::SocketAddr;
 
 pub use self::memory::ArbiterMemory;
-#[doc(hidden)]
 pub use self::report::SUM_OF_ENDED;
 pub use self::report::{ArbiterReport, Residue, SideBursts, SideReport, StreamReport, Unattributed};
-#[doc(hidden)]
 pub use self::settings::InjectedBug as Fault;
 pub use self::settings::{
     ArbiterSettings, HOLD_NS_LIVE, InjectedBug, RUNS_MAX_DEFAULT, SIDE_TIMEOUT_NS_LIVE, STREAMS_MAX_DEFAULT,
     WINDOW_MESSAGES_DEFAULT, WINDOW_MESSAGES_MAX,
 };
-#[doc(hidden)]
 pub use self::stream::{InOrder, Leads};
 pub use self::stream::{Stream, StreamCounts};
-#[doc(hidden)]
 pub use self::stream_slots::{StoredRun, StoredRuns};
 pub use super::gap::STREAMS_MAX_FILES;
 

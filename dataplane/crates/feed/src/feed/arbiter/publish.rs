@@ -48,14 +48,12 @@ pub trait Publisher: Send {
     fn stream_begin(&mut self, stream: StreamId, key: &SessionKey, run: u32, base: u64, capture_ns: i64);
 
     /// The stream that begins next continues a run at the end of the store.
-    #[doc(hidden)]
     fn set_continued(&mut self) {}
 
     /// The next message of its stream.
     fn message(&mut self, message: &PublishedMessage<'_>);
 
     /// The next `count` messages of its stream, which came in one packet. `first` describes the first one, except for its body.
-    #[doc(hidden)]
     fn packet(&mut self, first: &PublishedMessage<'_>, count: u32, bodies: Messages<'_>) {
         for (sequence, body) in (first.sequence..first.sequence + u64::from(count)).zip(bodies) {
             self.message(&PublishedMessage { sequence, body, ..*first });
@@ -66,7 +64,6 @@ pub trait Publisher: Send {
     fn gap(&mut self, stream: StreamId, first: u64, last: u64, capture_ns: i64);
 
     /// The feed has marked the end of the stream: `next` is the number after its last message.
-    #[doc(hidden)]
     fn end_mark(&mut self, _stream: StreamId, _next: u64, _capture_ns: i64) {}
 
     /// Nothing of the stream follows.

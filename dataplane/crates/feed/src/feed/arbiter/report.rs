@@ -11,7 +11,6 @@ use crate::units::{SIDES_MAX, Side};
 use crate::wire::framing::segment::{Segment, SessionKey};
 
 /// The name of the entry of a report that has the sums of the ended streams which it does not list.
-#[doc(hidden)]
 pub const SUM_OF_ENDED: &str = "ended";
 
 /// Messages of segments that belong to no stream.

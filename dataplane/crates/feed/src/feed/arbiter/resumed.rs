@@ -9,7 +9,6 @@ use crate::wire::tri::Extent;
 
 /// A stored session that has come again.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub struct Resumed {
     pub session: SessionKey,
     /// The run, if it continues.

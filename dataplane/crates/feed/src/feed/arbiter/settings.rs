@@ -27,7 +27,6 @@ const SUSPECT_SLOTS: usize = 13;
 const SUSPECT_SESSIONS: usize = 8;
 
 /// A bug that the simulator injects to check that it is found. Only cold paths test it.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum InjectedBug {
     /// No bug: the value outside of the simulator.

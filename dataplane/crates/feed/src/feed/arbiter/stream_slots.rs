@@ -24,7 +24,6 @@ pub(crate) const RESUME_MAX_NS: i64 = 600 * NANOS_PER_SECOND;
 
 /// What a store has of a session.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[doc(hidden)]
 pub struct StoredRun {
     /// The number of the run that was sent last.
     pub run: u32,
@@ -81,7 +80,6 @@ impl StoredRun {
 }
 
 /// The sessions of a store. They are set when the store is open, before the first packet.
-#[doc(hidden)]
 pub type StoredRuns = Arc<OnceLock<BTreeMap<SessionKey, StoredRun>>>;
 
 /// The newest run of a session that has lost its slot.

@@ -10,12 +10,10 @@ use crate::wire::framing::segment::{Protocol, Segment, SegmentError};
 use crate::wire::packet::PacketReason;
 
 /// On the link to a store, a frame with messages of this stream has [encoded](Unplaced::encode) packets.
-#[doc(hidden)]
 pub const UNPLACED_PACKETS: StreamId = StreamId(u32::MAX);
 
 /// Why a packet is unplaced. Closed set: it is a label of counters and JSON, and a part of a stream's key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub enum Reason {
     Differs,
     Old,
@@ -110,7 +108,6 @@ impl Reason {
 
 /// The frame that brought a packet.
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub struct Frame<'a> {
     /// From the Ethernet header on.
     pub bytes: &'a [u8],
@@ -124,7 +121,6 @@ pub struct Frame<'a> {
 
 /// An unplaced packet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub struct Unplaced<'a> {
     pub side: Side,
     pub reason: Reason,
@@ -173,7 +169,6 @@ impl Unplaced<'_> {
 
 /// Unplaced packets by side and reason.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[doc(hidden)]
 pub struct UnplacedCounts([[u64; Reason::ALL.len()]; SIDES_MAX]);
 
 impl UnplacedCounts {

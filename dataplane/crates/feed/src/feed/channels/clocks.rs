@@ -57,7 +57,6 @@ pub(super) fn differences(a: &[&Times], b: &[&Times]) -> Vec<i64> {
 }
 
 /// Finds sides whose clocks differ too much for a merge that does not correct them.
-#[doc(hidden)]
 pub struct ClockWatch {
     sides: Vec<(Side, Times)>,
     /// From this offset on, the arbiter can take the later copy for another run.
@@ -95,7 +94,6 @@ impl ClockWatch {
 
 /// How the clock of side B differs from that of side A.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[doc(hidden)]
 pub struct ClockOffset {
     /// B minus A: the median of the common messages. 0 if it is only a lead, or if there are none.
     pub ns: i64,

@@ -49,7 +49,6 @@ pub trait StoredMessages: fmt::Debug + Send + Sync {
         BTreeSet::new()
     }
     /// The numbers of the channels with a stream of this session whose last message comes just before `sequence`.
-    #[doc(hidden)]
     fn ending_before(&self, _session: &SessionKey, _sequence: u64) -> BTreeSet<u16> {
         BTreeSet::new()
     }

@@ -15,10 +15,8 @@ use std::collections::BTreeMap;
 use foldhash::HashMap;
 
 use self::clocks::Times;
-#[doc(hidden)]
 pub use self::clocks::{ClockOffset, ClockWatch};
 use self::known::{GroupSet, Known};
-#[doc(hidden)]
 pub use self::survey::{Origin, Survey};
 use crate::feed::arbiter::unplaced::Reason;
 use crate::units::{SIDES_MAX, Side};
@@ -31,7 +29,6 @@ const PLACES_MAX: usize = u16::MAX as usize;
 
 /// What the user and the stores say about the groups.
 #[derive(Clone, Debug, Default)]
-#[doc(hidden)]
 pub struct Named {
     /// The groups of side A and side B of a channel.
     pub pairs: Vec<[SocketAddr; 2]>,
@@ -61,7 +58,6 @@ impl Named {
 
 /// The channel of an origin.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub struct Channel {
     /// The group in the keys of its streams.
     pub number: u16,
@@ -71,7 +67,6 @@ pub struct Channel {
 
 /// The channel of each origin.
 #[derive(Clone, Debug, Default)]
-#[doc(hidden)]
 pub struct Channels {
     by_origin: HashMap<Origin, Channel>,
     /// For each side, its last origin, and the place for a group that no survey has seen.
@@ -239,14 +234,12 @@ impl Channels {
 }
 
 /// Whether this is a multicast group, and not one of those that routers and hosts use on their own link (RFC 5771, 4).
-#[doc(hidden)]
 pub fn is_routed_group(address: IpAddr) -> bool {
     address.is_multicast() && !matches!(address, IpAddr::V4(address) if address.octets()[..3] == [224, 0, 0])
 }
 
 /// The usual service of a network that has this UDP port (IANA's list of port numbers).
 #[inline]
-#[doc(hidden)]
 pub fn service(port: u16) -> Option<&'static str> {
     Some(match port {
         53 => "DNS",
@@ -267,7 +260,6 @@ pub fn service(port: u16) -> Option<&'static str> {
 
 /// Whether a datagram is a request to such a service, or its answer. Many framings would read one as a packet.
 #[inline]
-#[doc(hidden)]
 pub fn is_service(view: &UdpView<'_>) -> bool {
     service(view.dst_port).is_some() || (service(view.src_port).is_some() && !view.dst.is_multicast())
 }

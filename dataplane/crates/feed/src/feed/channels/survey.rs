@@ -29,7 +29,6 @@ const CLEAR_WEIGHT: u64 = 8;
 
 /// Where packets come from.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-#[doc(hidden)]
 pub enum Origin {
     /// A session in the store of a side.
     Stored(Side, SessionKey),
@@ -93,7 +92,6 @@ pub(super) struct Heard {
 
 /// The evidence of an input.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct Survey {
     pub(super) heard: Vec<Heard>,
     index: HashMap<Origin, usize>,

@@ -11,7 +11,6 @@ type Edge = (u64, i64);
 
 /// The places where the numbers of one source do not continue.
 #[derive(Clone, Debug, Default)]
-#[doc(hidden)]
 pub struct Edges {
     /// The beginning of the first packet, and the end of the last one.
     outer: Option<[Edge; 2]>,
@@ -43,7 +42,6 @@ impl Edges {
 
 /// What a store would know of the times of one run.
 #[derive(Clone, Debug, Default)]
-#[doc(hidden)]
 pub struct Trace {
     /// Without the heartbeats.
     pub messages: Edges,
@@ -52,7 +50,6 @@ pub struct Trace {
 }
 
 /// The edges of some sources, sorted for a search.
-#[doc(hidden)]
 pub struct GapTimes {
     ends: Vec<Edge>,
     firsts: Vec<Edge>,

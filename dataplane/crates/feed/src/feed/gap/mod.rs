@@ -5,7 +5,6 @@
 
 mod detector;
 #[cfg_attr(not(feature = "cli"), allow(dead_code))]
-#[doc(hidden)]
 pub mod edges;
 mod first_messages;
 

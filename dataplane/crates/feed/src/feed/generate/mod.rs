@@ -67,7 +67,6 @@ impl Product {
     }
 }
 
-#[doc(hidden)]
 pub use self::SideAddresses as Carriage;
 
 /// Where one side's packets come from and go to.

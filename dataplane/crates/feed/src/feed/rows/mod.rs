@@ -13,7 +13,6 @@ use crate::wire::packet::{self, LinkType, PacketReason, UdpView};
 
 mod columns;
 mod others;
-#[doc(hidden)]
 pub mod text;
 
 pub use super::itch::SESSIONS_MAX;
@@ -408,7 +407,6 @@ impl Decoder {
 
     /// Packets that could not be unpacked or cut into messages. Each has a row for its unread bytes.
     #[cfg_attr(not(feature = "cli"), allow(dead_code))]
-    #[doc(hidden)]
     pub fn uncut(&self) -> u64 {
         self.unread.uncut
     }

@@ -16,7 +16,6 @@ pub use list::{Run, RunList, RunMatch, SteadyRun};
 pub use side::RESTART_NS_MIN;
 pub(super) use side::{Contents, FIRST_MAX, NEAR, PACKET_MESSAGES};
 
-#[doc(hidden)]
 pub use self::{
     JumpLimits as Doubt, PacketRange as Claim, RunDecision as Verdict, RunMatch as Place, UnconfirmedPacket as Suspect,
 };

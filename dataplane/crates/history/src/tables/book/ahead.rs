@@ -22,7 +22,6 @@ const PREFETCH_BYTES: usize = 1_280;
 
 /// The messages of ITCH in a file that is no store, in the order of their numbers.
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub trait DayMessages: Send {
     /// `None` at the end, and after an error. The owner of the file reports why it ended.
     fn next_message(&mut self) -> Option<(RecordMeta, &[u8])>;

@@ -9,10 +9,8 @@ mod dictionary;
 #[cfg(all(feature = "cli", feature = "parquet"))]
 mod hybrid;
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub mod output;
 #[cfg(all(feature = "cli", feature = "parquet"))]
 pub(super) mod parquet;
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub mod text;

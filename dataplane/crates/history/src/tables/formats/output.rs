@@ -21,7 +21,6 @@ const TEXT_BYTES: usize = 64 << 10;
 const GROUP_BYTES: usize = 16 << 20;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub enum TableFormat {
     Csv,
     /// With `as_text`, decimals and 64-bit integers are strings.
@@ -34,7 +33,6 @@ pub enum TableFormat {
 }
 
 /// Without [`TableOutput::finish`], the output has no end.
-#[doc(hidden)]
 pub enum TableOutput<W: Write + Send> {
     /// With the lines that wait. The header waits for the first row.
     Text(W, Vec<u8>, TableFormat),

@@ -101,7 +101,6 @@ fn is_sorted_list(cells: &Cells) -> bool {
 }
 
 /// An encoded row group.
-#[doc(hidden)]
 pub struct Group(Vec<Chunk>);
 
 enum Chunk {
@@ -109,7 +108,6 @@ enum Chunk {
     Dictionary((Bytes, ColumnCloseResult)),
 }
 
-#[doc(hidden)]
 pub struct ParquetFile<W: Write + Send>(SerializedFileWriter<W>);
 
 impl<W: Write + Send> ParquetFile<W> {

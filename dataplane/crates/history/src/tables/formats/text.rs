@@ -31,7 +31,6 @@ pub(super) fn csv_line(out: &mut Vec<u8>, fields: Fields<'_>) {
 }
 
 /// Appends an object. With `as_text`, decimals and 64-bit integers are strings.
-#[doc(hidden)]
 pub fn json_object(out: &mut Vec<u8>, fields: Fields<'_>, as_text: bool) {
     out.push(b'{');
     for (place, (column, (name, value))) in fields.columns.iter().zip(fields).enumerate() {

@@ -31,7 +31,6 @@ use crate::tables::tally::Tally;
 use crate::wire::framing::form::Form;
 use crate::wire::framing::segment::Protocol;
 
-#[doc(hidden)]
 pub struct Conversion<'a> {
     pub lake: &'a Lake,
     /// The store or the file that is converted.
@@ -51,7 +50,6 @@ pub struct Conversion<'a> {
 }
 
 #[derive(Default, Serialize)]
-#[doc(hidden)]
 pub struct Converted {
     /// Segments.
     pub converted: u64,

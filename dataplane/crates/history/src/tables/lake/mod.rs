@@ -5,7 +5,6 @@
 mod catalog;
 mod channels;
 #[cfg(feature = "parquet")]
-#[doc(hidden)]
 pub mod convert;
 mod copies;
 mod done;
@@ -17,10 +16,8 @@ mod files;
 mod slice;
 #[cfg(feature = "parquet")]
 mod spool;
-#[doc(hidden)]
 pub mod sql;
 mod trades;
-#[doc(hidden)]
 pub mod views;
 
 use crate::disk::location::{Location, LocationError};
@@ -30,7 +27,6 @@ use crate::store::StoreError;
 const OWN: &str = ".sluice";
 
 #[derive(thiserror::Error, Debug)]
-#[doc(hidden)]
 pub enum LakeError {
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -41,7 +37,6 @@ pub enum LakeError {
     Interrupted,
 }
 
-#[doc(hidden)]
 pub struct Lake {
     place: Location,
     feed: String,

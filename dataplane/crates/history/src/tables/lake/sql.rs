@@ -3,7 +3,6 @@
 use crate::tables::columns::{Column, Table, Type, precision};
 
 #[derive(clap::ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub enum Engine {
     Duckdb,
     Clickhouse,

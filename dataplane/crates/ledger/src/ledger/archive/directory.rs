@@ -160,7 +160,6 @@ pub fn open_segments(directory: &Path, mode: OpenMode) -> Result<DirectoryConten
 }
 
 /// The number of ledgers in a directory's sealed segments. Reads only their last bytes, and skips a file after an error.
-#[doc(hidden)]
 pub fn sealed_ledgers(directory: &Path) -> u64 {
     let count = |entry: fs::DirEntry| {
         number_of(entry.file_name().to_str()?)?;

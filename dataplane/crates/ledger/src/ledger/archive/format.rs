@@ -618,9 +618,5 @@ pub(super) fn oldest_of(
     records.rev().enumerate().take_while(stays).last().map(|(_, record)| record.stored.sequence)
 }
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{LedgerFacts as Facts, ScanMode as Depth};
-
 #[cfg(test)]
 mod tests;

@@ -6,7 +6,6 @@ use crate::ledger::paged::Paged;
 use crate::ledger::ranges::Ranges;
 
 /// Most memory of a server for each stored ledger: its entry here, its location in the buffer, and its share of pages and segments.
-#[doc(hidden)]
 pub const INDEX_BYTES_PER_LEDGER: u64 = 96;
 
 /// A record has at most 2¹⁸ frames. The other 45 bits reach 32 TiB into a segment.

@@ -41,7 +41,6 @@ pub mod writer;
 
 use damage::DamageList;
 use directory::Survey;
-#[doc(hidden)]
 pub use directory::sealed_ledgers;
 pub use directory::{
     DirectoryContents, DirectoryError, FileBytes, FoundSegment, IncompleteRecord, OpenMode, UnreadableFile,
@@ -50,11 +49,9 @@ pub use directory::{
 use disk::{Disk, DiskResult};
 pub use frames::{READ_BYTES, StoredFrames};
 use history::History;
-#[doc(hidden)]
 pub use index::INDEX_BYTES_PER_LEDGER;
 use inventory::Inventory;
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub use reader::watch::Watch;
 pub use reader::{ReadError, Reader};
 use reads::Reads;
@@ -63,10 +60,8 @@ use room::Refusal;
 use run::are_different;
 use sample::{Sampled, Sampler};
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub use take_back::{TakeBackError, take_back};
 
-#[doc(hidden)]
 pub use super::transfer::recorder::{RecordError, Recorder, Unwritten};
 
 /// How many tags of completions an archive uses, from [`ArchivePort::tag`] on.
@@ -618,7 +613,6 @@ impl Archive {
 /// # Errors
 /// One line for the user.
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub fn delete_all(directory: &Path) -> Result<u64, String> {
     let bounds = Bounds { ledgers_max: u32::MAX, bytes_max: None, age_ns_max: None };
     let keeper = WriterSettings { bounds, ..WriterSettings::default() };
@@ -780,10 +774,3 @@ fn described(source: &str, network: &[u8; 8]) -> String {
         _ => format!("source \"{source}\" of network {hex}"),
     }
 }
-
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{
-    ArchiveStart as Began, DirectoryContents as Contents, FoundSegment as Found, IncompleteRecord as Torn,
-    LostLedger as Lost, OpenMode as Mode, UnreadableFile as Unreadable, open_segments as look,
-};

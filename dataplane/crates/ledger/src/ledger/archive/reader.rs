@@ -114,7 +114,6 @@ impl Reader {
     }
 
     /// The ledgers that are known to be damaged.
-    #[doc(hidden)]
     pub fn damaged(&self) -> &Ranges {
         &self.damaged
     }
@@ -130,7 +129,6 @@ impl Reader {
     }
 
     /// All ledgers. [`Reader::record`] and [`Reader::read`] take any of them.
-    #[doc(hidden)]
     pub fn ranges(&self) -> &Ranges {
         self.records.ranges()
     }
@@ -169,7 +167,6 @@ impl Reader {
     }
 
     /// As [`Reader::record`], without the memory for a list of all records.
-    #[doc(hidden)]
     pub fn find(&self, sequence: u32) -> Option<Record> {
         self.records.get(sequence)
     }

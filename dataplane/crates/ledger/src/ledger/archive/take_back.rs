@@ -14,7 +14,6 @@ use crate::sys::file;
 
 /// Why a ledger is not taken back.
 #[derive(Debug, thiserror::Error)]
-#[doc(hidden)]
 pub enum TakeBackError {
     #[error("{} is in use by another sluice process: stop it first", .0.display())]
     Locked(PathBuf),
@@ -32,7 +31,6 @@ pub enum TakeBackError {
 ///
 /// # Errors
 /// See [`TakeBackError`].
-#[doc(hidden)]
 pub fn take_back(directory: &Path, sequence: u32) -> Result<PathBuf, TakeBackError> {
     let lock = file::lock_exclusive(directory).map_err(at(directory))?;
     let _lock = lock.ok_or_else(|| TakeBackError::Locked(directory.into()))?;

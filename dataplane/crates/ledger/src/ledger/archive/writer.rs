@@ -540,12 +540,5 @@ impl ArchiveWriter {
     }
 }
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{
-    ArchiveWriter as Keeper, DiskError as Fault, DiskOperation as Op, WriterCounters as KeeperCounters,
-    WriterSettings as KeeperSettings,
-};
-
 #[cfg(test)]
 mod tests;

@@ -43,7 +43,6 @@ pub struct LatencyLimit {
     most_ns: i64,
 }
 
-#[doc(hidden)]
 pub type Gate = LatencyLimit;
 
 impl FromStr for LatencyLimit {

@@ -8,7 +8,3 @@ pub mod payload;
 pub mod sample;
 pub mod summary;
 pub mod text;
-
-// Paths of earlier releases.
-#[doc(hidden)]
-pub use crate::measure::percentiles as percentile;

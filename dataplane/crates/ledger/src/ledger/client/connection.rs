@@ -52,7 +52,6 @@ pub struct Connection {
     offer: Option<FlowOffer>,
 }
 
-#[doc(hidden)]
 pub type Line = Connection;
 
 impl Connection {

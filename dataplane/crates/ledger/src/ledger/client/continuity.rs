@@ -13,7 +13,6 @@ const CHECKED_MAX: usize = 2 * crate::wire::url_list::URLS_MAX;
 /// A ledger that does not belong to the ledgers so far. The text has the hashes.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{text}")]
-#[doc(hidden)]
 pub struct Foreign {
     pub text: String,
     /// The last ledger so far, if it alone can be the cause.

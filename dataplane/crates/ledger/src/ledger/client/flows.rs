@@ -51,7 +51,6 @@ pub enum MergeDecision {
     Again,
 }
 
-#[doc(hidden)]
 pub use MergeDecision as Verdict;
 
 /// The position of one connection.
@@ -185,10 +184,6 @@ impl Merge {
         }
     }
 }
-
-// The name of earlier releases.
-#[doc(hidden)]
-pub use self::FlowOffer as Offer;
 
 #[cfg(test)]
 mod tests {

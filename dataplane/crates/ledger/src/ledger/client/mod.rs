@@ -7,14 +7,12 @@ pub mod assemble;
 pub(crate) mod backoff;
 pub mod connection;
 pub(crate) mod continuity;
-#[doc(hidden)]
 pub mod error;
 pub mod files;
 pub mod flows;
 pub mod follow;
 mod limits;
 pub mod query;
-#[doc(hidden)]
 pub mod reasons;
 pub mod socket;
 #[cfg(feature = "ledger-async")]

@@ -324,10 +324,6 @@ impl Chunker {
     }
 }
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{ChunkLayout as Layout, ChunkSizes as Cut, ChunkWriter as Laying};
-
 #[cfg(test)]
 mod tests {
     use super::*;

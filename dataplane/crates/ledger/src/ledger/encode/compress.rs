@@ -49,10 +49,6 @@ impl ChunkCompressor {
     }
 }
 
-// The name of earlier releases.
-#[doc(hidden)]
-pub use self::ChunkCompressor as Packer;
-
 #[cfg(test)]
 mod tests {
     use super::*;

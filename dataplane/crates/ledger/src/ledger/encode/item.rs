@@ -31,7 +31,6 @@ pub enum SourceEvent {
     Finished(Outcome, Option<String>),
 }
 
-#[doc(hidden)]
 pub use SourceEvent as Item;
 
 /// How a source ended.
@@ -52,5 +51,4 @@ pub struct EncodeJob {
     pub level: i32,
 }
 
-#[doc(hidden)]
 pub use EncodeJob as Job;

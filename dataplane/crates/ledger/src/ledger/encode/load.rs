@@ -49,7 +49,3 @@ impl LedgerOpenFlag {
         self.0.load(Ordering::Relaxed)
     }
 }
-
-// The name of earlier releases.
-#[doc(hidden)]
-pub use self::SubscriberLoad as Load;

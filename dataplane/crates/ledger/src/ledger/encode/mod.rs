@@ -1,8 +1,6 @@
 //! Cuts ledgers into chunks and compresses them.
 
 pub mod chunker;
-#[doc(hidden)]
-pub mod codec;
 pub mod compress;
 pub mod encode_worker;
 pub mod item;

@@ -99,7 +99,6 @@ impl<F: FnMut(Notice<'_>)> Iterator for Events<F> {
 }
 
 /// The events of a ledger that come after an id, and pass one of the filters.
-#[doc(hidden)]
 pub fn selected(
     sequence: u32,
     ledger: &[u8],

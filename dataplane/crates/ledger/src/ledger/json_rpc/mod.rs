@@ -50,7 +50,6 @@ const BUFFERS_BYTES: usize = 2 << 20;
 const SHORT_REQUEST_BYTES: usize = 16 << 10;
 
 /// The most memory of the connections of JSON-RPC, without the ledgers of their answers.
-#[doc(hidden)]
 pub fn rpc_connections_bytes(clients_max: u32) -> u64 {
     (u64::from(clients_max) + OTHERS_MAX as u64) * (STACK_BYTES + BUFFERS_BYTES) as u64
 }

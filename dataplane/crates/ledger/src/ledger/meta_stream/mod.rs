@@ -5,11 +5,9 @@
 
 // A client alone needs only a part of it.
 #[cfg_attr(not(feature = "ledger"), allow(dead_code))]
-#[doc(hidden)]
 pub mod chain;
 #[cfg(feature = "check-xdr")]
 pub mod check_xdr;
-#[doc(hidden)]
 pub mod contents;
 pub(crate) mod copies;
 pub(crate) mod emitted;

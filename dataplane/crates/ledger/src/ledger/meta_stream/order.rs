@@ -46,10 +46,6 @@ impl SequenceCheck {
     }
 }
 
-// The name of earlier releases.
-#[doc(hidden)]
-pub use self::SequenceCheck as Order;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -15,7 +15,6 @@ pub(crate) const KNOWN: [&str; 4] = [
 /// A ledger whose transactions were signed for another network.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("ledger {sequence} is not of the network \"{passphrase}\": {}", cause(*.fits))]
-#[doc(hidden)]
 pub struct WrongPassphrase {
     pub(crate) sequence: u32,
     pub(crate) passphrase: String,

@@ -147,10 +147,6 @@ impl fmt::Display for FlowOffer {
     }
 }
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{FlowOffer as Offer, FlowRequest as Asked, FlowShare as Share};
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -9,7 +9,6 @@ pub mod fanout_worker;
 #[cfg(feature = "ledger")]
 pub mod flows;
 pub(crate) mod intake;
-#[doc(hidden)]
 pub mod limits;
 #[cfg(feature = "ledger")]
 pub mod subscriber;
@@ -20,5 +19,4 @@ pub use crate::access::tokens;
 
 // Moved modules.
 #[cfg(feature = "ledger")]
-#[doc(hidden)]
 pub use super::{buffer, encode::message};

@@ -538,7 +538,3 @@ fn stream(
     extra.extend(coming.as_deref().map(|next| (NEXT_FIELD, next)));
     Ok((http::upgrade_response(&accept, &extra), range, share))
 }
-
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{AccessPolicy as Door, AllowAll as OpenDoor, NextMessage as Next};

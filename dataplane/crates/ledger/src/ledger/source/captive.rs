@@ -27,7 +27,6 @@ mod needs;
 mod trial;
 
 /// The default name of core's program.
-#[doc(hidden)]
 pub const BINARY: &str = "stellar-core";
 /// Core's configuration, in the storage directory.
 const CONFIG: &str = "captive-core.cfg";
@@ -141,7 +140,6 @@ pub(crate) fn state_paths(settings: &CaptiveSettings) -> Vec<PathBuf> {
 }
 
 /// The node's own log file, if it has one.
-#[doc(hidden)]
 pub fn log_file(settings: &CaptiveSettings) -> Option<PathBuf> {
     needs::path_of(&own_keys(settings), needs::LOG_FILE, &settings.storage)
 }
@@ -162,7 +160,6 @@ fn archives_in(table: &Table, storage: &Path) -> Archives {
 }
 
 /// Why a node that passes [`check`] cannot work on this host, with this `PATH`. Runs the node, as `user` if one is given.
-#[doc(hidden)]
 pub fn check_host(settings: &CaptiveSettings, path_variable: &OsStr, user: Option<&Identity>) -> Vec<String> {
     let Ok(Prepared { binary, table, .. }) = prepare(settings) else { return Vec::new() };
     let commands = archive_commands(&table).into_iter().chain(["gzip".into()]);
@@ -380,10 +377,6 @@ fn write_config(path: &Path, config: &str) -> std::io::Result<()> {
     new.file().write_all(config.as_bytes())?;
     new.commit(path, Durability::None).map(drop)
 }
-
-// The name of earlier releases.
-#[doc(hidden)]
-pub use self::check as look;
 
 #[cfg(test)]
 mod tests {

@@ -359,10 +359,6 @@ impl Files {
     }
 }
 
-// The name of earlier releases.
-#[doc(hidden)]
-pub use self::check as look;
-
 #[cfg(test)]
 mod tests {
     use super::*;

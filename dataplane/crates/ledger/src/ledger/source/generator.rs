@@ -156,10 +156,6 @@ impl Synthetic {
     }
 }
 
-// The name of earlier releases.
-#[doc(hidden)]
-pub use self::PayloadKind as Shape;
-
 #[cfg(test)]
 mod tests {
     use super::*;

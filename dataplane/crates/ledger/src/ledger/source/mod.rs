@@ -24,11 +24,8 @@ use std::os::fd::RawFd;
 
 use xxhash_rust::xxh64::xxh64;
 
-#[doc(hidden)]
 pub use self::start_when_ready as held;
-#[doc(hidden)]
 pub use super::archive::format::network_of;
-#[doc(hidden)]
 pub use super::meta_stream;
 use super::pool::Buffer;
 
@@ -101,7 +98,6 @@ pub trait Source: Send {
     }
 
     /// For sources of other programs. The server does not call it.
-    #[doc(hidden)]
     fn capacity(&self) -> Option<usize> {
         None
     }

@@ -77,10 +77,6 @@ impl Source for StartWhenReady {
     }
 }
 
-// The name of earlier releases.
-#[doc(hidden)]
-pub use self::StartWhenReady as Held;
-
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;

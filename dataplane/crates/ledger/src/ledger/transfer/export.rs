@@ -14,7 +14,6 @@ mod plain;
 mod stored;
 
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub use self::follow::follow;
 use self::stored::Stored;
 
@@ -142,29 +141,21 @@ pub enum Replace {
 
 /// How an export writes.
 #[derive(Clone, Debug)]
-#[doc(hidden)]
 pub struct Settings {
-    #[doc(hidden)]
     pub replace: Replace,
     /// The version of the node that wrote the ledgers, for the metadata of objects.
-    #[doc(hidden)]
     pub core_version: Option<String>,
 }
 
 /// The result of an export that has written all it could.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Report {
-    #[doc(hidden)]
     pub exported: Exported,
     /// Ledgers that the data lake had already.
-    #[doc(hidden)]
     pub present: u64,
     /// Ledgers that the location lacks.
-    #[doc(hidden)]
     pub gaps: Ranges,
     /// The first stored ledger that was damaged.
-    #[doc(hidden)]
     pub damage: Option<ReadError>,
 }
 
@@ -172,7 +163,6 @@ const ONE_WRONG_LEDGER: &str = "if you have taken that ledger back, move this fi
 
 /// All reasons why an export ends early. [`ExportError`] is released, and gets no new variants.
 #[derive(Debug, thiserror::Error)]
-#[doc(hidden)]
 pub enum Refusal {
     #[error(transparent)]
     Export(#[from] ExportError),
@@ -253,7 +243,6 @@ pub fn export_beside(
 }
 
 /// Exports all selected ledgers that are stored. `progress` gets the sequence of each written ledger, and the number of all.
-#[doc(hidden)]
 pub fn to_place(
     reader: &mut Reader,
     place: &Location,
@@ -284,7 +273,6 @@ pub fn stream(
 }
 
 /// As [`stream`], with all reasons.
-#[doc(hidden)]
 pub fn to_stream(
     reader: &mut Reader,
     selection: Selection,

@@ -17,7 +17,6 @@ const AHEAD: usize = 16;
 
 /// Why the next ledger cannot be read.
 #[derive(Debug, thiserror::Error)]
-#[doc(hidden)]
 pub enum Unread {
     /// An error of the host or of the object storage.
     #[error("{0}")]
@@ -35,7 +34,6 @@ fn of_file(name: &str, error: InputError) -> Unread {
     if matches!(error, InputError::Io(_)) { Unread::Host(what) } else { Unread::Damaged(what) }
 }
 
-#[doc(hidden)]
 pub enum InOrder {
     Segments(Box<Reader>),
     Lake(Lake),
@@ -44,7 +42,6 @@ pub enum InOrder {
     File(String, LedgerFile),
 }
 
-#[doc(hidden)]
 pub struct Lake {
     place: Location,
     layout: Layout,
@@ -58,7 +55,6 @@ pub struct Lake {
 
 impl InOrder {
     /// Finds out what a place is.
-    #[doc(hidden)]
     pub fn open(place: Location) -> Result<InOrder, Unread> {
         if let Some(path) = place.directory() {
             let name = path.display().to_string();
@@ -104,7 +100,6 @@ impl InOrder {
     }
 
     /// A part of the place that cannot be read. It may have ledgers before the first one, or after the last one.
-    #[doc(hidden)]
     pub fn unreadable(&self) -> Option<String> {
         match self {
             InOrder::Segments(reader) => {
@@ -117,7 +112,6 @@ impl InOrder {
 
     /// Reads the next ledger over `ledger`, and returns its sequence: `wanted`, or the first one after a gap. `None` at the end.
     /// A file returns its ledgers as they come, also earlier ones.
-    #[doc(hidden)]
     pub fn next(&mut self, wanted: u32, ledger: &mut Vec<u8>) -> Result<Option<u32>, Unread> {
         ledger.clear();
         match self {

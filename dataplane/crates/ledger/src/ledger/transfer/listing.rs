@@ -15,28 +15,22 @@ const MISFITS_KEPT: usize = 20;
 
 /// The keys of a data lake around a range of ledgers.
 #[derive(Default, Debug)]
-#[doc(hidden)]
 pub struct Listing {
     /// The given layout, or that of the newest object.
-    #[doc(hidden)]
     pub layout: Option<Layout>,
     /// The ledgers that readers find. The lake has no others between the lowest and the highest one.
-    #[doc(hidden)]
     pub held: Ranges,
     /// Whether the newest object has the suffix of older writers. Readers expect its suffix for all.
     has_older_suffix: Option<bool>,
     /// The first keys that do not fit the lake, each with the reason.
-    #[doc(hidden)]
     pub misfits: Vec<(String, String)>,
     /// The number of all such keys.
-    #[doc(hidden)]
     pub misfit_count: u64,
 }
 
 impl Listing {
     /// Lists the partitions of the ledgers `first` to `last`, and on each side the nearest one with an object.
     /// A lake of the public network has 60 million objects: an export cannot list all.
-    #[doc(hidden)]
     pub fn read(place: &Location, layout: Option<Layout>, (first, last): (u32, u32)) -> Result<Listing, LocationError> {
         let mut listing = Listing { layout, ..Listing::default() };
         let (names, folders) = place.list_folder("")?;
@@ -213,7 +207,6 @@ fn ends_of(
 
 /// Reads the objects of some ledgers. The faults are objects that are damaged, wrong, of another network or of another history.
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub fn verify(
     place: &Location,
     listing: &Listing,

@@ -9,22 +9,18 @@ pub mod galexie;
 #[cfg(feature = "ledger")]
 pub mod import;
 #[cfg(feature = "appliance")]
-#[doc(hidden)]
 pub mod in_order;
 #[cfg(feature = "ledger")]
 pub mod input;
 #[cfg(feature = "ledger")]
-#[doc(hidden)]
 pub mod listing;
 #[cfg(feature = "ledger")]
 pub mod names;
 #[cfg(feature = "ledger")]
 pub mod recorder;
 #[cfg(feature = "ledger")]
-#[doc(hidden)]
 pub mod verify;
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub mod verify_files;
 
 #[cfg(feature = "ledger")]

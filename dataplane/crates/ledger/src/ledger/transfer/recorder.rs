@@ -28,7 +28,6 @@ pub enum RecordError {
     #[error(transparent)]
     Archive(#[from] ArchiveError),
     /// No longer returned.
-    #[doc(hidden)]
     #[error(transparent)]
     Ring(#[from] RingError),
     /// A ledger does not follow the one before.
@@ -86,7 +85,6 @@ pub struct Unwritten {
 /// without it is like a crash.
 pub struct Recorder {
     /// After a refused import: the last stored ledger, if it alone can be the cause.
-    #[doc(hidden)]
     pub suspect: Option<Suspect>,
     archive: Archive,
     ledgers: LedgerBuffer,
@@ -109,7 +107,6 @@ impl Recorder {
     }
 
     /// As [`Recorder::open`], but [`Opened::stored`] stays empty.
-    #[doc(hidden)]
     pub fn open_unlisted(settings: &ArchiveSettings) -> Result<(Recorder, Opened), RecordError> {
         let (mut archive, opened) = Archive::open_for(settings, Purpose::Record, clock::utc_ns())?;
         archive.keep_when_full();

@@ -30,7 +30,6 @@ fn replaces_directory(feed: &Feed, path: &Path) -> bool {
 }
 
 /// The files that the start replaces or removes. Each must be a ring, if it exists.
-#[doc(hidden)]
 pub fn replaced(feed: &Feed) -> Vec<PathBuf> {
     match (feed.publish.as_deref(), feed.ring_files()) {
         (Some(path), _) if replaces_directory(feed, path) => old_rings(feed, path),
@@ -43,7 +42,6 @@ pub fn replaced(feed: &Feed) -> Vec<PathBuf> {
 ///
 /// # Errors
 /// An old file is no ring, or another process writes it.
-#[doc(hidden)]
 pub fn prepare(feed: &Feed) -> Result<(), String> {
     let Some(path) = feed.publish.as_deref() else { return Ok(()) };
     let (has_parts, was_directory) = (feed.ring_files().len() > 1, replaces_directory(feed, path));

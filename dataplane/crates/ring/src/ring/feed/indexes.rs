@@ -10,7 +10,6 @@ const INDEXES: usize = 4_096;
 
 /// The index of a stream, and the number of streams that had it before.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub struct StreamIndex {
     index: u32,
     generation: u32,
@@ -29,7 +28,6 @@ impl StreamIndex {
 
     /// The record as one of this stream.
     #[inline]
-    #[doc(hidden)]
     pub fn mark(self, meta: FeedMeta) -> FeedMeta {
         let [a, b, c, d] = self.generation.to_le_bytes();
         FeedMeta { stream_index: self.index, pad: [a, b, c, d, 0, 0], ..meta }
@@ -43,7 +41,6 @@ struct Slot {
 }
 
 /// The indexes of one ring.
-#[doc(hidden)]
 pub struct StreamIndexes {
     slots: Vec<Slot>,
     next: usize,
@@ -57,7 +54,6 @@ impl Default for StreamIndexes {
 
 impl StreamIndexes {
     /// The index of a stream that begins. It is the stream's `own` number, if no stream had that index yet.
-    #[doc(hidden)]
     pub fn take(&mut self, own: usize) -> StreamIndex {
         let index = if self.slots.get(own).is_some_and(|slot| slot.uses == 0) { own } else { self.next_free() };
         let generation = self.slots[index].uses;
@@ -75,7 +71,6 @@ impl StreamIndexes {
     }
 
     /// The stream has ended.
-    #[doc(hidden)]
     pub fn give_back(&mut self, stream: StreamIndex) {
         self.slots[stream.index as usize].is_open = false;
     }

@@ -15,7 +15,6 @@ pub(super) const ROUND_RECORDS_MAX: u64 = 65_536;
 const SERVED_ROUND_NS: i64 = 100 * NANOS_PER_MILLI;
 
 /// Writes one record into the ring. Returns false if the blob is too long.
-#[doc(hidden)]
 pub trait Put: FnMut(&FeedMeta, &[u8]) -> bool {}
 
 impl<F: FnMut(&FeedMeta, &[u8]) -> bool> Put for F {}
@@ -38,7 +37,6 @@ impl OpenStream {
 }
 
 /// The open streams of one ring. All records of the ring pass through it.
-#[doc(hidden)]
 pub struct StreamNames {
     capacity: u64,
     arena_bytes: u64,
@@ -56,7 +54,6 @@ pub struct StreamNames {
 }
 
 impl StreamNames {
-    #[doc(hidden)]
     pub fn new(capacity: u64, arena_bytes: u64) -> StreamNames {
         let mut names = StreamNames {
             capacity,
@@ -75,7 +72,6 @@ impl StreamNames {
 
     /// Writes a record, and the keys that are due before it. Returns false if its blob is too long.
     #[inline]
-    #[doc(hidden)]
     pub fn write(&mut self, meta: &FeedMeta, blob: &[u8], put: &mut impl Put) -> bool {
         self.make_room(blob.len(), put);
         self.last = *meta;
@@ -219,7 +215,6 @@ impl StreamNames {
     }
 
     /// Call it regularly while the ring is served to mirrors. `now` is monotonic ns.
-    #[doc(hidden)]
     pub fn serve(&mut self, now: i64, put: &mut impl Put) {
         if now < self.served_round_at {
             return;

@@ -54,7 +54,6 @@ pub(crate) fn count_of(ring: &Path) -> Option<usize> {
 ///
 /// # Errors
 /// The directory is empty ([`RingError::is_not_yet`]), or has rings of two different starts.
-#[doc(hidden)]
 pub fn ring_files(path: &Path) -> Result<Vec<PathBuf>, RingError> {
     if !path.is_dir() {
         return Ok(vec![path.into()]);
@@ -82,7 +81,6 @@ pub fn ring_files(path: &Path) -> Result<Vec<PathBuf>, RingError> {
 
 /// Whether the path is a directory with rings of parts.
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub fn has_ring_parts(path: &Path) -> bool {
     let mut entries = fs::read_dir(path).into_iter().flatten().flatten();
     entries.any(|entry| entry.file_name().to_str().and_then(count_in).is_some())

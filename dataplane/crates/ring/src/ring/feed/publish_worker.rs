@@ -75,7 +75,6 @@ enum Record {
 
 /// The size of the link from one part.
 #[derive(Clone, Copy)]
-#[doc(hidden)]
 pub struct LinkSize {
     pub records: usize,
     pub body_bytes: usize,
@@ -115,7 +114,6 @@ struct Input {
 }
 
 /// Writes the records of all parts into one ring.
-#[doc(hidden)]
 pub struct PublishWorker {
     name: String,
     ring: Box<dyn Publisher>,

@@ -16,12 +16,6 @@ pub mod repair;
 mod repair_window;
 pub mod sender;
 
-// Paths of earlier releases.
-#[doc(hidden)]
-pub use self::datagram_sender as live;
-#[doc(hidden)]
-pub use self::repair as loss;
-
 /// The result of reading one record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ReadOutcome {
@@ -58,7 +52,6 @@ pub trait SourceRing {
     }
 
     /// As [`SourceRing::oldest`], but past the records whose blobs are overwritten. This can take a search.
-    #[doc(hidden)]
     fn first_kept(&self) -> u64 {
         self.oldest()
     }
@@ -192,7 +185,6 @@ pub enum CloseReason {
 }
 
 /// A bug that the simulator uses to test its own checks. Only rare code paths read it.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum InjectedBug {
     /// None: the value outside the simulator.
@@ -213,7 +205,3 @@ pub enum InjectedBug {
     /// A mirror accepts datagrams with a wrong trailer.
     TakesForged,
 }
-
-// The name of earlier releases.
-#[doc(hidden)]
-pub use self::InjectedBug as Fault;

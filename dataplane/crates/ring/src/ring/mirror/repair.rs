@@ -685,13 +685,6 @@ impl RepairState {
     }
 }
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{
-    EarlyDatagram as Hold, ReadyRecords as Ready, RepairRequest as Ask, RepairSettings as LossSettings,
-    RepairState as Loss,
-};
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -13,7 +13,6 @@ pub(crate) mod mirror_worker;
 #[cfg(feature = "mirror")]
 pub mod plan;
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub mod readers;
 #[cfg(feature = "mirror")]
 pub(crate) mod serve_worker;

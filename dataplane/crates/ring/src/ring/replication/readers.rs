@@ -100,7 +100,6 @@ impl Readers {
 }
 
 /// The ring job's status, with the key `readers`.
-#[doc(hidden)]
 pub struct RingsWithReaders {
     rings: RingStatus,
     readers: Mutex<BTreeMap<PathBuf, Readers>>,
@@ -108,7 +107,6 @@ pub struct RingsWithReaders {
 }
 
 impl RingsWithReaders {
-    #[doc(hidden)]
     pub fn new(rings: RingStatus) -> RingsWithReaders {
         let published = rings.published.iter().map(|view| view.ring.clone());
         let paths = published.chain(rings.mirrors.iter().map(|view| PathBuf::from(&view.ring)));

@@ -15,10 +15,6 @@ pub mod report;
 mod run_reader;
 pub mod source;
 
-// Paths of earlier releases.
-#[doc(hidden)]
-pub use crate::measure::clock_offset as offset;
-
 /// Sizes of a record, bytes. Records of 56, 120, 248, 504 and 1016 bytes fill cache lines together with their sequence number.
 pub const SIZES: [u32; 11] = [32, 56, 64, 120, 128, 248, 256, 504, 512, 1016, 1024];
 /// Highest rate. No producer reaches it, so a run can also show what happens when a schedule cannot be kept.

@@ -5,9 +5,7 @@ use serde_json::{Value, json};
 use super::Load;
 use super::pace::Published;
 use crate::measure::clock_offset::Compared;
-#[doc(hidden)]
 pub use crate::measure::delivery::{Counts, Delivery};
-#[doc(hidden)]
 pub use crate::measure::percentiles::Percentiles;
 
 /// The result of a run.
@@ -21,7 +19,6 @@ pub enum StressResult {
     Broken,
 }
 
-#[doc(hidden)]
 pub use self::StressResult as Verdict;
 
 impl StressResult {
@@ -52,7 +49,6 @@ impl StressResult {
 }
 
 /// The records at the end of a run between hosts that the mirror did not deliver in time.
-#[doc(hidden)]
 pub fn late_records(counts: &Counts, delivery: &Delivery) -> u64 {
     delivery.last.saturating_sub(counts.last).min(delivery.lost)
 }
@@ -243,10 +239,6 @@ impl ReaderReport {
         })
     }
 }
-
-// The name of earlier releases.
-#[doc(hidden)]
-pub use self::CopyCounters as Copied;
 
 #[cfg(test)]
 mod tests {

@@ -152,7 +152,6 @@ impl TlsServer {
     }
 
     /// When the first certificate of the chain in use expires, in seconds since the Unix epoch.
-    #[doc(hidden)]
     pub fn expiry_seconds(&self) -> Option<u64> {
         Some(self.latest.clone().look().expiry?.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_secs())
     }

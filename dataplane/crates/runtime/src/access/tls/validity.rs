@@ -48,7 +48,6 @@ pub fn warning(path: &Path, now: SystemTime) -> Option<String> {
 }
 
 /// As [`warning`], at this host's time.
-#[doc(hidden)]
 pub fn warning_now(path: &Path) -> Option<String> {
     warning(path, now())
 }

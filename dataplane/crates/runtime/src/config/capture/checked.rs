@@ -8,24 +8,19 @@ use serde::Deserialize;
 /// What the tests compare one framing with.
 #[derive(Deserialize, Debug)]
 #[serde(deny_unknown_fields)]
-#[doc(hidden)]
 pub struct Checked {
     /// Title and version of the exchange's text from which a test's day is written.
-    #[doc(hidden)]
     pub specification: Option<String>,
     /// The parts of that text which the day follows.
-    #[doc(hidden)]
     pub sections: Option<String>,
     /// The packet or message that ends a session, and the text that defines it.
     pub end_mark: Option<String>,
     /// Whether a test reads packets that the exchange has sent.
-    #[doc(hidden)]
     pub packets: bool,
 }
 
 impl Checked {
     /// The entry of a built-in framing. Panics for another name.
-    #[doc(hidden)]
     pub fn of(name: &str) -> &'static Checked {
         static ALL: OnceLock<BTreeMap<String, Checked>> = OnceLock::new();
         let read = || toml::from_str(include_str!("checked.toml")).expect("the entries are read by a test");
@@ -33,7 +28,6 @@ impl Checked {
     }
 
     /// In a few words.
-    #[doc(hidden)]
     pub fn label(&self) -> &'static str {
         match (self.specification.is_some(), self.packets) {
             (true, true) => "specification, real packets",

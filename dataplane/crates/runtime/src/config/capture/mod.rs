@@ -1,16 +1,12 @@
 //! The sections of the capture job.
 
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub mod checked;
-#[doc(hidden)]
 pub mod hours;
 pub mod protocols;
 pub mod recover;
-#[doc(hidden)]
 pub mod side;
 mod store;
-#[doc(hidden)]
 pub mod tables;
 
 use std::net::SocketAddr;
@@ -22,8 +18,8 @@ pub use self::store::{Fsync, Store};
 use super::capture::protocols::FeedProtocol;
 use super::capture::side::{Side, SourceKind};
 use super::fields;
-use super::quantity::{Bytes, Span};
 use super::report::LogFormat;
+use crate::values::{Bytes, Span};
 
 /// Bytes of a copy frame: the longest UDP payload with a record's header fits.
 pub const COPY_FRAME_BYTES: u32 = 66 << 10;
@@ -100,7 +96,6 @@ impl Core {
     }
 
     /// Its CPU; `None` if it is not pinned. The field `cpu` is then `usize::MAX`.
-    #[doc(hidden)]
     pub fn pinned_cpu(&self) -> Option<usize> {
         Some(self.cpu).filter(|cpu| !Core::is_no_cpu(cpu))
     }
@@ -380,7 +375,6 @@ pub struct Feed {
     pub(crate) is_arena_reduced: bool,
     /// `publish_capacity` is not from the file, but from the free space of the ring's file system.
     #[serde(skip)]
-    #[doc(hidden)]
     pub is_capacity_fitted: bool,
     /// The ring needs huge pages: without them the feed does not start.
     #[serde(default)]
@@ -493,7 +487,6 @@ impl Feed {
     }
 
     /// Whether `quiet` names this group, or the group of the same channel on another side.
-    #[doc(hidden)]
     pub fn is_quiet(&self, group: SocketAddr) -> bool {
         if self.quiet.is_empty() {
             return false;
@@ -509,7 +502,6 @@ impl Feed {
     }
 
     /// A group is silent when others were live for so long without it.
-    #[doc(hidden)]
     pub fn silent_after_ns(&self) -> i64 {
         // Most feeds send a heartbeat each second. A pause of a few seconds is not worth a warning.
         const SILENT_NS_MIN: i64 = 10 * crate::units::NANOS_PER_SECOND;
@@ -519,7 +511,6 @@ impl Feed {
     }
 
     /// For a protocol with slow heartbeats: how long all sides can pause together. A given `side_timeout` allows no such pause.
-    #[doc(hidden)]
     pub fn pause_ns(&self) -> Option<i64> {
         let heartbeat_ns = self.protocol.slow_heartbeat_ns().filter(|_| self.side_timeout.is_none())?;
         Some(heartbeat_ns + Feed::SIDE_TIMEOUT_LIVE.nanos())
@@ -532,7 +523,6 @@ impl Feed {
         Span(std::time::Duration::from_secs(60))
     }
     /// Three seconds of a million messages a second.
-    #[doc(hidden)]
     pub fn fingerprints_default() -> u32 {
         1 << 22
     }
@@ -543,7 +533,6 @@ impl Feed {
     fn unplaced_rate_default() -> Bytes {
         Bytes(8 << 20)
     }
-    #[doc(hidden)]
     pub fn resume_max_default() -> Span {
         Span(std::time::Duration::from_secs(600))
     }

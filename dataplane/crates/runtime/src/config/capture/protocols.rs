@@ -103,7 +103,6 @@ pub fn built_in() -> &'static [Form] {
 }
 
 /// The built-in protocol with this name. Also accepts Databento's names, with small or capital letters.
-#[doc(hidden)]
 pub fn about_name(name: &str) -> Option<&'static About> {
     let is = |about: &&About| {
         about.name.eq_ignore_ascii_case(name) || about.datasets.iter().any(|dataset| dataset.eq_ignore_ascii_case(name))
@@ -112,7 +111,6 @@ pub fn about_name(name: &str) -> Option<&'static About> {
 }
 
 /// Suggestions for an unknown name: names that contain it, protocols of a market with this name, or the most similar name.
-#[doc(hidden)]
 pub fn nearest(name: &str) -> Option<String> {
     let lower = name.to_lowercase();
     // ITCH is a format of messages. "cboe-pitch" and "mitch" only contain its letters.
@@ -137,13 +135,11 @@ pub fn to_toml(form: &Form) -> String {
 }
 
 /// The reverse of [`to_toml`].
-#[doc(hidden)]
 pub fn from_toml(text: &str) -> Option<Form> {
     toml::from_str::<File>(text).ok()?.protocols.pop()
 }
 
 /// The description of a protocol that is not built in.
-#[doc(hidden)]
 pub fn own_form(protocol: Protocol) -> Option<&'static Form> {
     let Protocol::Described(plan) = protocol else { return None };
     Some(plan.get().form()).filter(|form| about_name(&form.name).is_none())
@@ -151,14 +147,12 @@ pub fn own_form(protocol: Protocol) -> Option<&'static Form> {
 
 /// Several descriptions as TOML, for [`know_all`] in another process.
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub fn all_to_toml(forms: &[Form]) -> String {
     toml::to_string(&File { protocols: forms.into() }).expect("a form is plain data")
 }
 
 /// Makes the protocols of [`all_to_toml`] known to this process.
 #[cfg(all(feature = "cli", feature = "parquet"))]
-#[doc(hidden)]
 pub fn know_all(text: &str) -> Result<(), String> {
     let file: File = toml::from_str(text).map_err(|error| error.to_string())?;
     file.protocols
@@ -195,7 +189,6 @@ pub fn plan(name: &str) -> Result<PlanId, String> {
 }
 
 /// A group is silent after so many missing heartbeats.
-#[doc(hidden)]
 pub const SILENT_HEARTBEATS: i64 = 3;
 
 /// The protocol of a feed, by name.
@@ -210,11 +203,9 @@ pub enum FeedProtocol {
 }
 
 /// The protocols whose time between heartbeats is assumed: the venue configures it (T7 EOBI 14.1, 4.15), or no specification confirms it.
-#[doc(hidden)]
 pub const ASSUMED_HEARTBEATS: [&str; 6] = ["eobi", "t7-fast", "moex-simba", "twse", "nse-mtbt", "tmx-xmt"];
 
 /// The time between two heartbeats. `None` if it is at most 2 s, or if the protocol is not built in.
-#[doc(hidden)]
 pub fn slow_heartbeat_ns(name: &str) -> Option<i64> {
     let seconds = match name {
         // BOX HSVF Multicast 1.9, 3.3.12.

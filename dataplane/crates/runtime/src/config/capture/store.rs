@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 use crate::config::fields;
-use crate::config::quantity::{Bytes, Span};
+use crate::values::{Bytes, Span};
 #[cfg(feature = "store")]
 use crate::wire::tri::Format;
 
@@ -111,7 +111,6 @@ pub struct Store {
 impl Store {
     /// The key `format`. The check of a configuration refuses an unknown one.
     #[cfg(feature = "store")]
-    #[doc(hidden)]
     pub fn segment_format(&self) -> Format {
         self.format.try_into().ok().and_then(Format::from_version).unwrap_or_default()
     }

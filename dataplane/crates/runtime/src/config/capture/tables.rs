@@ -5,7 +5,6 @@ use crate::config::{Config, Store};
 const NAME_BYTES_MAX: usize = 64;
 
 /// Checks the name of a feed or a box. It becomes the name of a folder, and a name in SQL.
-#[doc(hidden)]
 pub fn folder_name(name: &str) -> Result<String, String> {
     let is_plain =
         name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte)) && !name.contains("..");
@@ -19,7 +18,6 @@ pub fn folder_name(name: &str) -> Result<String, String> {
 
 impl Config {
     /// The feed's name in the tables of a store.
-    #[doc(hidden)]
     pub fn tables_feed<'a>(&'a self, store: &'a Store) -> &'a str {
         let mut feeds = self.feeds.iter().filter(|feed| feed.store.as_deref() == Some(&store.name));
         let only = feeds.next().filter(|_| feeds.next().is_none()).map(|feed| &feed.name);

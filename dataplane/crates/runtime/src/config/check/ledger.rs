@@ -7,8 +7,8 @@ use super::shared::lexical;
 use crate::config::finding::Finding;
 use crate::config::ledger::{Compress, LedgerServe, LedgerSource, LedgerSync};
 use crate::config::limits::{CHUNK_MIN, SEQUENCE_MAX, WORKERS_MAX};
-use crate::config::quantity::Bytes;
 use crate::config::root::Config;
+use crate::values::Bytes;
 use crate::wire::url_list;
 
 mod rpc;

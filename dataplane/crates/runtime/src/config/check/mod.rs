@@ -1,19 +1,16 @@
 //! The rules across sections: finds all errors that do not depend on the host.
 
 mod cores;
-#[doc(hidden)]
 pub mod ledger;
 mod parts;
 mod protocols;
 mod publish;
 mod recover;
 mod report;
-#[doc(hidden)]
 pub mod ring;
 mod shared;
 mod sides;
 mod times;
-#[doc(hidden)]
 pub mod warnings;
 
 use std::collections::BTreeSet;
@@ -31,10 +28,10 @@ use super::check::sides::{check_quiet, check_side};
 use super::check::times::check_times;
 use super::finding::{Finding, KeyNames};
 use super::limits::{Amount, RING_MIN, limit};
-use super::quantity::Bytes;
 use super::root::Config;
 use super::umem::frames_needed;
 use crate::units::SIDES_MAX;
+use crate::values::Bytes;
 use crate::wire::url_secrets::without_secrets;
 
 /// Longest name: an interface's other name has 127 bytes at most (ALTIFNAMSIZ).

@@ -8,9 +8,9 @@ use super::Findings;
 use super::ledger::warn_ledger;
 use crate::config::capture::Idle;
 use crate::config::finding::{Finding, KeyNames};
-use crate::config::quantity::Span;
 use crate::config::ring::{Linger, Mirror, Serve};
 use crate::config::root::Config;
+use crate::values::Span;
 
 const NO_RING: &str = "is empty: name the ring's file, for example \"/dev/shm/ticks\"";
 

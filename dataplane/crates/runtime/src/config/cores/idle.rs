@@ -3,9 +3,9 @@
 use serde::Deserialize;
 
 use crate::config::capture::{Core, Feed, Idle, Interface};
-use crate::config::quantity::Span;
 use crate::config::root::Config;
 use crate::config::umem::frames_needed;
+use crate::values::Span;
 
 /// `hold` and `side_timeout` must be so many naps long. A queue's nap and an arbiter's nap can delay one side, and must cause no gap.
 const NAPS_IN_A_WAIT: u32 = 4;

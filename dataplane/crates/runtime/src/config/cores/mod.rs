@@ -1,5 +1,4 @@
 //! What follows for the cores from the whole configuration: the parts of a feed, and the behaviour without work.
 
 mod idle;
-#[doc(hidden)]
 pub mod parts;

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use crate::config::capture::{Feed, Store};
-use crate::config::quantity::Bytes;
 use crate::config::root::Config;
+use crate::values::Bytes;
 use crate::wire::parts::{ring_name, store_name};
 
 /// The most cores of a feed.
@@ -15,21 +15,18 @@ const PART_LINK_MIN: u32 = 256;
 
 impl Feed {
     /// The cores with an arbiter of the feed, by part.
-    #[doc(hidden)]
     pub fn arbiter_cores(&self) -> &[String] {
         if self.core.is_empty() && !self.cores.is_empty() { &self.cores } else { std::slice::from_ref(&self.core) }
     }
 
     /// The part that takes the group at this position of a side's list.
     #[cfg(feature = "capture")]
-    #[doc(hidden)]
     pub fn part_of(&self, group_place: usize) -> usize {
         group_place % self.cores.len().max(1)
     }
 
     /// Its number, if it is a part from [`Config::in_parts`].
     #[cfg(any(test, feature = "capture"))]
-    #[doc(hidden)]
     pub fn part(&self) -> Option<usize> {
         self.cores.iter().position(|core| *core == self.core)
     }
@@ -41,13 +38,11 @@ impl Feed {
 
     /// Items of a link from a queue to an arbiter. The parts share `link`, so a queue needs no more frames than for one core.
     #[cfg(feature = "capture")]
-    #[doc(hidden)]
     pub fn queue_link(&self) -> u32 {
         (self.link / self.cores.len().max(1) as u32).max(PART_LINK_MIN).min(self.link)
     }
 
     /// The files of its rings, by part. With `publish_core` there is one, and only the first part names it in `publish`.
-    #[doc(hidden)]
     pub fn ring_files(&self) -> Vec<PathBuf> {
         match (&self.publish, self.arbiter_cores().len()) {
             (None, _) => Vec::new(),
@@ -74,7 +69,6 @@ impl Feed {
 
 impl Store {
     /// The section of one part, without a core.
-    #[doc(hidden)]
     pub fn part(&self, part: usize) -> Store {
         let name = store_name(part);
         Store {
@@ -93,14 +87,12 @@ impl Config {
     }
 
     /// The cores that write the store, by part.
-    #[doc(hidden)]
     pub fn writer_cores<'a>(&'a self, store: &'a Store) -> &'a [String] {
         self.parted_feed_of(store).map_or(std::slice::from_ref(&store.core), Feed::arbiter_cores)
     }
 
     /// The core that fills the blocks of a store on another core: the only one with arbiters of its feeds. So these can use lanes.
     /// `None` if the store's own core fills them. Files and IPv6 take no lanes, so they would gain nothing.
-    #[doc(hidden)]
     pub fn filling_core(&self, store: &Store) -> Option<&str> {
         let mut feeds = self.feeds.iter().filter(|feed| feed.store.as_ref() == Some(&store.name));
         let [core] = feeds.clone().next()?.arbiter_cores() else { return None };
@@ -112,7 +104,6 @@ impl Config {
     }
 
     /// The same configuration, with each store on [the core that fills its blocks](Config::filling_core).
-    #[doc(hidden)]
     #[must_use]
     pub fn with_filling_cores(&self) -> Config {
         let moved =
@@ -122,7 +113,7 @@ impl Config {
 
     /// The same configuration, with a `[[feed]]` and a `[[store]]` for each part of a feed with `cores`. The parts of a feed keep its
     /// name and all its groups. The parts of the store `NAME` are named `NAME/part-0`, and so on.
-    #[doc(hidden)] // For benchmarks and simulations, which make the stores of a plan.
+    // For benchmarks and simulations, which make the stores of a plan.
     #[must_use]
     pub fn in_parts(&self) -> Config {
         let parts = |store: &Store| match self.writer_cores(store) {

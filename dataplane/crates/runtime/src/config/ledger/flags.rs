@@ -10,8 +10,8 @@ use super::LedgerServe;
 use crate::config::finding::KeyNames;
 use crate::config::limits::limit;
 use crate::config::listen::Listen;
-use crate::config::quantity::{Bytes, Span};
 use crate::values;
+use crate::values::{Bytes, Span};
 
 /// The headings of `--help`, each with its first key.
 const HEADINGS: [(&str, &str); 4] =

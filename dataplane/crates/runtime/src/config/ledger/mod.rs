@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::config::fields::{self, as_text};
 use crate::config::listen::Listen;
 use crate::config::listen::access::AccessKeys;
-use crate::config::quantity::{Bytes, Span};
+use crate::values::{Bytes, Span};
 
 /// `[ledger.serve]`.
 #[derive(Clone, PartialEq, Debug, Default, Deserialize, Serialize)]
@@ -412,7 +412,6 @@ impl LedgerServe {
         LedgerServe { core: core.into(), ..LedgerServe::default() }
     }
 
-    #[doc(hidden)]
     pub fn access_keys(&self) -> AccessKeys<'_> {
         let (cert, key, tokens) = (self.cert.as_deref(), self.key.as_deref(), self.tokens.as_deref());
         AccessKeys { cert, key, tokens, insecure: self.insecure }

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::LedgerSource;
 use crate::config::listen::Listen;
-use crate::config::quantity::{Bytes, Span};
+use crate::values::{Bytes, Span};
 
 /// The default of stellar-rpc's `--max-healthy-ledger-latency`.
 #[cfg(feature = "appliance")]
@@ -43,7 +43,6 @@ impl Rpc {
 
     /// The age of the latest ledger from which `getHealth` fails.
     #[cfg(feature = "appliance")]
-    #[doc(hidden)]
     pub fn latency_max(&self, has_source: bool) -> Option<std::time::Duration> {
         self.latency_max.or(has_source.then_some(LATENCY_MAX)).map(|span| span.0).filter(|most| !most.is_zero())
     }

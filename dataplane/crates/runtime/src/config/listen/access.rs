@@ -6,7 +6,6 @@ use crate::config::finding::{Finding, KeyNames};
 use crate::config::listen::Listen;
 
 /// The keys `cert`, `key`, `tokens` and `insecure` of a server.
-#[doc(hidden)]
 pub struct AccessKeys<'a> {
     pub(crate) cert: Option<&'a Path>,
     pub(crate) key: Option<&'a Path>,
@@ -16,7 +15,6 @@ pub struct AccessKeys<'a> {
 
 impl AccessKeys<'_> {
     /// The errors for a server of this section at this address.
-    #[doc(hidden)]
     pub fn check(&self, section: &str, listen: Listen, names: KeyNames) -> Vec<Finding> {
         let lacking = match (self.cert, self.key) {
             (Some(_), None) => Some(("key", "cert", "the certificate's key")),

@@ -58,7 +58,6 @@ pub fn load(path: &Path) -> Result<Config, ConfigError> {
 /// # Errors
 /// As [`load`].
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub fn load_here(path: &Path) -> Result<Config, ConfigError> {
     load_with(path, |text| super::ring_sizes::fitted(parse(text)?, text))
 }

@@ -10,9 +10,9 @@ use std::path::Path;
 use serde::Deserialize;
 
 use crate::config::capture::Feed;
-use crate::config::quantity::Bytes;
 use crate::config::root::Config;
 use crate::sys::file;
+use crate::values::Bytes;
 use crate::wire::ring::BLOB_ALIGN;
 
 /// With this arena, 64 MiB hold a new ring and the old one that readers still have.

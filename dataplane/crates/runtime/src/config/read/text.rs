@@ -13,7 +13,6 @@ pub(crate) const TEXT_MAX: u64 = 4 << 20;
 const FOREIGN_MAX: usize = 16;
 
 /// Why the text cannot be read.
-#[doc(hidden)]
 pub enum Unread {
     /// The file.
     Io(io::Error),
@@ -22,7 +21,6 @@ pub enum Unread {
 }
 
 /// Reads a configuration; `-` is standard input. Never waits for the writer of a pipe, and never reads more than the limit.
-#[doc(hidden)]
 pub fn read(path: &Path) -> Result<String, Unread> {
     let bytes = match path == Path::new("-") {
         true => limited(io::stdin().lock()),
@@ -102,7 +100,6 @@ fn place(text: &str, at: usize) -> String {
 }
 
 /// Wrong characters outside of quotes and comments, at most one in each line, with their positions.
-#[doc(hidden)]
 pub fn foreign(text: &str) -> Vec<(usize, Finding)> {
     let mut found: Vec<(usize, Finding)> = Vec::new();
     let mut reported_line = None;

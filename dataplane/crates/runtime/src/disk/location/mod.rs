@@ -64,20 +64,17 @@ pub enum LocationError {
 #[cfg(feature = "cli")]
 impl LocationError {
     /// The user or the credentials lack the right. Google also answers so for an object under a retention policy.
-    #[doc(hidden)]
     pub fn is_denied(&self) -> bool {
         let is_of_file = matches!(self, Self::Io { source, .. } if source.kind() == io::ErrorKind::PermissionDenied);
         is_of_file || self.has_answer("403 Forbidden")
     }
 
     /// The state of the object forbids the request, as under an immutability policy of Azure.
-    #[doc(hidden)]
     pub fn is_conflict(&self) -> bool {
         self.has_answer("409 Conflict")
     }
 
     /// The object is in cold storage of S3 or Azure. Google reads each class at once.
-    #[doc(hidden)]
     pub fn is_cold(&self) -> bool {
         let codes = ["InvalidObjectState", "BlobArchived", "BlobBeingRehydrated"];
         codes.iter().any(|code| self.has_answer(&format!("<Code>{code}</Code>")))
@@ -108,7 +105,6 @@ impl Location {
 
     /// As [`Location::parse`], for a caller that tries [`Location::send_file`] again itself. An outage is reported within seconds.
     #[cfg(feature = "cli")]
-    #[doc(hidden)]
     pub fn for_files(text: &str) -> Result<Location, LocationError> {
         Location::open(text, true)
     }
@@ -141,7 +137,6 @@ impl Location {
 
     /// Its absolute path or its URL, and the server that the environment names. It does not read a file system.
     #[cfg(feature = "cli")]
-    #[doc(hidden)]
     pub fn identity(&self) -> (String, String) {
         match self {
             Location::Directory(path) => {
@@ -155,7 +150,6 @@ impl Location {
 
     /// Why the server of a bucket will refuse every upload. An outage is no refusal.
     #[cfg(feature = "cli")]
-    #[doc(hidden)]
     pub fn refusal(&self) -> Option<&'static str> {
         match self {
             Location::Directory(_) => None,
@@ -216,7 +210,6 @@ impl Location {
     }
 
     /// The names of the objects and of the folders in one folder, unordered. The top is `""`. A missing folder is empty.
-    #[doc(hidden)]
     pub fn list_folder(&self, folder: &str) -> Result<(Vec<String>, Vec<String>), LocationError> {
         match self {
             Location::Directory(path) => {
@@ -272,7 +265,6 @@ impl Location {
     }
 
     /// As [`Location::put_file`]. Calls `on_part` for each part that a bucket has accepted.
-    #[doc(hidden)]
     pub fn send_file(
         &self,
         key: &str,
@@ -285,7 +277,6 @@ impl Location {
     }
 
     /// As [`Location::send_file`], for a file that is open at its start.
-    #[doc(hidden)]
     pub fn send_opened(
         &self,
         key: &str,
@@ -320,7 +311,6 @@ impl Location {
     }
 
     /// Writes an object, in a bucket with its metadata. False: it exists, and stays because `replace` is not set.
-    #[doc(hidden)]
     pub fn create(
         &self,
         key: &str,
@@ -341,7 +331,6 @@ impl Location {
 
     /// Deletes an object, if it exists. And the two folders above it, if they are empty then.
     #[cfg(all(feature = "cli", feature = "parquet"))]
-    #[doc(hidden)]
     pub fn remove(&self, key: &str) -> Result<(), LocationError> {
         match self {
             Location::Directory(top) => {
@@ -360,7 +349,6 @@ impl Location {
     }
 
     /// Makes the names of some objects durable.
-    #[doc(hidden)]
     pub fn sync_folders_of(&self, keys: impl Iterator<Item = String>) -> Result<(), LocationError> {
         let Some(top) = self.directory() else { return Ok(()) };
         let folders = keys.filter_map(|key| Some(top.join(key.rsplit_once('/')?.0)));
@@ -457,7 +445,6 @@ fn put(path: &Path, bytes: &[u8], force: bool, replace: bool) -> io::Result<bool
 }
 
 /// Opens or creates an unfinished file, waits until no other export writes it, and empties it.
-#[doc(hidden)]
 pub fn locked(path: &Path) -> io::Result<AtomicFile> {
     let file = loop {
         let file = modes::file_options(path).open(path)?;
@@ -492,7 +479,6 @@ fn copy(mut from: File, to: &Path, is_over: &dyn Fn() -> bool) -> io::Result<()>
 }
 
 /// Whether two paths name the same file or directory.
-#[doc(hidden)]
 pub fn is_same(one: &Path, other: &Path) -> bool {
     let absolute = |path: &Path| std::path::absolute(path).map(|path| path.components().collect::<PathBuf>());
     if let (Ok(one), Ok(other)) = (absolute(one), absolute(other))
@@ -514,12 +500,6 @@ fn is_begun(path: &Path, bytes: &[u8]) -> io::Result<bool> {
         _ => Ok(bytes.starts_with(&fs::read(path)?)),
     }
 }
-
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::Location as Place;
-#[doc(hidden)]
-pub use self::LocationError as PlaceError;
 
 #[cfg(test)]
 mod tests {

@@ -10,7 +10,6 @@ use super::{Location, LocationError, entries, too_large};
 
 impl Location {
     /// The entries of a folder whose names lie strictly between two texts, unordered. An object has its size, and a folder `None`.
-    #[doc(hidden)]
     pub fn list_between(
         &self,
         folder: &str,
@@ -35,7 +34,6 @@ impl Location {
     }
 
     /// As [`Location::get`], but refuses a larger object before it takes the memory for it.
-    #[doc(hidden)]
     pub fn get_within(&self, key: &str, bytes_max: u64) -> Result<Option<Vec<u8>>, LocationError> {
         match self {
             Location::Directory(top) => {
@@ -51,7 +49,6 @@ impl Location {
     }
 
     /// Exactly these bytes of an object.
-    #[doc(hidden)]
     pub fn get_range(&self, key: &str, range: Range<u64>) -> Result<Vec<u8>, LocationError> {
         if range.is_empty() {
             return Ok(Vec::new());

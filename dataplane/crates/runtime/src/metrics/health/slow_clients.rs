@@ -33,11 +33,9 @@ struct SlowClient {
 
 /// The reading end of the list.
 #[derive(Clone, Default)]
-#[doc(hidden)]
 pub struct SlowClientsView(Arc<Mutex<Vec<SlowClient>>>);
 
 impl SlowClientsView {
-    #[doc(hidden)]
     pub fn json(&self) -> Value {
         let list = self.0.lock().map(|list| list.clone()).unwrap_or_default();
         let entry =
@@ -56,7 +54,6 @@ struct Watched {
 }
 
 #[derive(Default)]
-#[doc(hidden)]
 pub struct SlowClients {
     /// By the server's index of the connection.
     watched: Vec<Option<Watched>>,
@@ -68,13 +65,11 @@ pub struct SlowClients {
 }
 
 impl SlowClients {
-    #[doc(hidden)]
     pub fn new(view: SlowClientsView) -> SlowClients {
         SlowClients { view, ..SlowClients::default() }
     }
 
     /// A client has completed its request, and gets data from now on. It takes the place of a listed client of its host.
-    #[doc(hidden)]
     pub fn joined(&mut self, at: usize, peer: SocketAddr) {
         self.watched.resize_with(self.watched.len().max(at + 1), || None);
         self.watched[at] = Some(Watched { peer, acked_bytes: 0, waiting_ns: None, check_ns: i64::MIN });
@@ -86,13 +81,11 @@ impl SlowClients {
         }
     }
 
-    #[doc(hidden)]
     pub fn has_joined(&self, at: usize) -> bool {
         self.watched.get(at).is_some_and(Option::is_some)
     }
 
     /// With `is_timeout` the server ends it, because the client takes no data.
-    #[doc(hidden)]
     pub fn ended(&mut self, at: usize, is_timeout: bool) {
         let Some(Watched { peer, .. }) = self.watched.get_mut(at).and_then(Option::take) else { return };
         if is_timeout {
@@ -106,7 +99,6 @@ impl SlowClients {
     }
 
     /// Checks the next few connections, and publishes the list.
-    #[doc(hidden)]
     pub fn check(&mut self, now: i64, progress: impl Fn(usize) -> Option<SendProgress>) {
         for _ in 0..CHECKS_MAX.min(self.watched.len()) {
             let at = self.next % self.watched.len();

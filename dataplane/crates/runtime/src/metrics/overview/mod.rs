@@ -12,7 +12,6 @@ mod losses;
 mod sides;
 #[cfg(test)]
 mod tests;
-#[doc(hidden)]
 pub mod text;
 
 use serde::Serialize;

@@ -13,7 +13,6 @@ const GAPS_MAX: usize = 3;
 /// Most lines for the groups of a feed. The status has the worst first.
 const GROUPS_MAX: usize = 64;
 
-#[doc(hidden)]
 pub struct Line<'a> {
     pub indent: usize,
     /// `good`, `warn` or `bad`; `None` for a line without a judgement.
@@ -21,14 +20,12 @@ pub struct Line<'a> {
     pub text: String,
 }
 
-#[doc(hidden)]
 pub fn verdict(status: &Value) -> Option<Line<'_>> {
     let overview = &status["overview"];
     Some(Line { indent: 0, level: overview["level"].as_str(), text: overview["verdict"].as_str()?.into() })
 }
 
 /// Each question with its rows, or with its answer if it has none. The last gaps follow the losses.
-#[doc(hidden)]
 pub fn answers(status: &Value) -> Vec<Line<'_>> {
     let (overview, mut lines) = (&status["overview"], Vec::new());
     for answer in items(&overview["answers"]) {
@@ -74,7 +71,6 @@ fn rows<'a>(overview: &Value, answer: &'a Value, lines: &mut Vec<Line<'a>>) {
 }
 
 /// The state of a row, with its detail.
-#[doc(hidden)]
 pub fn state(row: &Value) -> String {
     match word(&row["detail"]) {
         "" => word(&row["state"]).into(),
@@ -83,7 +79,6 @@ pub fn state(row: &Value) -> String {
 }
 
 /// The cause and the next step of a row, where it has them.
-#[doc(hidden)]
 pub fn advice(row: &Value) -> impl Iterator<Item = String> {
     let manual = row["manual"].as_str().map_or(String::new(), |place| format!(" ({place})"));
     let cause = row["cause"].as_str().map(|cause| format!("cause: {cause}"));

@@ -1,24 +1,19 @@
 //! The files of the pages for a browser: (path, content type, content).
 
 /// A file of a page.
-#[doc(hidden)]
 pub type PageFile = (&'static str, &'static str, &'static str);
 
 /// The content type of a page.
-#[doc(hidden)]
 pub const HTML: &str = "text/html; charset=utf-8";
 /// The content type of a script.
-#[doc(hidden)]
 pub const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// A page loads its own style, scripts and icon, asks its own server, and nothing else.
-#[doc(hidden)]
 pub const POLICY: &str = "Content-Security-Policy: default-src 'none'; script-src 'self'; style-src 'self'; \
                                  img-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; \
                                  frame-ancestors 'none'\r\nReferrer-Policy: no-referrer\r\n";
 
 /// What every page uses.
-#[doc(hidden)]
 pub const SHARED: [PageFile; 3] = [
     ("/page.css", "text/css; charset=utf-8", include_str!("page.css")),
     ("/parts.js", SCRIPT, include_str!("parts.js")),

@@ -13,7 +13,6 @@ pub(super) mod verdict;
 pub use super::block::progress::Loss;
 pub use judge::addresses;
 pub use judge::{AskedDay, Facts, HOW_TO_GIVE_HOURS, NEEDS_HOURS, NOT_OVER, Question, Rules, Run, judge};
-#[doc(hidden)]
 pub use judge::{NO_CAPTURE, NUMBERS_RESTART};
 pub use manifest::capture_period::{Expected, Watched};
 pub use manifest::file::Import;
@@ -22,21 +21,17 @@ pub(super) use manifest::maintenance::note_pruned;
 pub use manifest::maintenance::repair;
 pub use manifest::notes::{FileProgress, Notes};
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub use manifest::{maintenance::describe, stored_descriptions::stored_descriptions};
-#[doc(hidden)]
 pub use report::{CAN_DIFFER, CHECKSUM_DAMAGE, STORED_TWICE};
 pub use report::{Cause, Channel, DayRange, Report, Span, State};
 pub use time_range::ALL_TIMES;
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub use verdict::empty_files::remove_refilled;
 pub use verdict::query_warnings::{Warnings, pruned_start, verdict_command, warnings};
 pub(super) use verdict::query_warnings::{losses_among, not_restored, warnings_of};
 #[cfg(feature = "cli")]
 pub(super) use verdict::store_facts::is_closed_at;
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub use verdict::store_facts::kept_from;
 pub(super) use verdict::store_facts::scopes;
 pub use verdict::store_facts::{answer, complete_from, marks, read};

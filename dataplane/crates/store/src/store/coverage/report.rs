@@ -36,16 +36,13 @@ pub struct Report {
     #[serde(skip)]
     pub known_from_ns: i64,
     /// The times of the losses that name no messages. A repair ends one if it takes all of that time from a complete source.
-    #[doc(hidden)]
     #[serde(skip)]
     pub unnamed: Vec<(i64, i64)>,
     /// Those of `warnings` that are about the descriptions of protocols. Readers get them too.
     #[serde(skip)]
-    #[doc(hidden)]
     pub protocol_warnings: Vec<String>,
     /// The names of the channels that are only the raw frames of other channels.
     #[serde(skip)]
-    #[doc(hidden)]
     pub frame_channels: Vec<String>,
     /// False for [`State::NotProved`], and if records can be missing behind the last one.
     pub end_proved: bool,
@@ -150,7 +147,6 @@ impl Span {
     }
 
     /// Whether it shows one or more notes of [`Notes::lapped`](super::Notes::lapped). Its times contain theirs.
-    #[doc(hidden)]
     pub fn is_lap(&self) -> bool {
         // The released type has no field for this, and the detail can name further reasons.
         self.cause == Cause::LostOnThisHost && self.stream.is_none() && self.detail.contains(LAP_DETAIL)

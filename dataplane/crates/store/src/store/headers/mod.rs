@@ -14,13 +14,11 @@ use crate::wire::tri::headers::KEY;
 
 /// Whether a key names header records. Readers hide these streams.
 #[inline]
-#[doc(hidden)]
 pub fn is_header(key: &str) -> bool {
     key.starts_with("header/")
 }
 
 /// Reads any bytes as a chunk, and counts the records that have an envelope. For the fuzzer.
-#[doc(hidden)]
 pub fn count_envelopes(chunk: &[u8]) -> usize {
     let keys = [KEY, "moldudp64/A/r0", "iex-tp/0x8004/1/0x43810000/r0", "eobi/r0"].map(|key| (0, key.to_owned()));
     let mut envelopes = read::ChunkEnvelopes::default();

@@ -17,7 +17,6 @@ const AGE_NS_MAX: i64 = 60 * NANOS_PER_SECOND;
 
 /// Its clones share the list. It keeps no file open, so a deleted segment frees its space.
 #[derive(Clone)]
-#[doc(hidden)]
 pub struct Catalog {
     store: PathBuf,
     /// `None` for all parts.

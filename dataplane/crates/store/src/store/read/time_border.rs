@@ -10,7 +10,6 @@ const GROWTH: u64 = 16;
 
 /// The place of a time in a stream.
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub struct TimeBorder {
     /// The number after the last message before that time, or else that of the stream's first message.
     pub next: u64,

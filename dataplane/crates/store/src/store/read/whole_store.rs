@@ -11,7 +11,6 @@ use crate::store::{Reader, StoreError, StreamInfo};
 use crate::sys::file;
 
 /// An open store, with or without parts.
-#[doc(hidden)]
 pub struct WholeStore {
     path: PathBuf,
     /// For parts without a writer.

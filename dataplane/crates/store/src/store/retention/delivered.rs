@@ -21,10 +21,8 @@ const BYTES_MAX: u64 = 256 << 20;
 
 /// The identity of a destination.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Label {
     /// Its key in the configuration.
-    #[doc(hidden)]
     pub kind: String,
     /// Its URL, directory or program.
     pub(crate) target: String,
@@ -35,7 +33,6 @@ pub struct Label {
 impl Label {
     /// `place` is all that decides where a segment arrives.
     #[cfg(any(feature = "cli", all(test, feature = "capture")))]
-    #[doc(hidden)]
     pub fn new(kind: &str, target: &str, place: &str) -> Label {
         let id = format!("{:016x}", xxhash_rust::xxh3::xxh3_64(place.as_bytes()));
         Label { kind: kind.into(), target: target.into(), id }

@@ -32,7 +32,6 @@ struct SharedState {
 /// The file systems of the stores of a process, by device. Deleting for free space begins when this is dropped.
 #[cfg(feature = "cli")]
 #[derive(Default)]
-#[doc(hidden)]
 pub struct Disks(std::collections::HashMap<u64, Arc<Mutex<SharedState>>>);
 
 #[cfg(feature = "cli")]

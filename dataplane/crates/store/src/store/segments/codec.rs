@@ -14,7 +14,6 @@ const COLUMNS_MARK: &[u8] = b"COLS";
 const BYTES_PER_TRIAL_BYTE: usize = 32;
 
 /// Compresses the blocks of one store.
-#[doc(hidden)]
 pub struct Packer {
     context: Compressor<'static>,
     format: Format,

@@ -14,7 +14,6 @@ pub const PARTIAL_SUFFIX: &str = ".tri.partial";
 /// The file beside the segments that says what they should have.
 pub(crate) const MANIFEST_NAME: &str = "segments.manifest";
 /// The file that says which time of an archive a restored copy has.
-#[doc(hidden)]
 pub const RESTORED_NAME: &str = "segments.restored";
 /// Suffix that a writer adds to a sealed file without records.
 pub(crate) const EMPTY_SUFFIX: &str = ".empty";

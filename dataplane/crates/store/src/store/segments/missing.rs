@@ -211,7 +211,6 @@ impl SegmentGap {
 
 impl MissingSegments {
     /// `segment 3 is missing`.
-    #[doc(hidden)]
     pub fn headline(&self) -> String {
         match self.last - self.first {
             0 => format!("segment {} is missing", self.first),

@@ -5,16 +5,13 @@
 
 pub(crate) mod bad_sectors;
 pub(crate) mod codec;
-#[doc(hidden)]
 pub mod copies;
-#[doc(hidden)]
 pub mod file_list;
 pub(crate) mod holes;
 pub(crate) mod index_file;
 pub(crate) mod inventory;
 pub(super) mod known_runs;
 pub(super) mod lock;
-#[doc(hidden)]
 pub mod missing;
 pub(crate) mod originals;
 pub(crate) mod owner;
@@ -22,10 +19,7 @@ pub(crate) mod prefetch;
 pub(crate) mod recover;
 pub mod scan;
 pub(crate) mod seal;
-#[doc(hidden)]
 pub mod segment;
-#[doc(hidden)]
 pub mod stream_totals;
-#[doc(hidden)]
 pub mod summary;
 pub(crate) mod written;

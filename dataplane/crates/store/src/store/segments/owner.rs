@@ -13,7 +13,6 @@ fn manifest_of(part: &Path) -> Option<Metadata> {
 }
 
 /// Lets root use files as the user who writes a part. `None` if this changes nothing, or if that user cannot write there.
-#[doc(hidden)]
 pub fn act_as_writer_of(part: &Path) -> Option<FileUser> {
     let manifest = manifest_of(part).filter(|manifest| privilege::is_root() && manifest.uid() != 0)?;
     let directory = part.metadata().ok()?;

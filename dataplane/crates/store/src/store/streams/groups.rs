@@ -21,12 +21,10 @@ pub(in crate::store) const FILE_BYTES_MAX: u64 = 512 * LINES_MAX as u64;
 
 /// The group of each side, as far as it is known. As text: `A=239.1.1.1:30001 B=239.1.1.2:30001`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[doc(hidden)]
 pub struct SideGroups(pub [Option<SocketAddr>; SIDES_MAX]);
 
 impl SideGroups {
     /// `None` if the text names no group.
-    #[doc(hidden)]
     pub fn parse(text: &str) -> Option<SideGroups> {
         let mut groups = SideGroups::default();
         for (side, group) in text.split(' ').filter_map(|part| part.split_once('=')) {
@@ -38,13 +36,11 @@ impl SideGroups {
     }
 
     /// The sides that have a group.
-    #[doc(hidden)]
     pub fn sides(self) -> impl Iterator<Item = (Side, SocketAddr)> {
         (0..).zip(self.0).filter_map(|(side, group)| Some((Side(side), group?)))
     }
 
     /// Adds the sides that only `other` knows.
-    #[doc(hidden)]
     pub fn complete(&mut self, other: SideGroups) {
         self.0.iter_mut().zip(other.0).for_each(|(own, other)| *own = own.or(other));
     }

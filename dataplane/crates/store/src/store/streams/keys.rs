@@ -32,26 +32,22 @@ fn group_key(session: &SessionKey) -> String {
 }
 
 /// A stream's name without its run, and the run; `None` if it ends with none. This needs no description of the protocol.
-#[doc(hidden)]
 pub fn split_run(key: &str) -> Option<(&str, u32)> {
     let (session, run) = key.rsplit_once("/r")?;
     Some((session, run.parse().ok()?))
 }
 
 /// A stream's name without its run. A name without a run is a session of its own.
-#[doc(hidden)]
 pub fn without_run(key: &str) -> &str {
     split_run(key).map_or(key, |(session, _)| session)
 }
 
 /// The name that reports and rings give a stream. Unlike the key, it has no padding on the left of a MoldUDP64 session.
-#[doc(hidden)]
 pub fn reported_name(key: &str) -> Option<String> {
     parse_key(key).map(|(session, run)| format!("{session}/r{run}"))
 }
 
 /// Whether a user's text is a part of a stream's key, or of its [name in reports](reported_name).
-#[doc(hidden)]
 pub fn selects(key: &str, text: &str) -> bool {
     // The two differ only where one of them escapes a byte. A query asks this for each stream of each segment.
     let may_differ = key.contains(['\\', '\'', '"']);
@@ -99,7 +95,6 @@ pub(crate) fn protocol_of(key: &str) -> &str {
 }
 
 /// The prefix of the keys of a recorded ring's streams whose names the recorder has missed.
-#[doc(hidden)]
 pub const UNNAMED_PREFIX: &str = "unnamed/";
 
 /// The prefix of the keys of raw frames.
@@ -115,7 +110,6 @@ pub fn is_unplaced(key: &str) -> bool {
 }
 
 /// Whether a key names a run of a feed's messages. It needs no description of the protocol.
-#[doc(hidden)]
 pub fn is_of_feed(key: &str) -> bool {
     split_run(key).is_some() && !key.starts_with(RAW_PREFIX) && !key.starts_with(RING_PREFIX) && !is_unplaced(key)
 }

@@ -7,14 +7,10 @@
 
 #[cfg(feature = "capture")]
 pub mod channels;
-#[doc(hidden)]
 pub mod descriptions;
 pub mod groups;
 pub(super) mod keys;
-#[doc(hidden)]
 pub mod number_set;
-#[doc(hidden)]
 pub mod renames;
 pub(super) mod seen_ranges;
-#[doc(hidden)]
 pub mod undescribed;

@@ -1,7 +1,6 @@
 //! Creates a store's worker, its thread for files and its status from the configuration.
 
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub mod parts;
 
 use std::collections::BTreeMap;
@@ -10,13 +9,10 @@ use std::sync::Arc;
 use super::status::counters::{StoreCounter, StreamCounters, ids_per_feed};
 pub use super::store_worker::StoreParts;
 use super::store_worker::StoreWorker;
-#[doc(hidden)]
 pub use super::store_worker::compression::{start_compressor, waiting::WAITING_ONE_IN};
 use crate::config::{Fsync, Store};
 use crate::feed::arbiter::StoredRun;
 use crate::metrics::counter::{CounterWriter, counters};
-#[doc(hidden)] // Paths of earlier releases.
-pub use crate::metrics::table::StoredCounts as FeedBook;
 use crate::runtime::worker::Worker;
 use crate::store::archive::delivery::{self, Deliver, Destination, Handover};
 use crate::store::read::snapshot::Snapshot;
@@ -25,7 +21,6 @@ use crate::store::retention::Retention;
 use crate::store::retention::shared::Share;
 use crate::store::retention::waiting::Deliveries;
 use crate::store::segments::known_runs::KnownFiles;
-#[doc(hidden)]
 pub use crate::store::worker::status::{StoreView, metrics, store_books};
 use crate::store::write::resume;
 use crate::store::write::segment_files::{Files, FilesSettings, Notify};
@@ -191,12 +186,4 @@ fn writer_settings(store: &Store, arrival_first: u64) -> WriterSettings {
         arrival_first,
         ..WriterSettings::default()
     }
-}
-
-#[doc(hidden)] // For programs of earlier releases.
-#[derive(Default)]
-pub struct StoreDesk {
-    pub losses: Vec<(String, &'static str, u64, u64)>,
-    pub losses_truncated: bool,
-    pub told: Vec<String>,
 }

@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 use std::path::Path;
 
-use sluice::sys::process::cpu;
-use sluice::wire::framing::marks::{Marks, Point};
+use sluice::internal::sys::process::cpu;
+use sluice::internal::wire::framing::marks::{Marks, Point};
 
 use super::{Day, SECOND};
 use crate::support::command::sluice_line;
@@ -13,7 +13,7 @@ use crate::support::{control, mold};
 const KEY: &str = "moldudp64/SESSION001/r0";
 
 pub fn of(store: &Path) -> HashMap<String, Marks> {
-    sluice::store::coverage::marks(store).expect("a store")
+    sluice::internal::store::coverage::marks(store).expect("a store")
 }
 
 #[track_caller]

@@ -11,7 +11,7 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 
 use serde_json::Value;
-use sluice::store::{QueryResult, Reader, RecordKind, Select};
+use sluice::internal::store::{QueryResult, Reader, RecordKind, Select};
 
 use crate::support::command::{json, sluice, text};
 use crate::support::frames::Udp;

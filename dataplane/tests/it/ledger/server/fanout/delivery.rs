@@ -1,7 +1,7 @@
 //! Live and replayed ledgers, slow subscribers and the memory for them.
 
-use sluice::ledger::encode::chunker::{ChunkSizes, Chunker};
-use sluice::ledger::encode::compress::ChunkCompressor;
+use sluice::internal::ledger::encode::chunker::{ChunkSizes, Chunker};
+use sluice::internal::ledger::encode::compress::ChunkCompressor;
 
 use super::*;
 use crate::support::ledger::fanout::RUN;

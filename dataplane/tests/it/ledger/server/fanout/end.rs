@@ -2,7 +2,7 @@
 
 use std::io::ErrorKind;
 
-use sluice::ledger::buffer::Outcome;
+use sluice::internal::ledger::buffer::Outcome;
 
 use super::*;
 use crate::support::wait::BOUND;

@@ -10,12 +10,12 @@ use std::io::Read;
 use std::net::TcpStream;
 use std::time::Duration;
 
-use sluice::ledger::client::follow::{FollowSettings, Follower};
-use sluice::ledger::client::query::Range;
-use sluice::ledger::encode::item::SourceEvent;
-use sluice::ledger::metrics::FanoutCounter;
-use sluice::sys::clock;
-use sluice::wire::ledger::Begin;
+use sluice::internal::ledger::client::follow::{FollowSettings, Follower};
+use sluice::internal::ledger::client::query::Range;
+use sluice::internal::ledger::counters::FanoutCounter;
+use sluice::internal::ledger::encode::item::SourceEvent;
+use sluice::internal::sys::clock;
+use sluice::internal::wire::ledger::Begin;
 
 use crate::support::ledger::fanout::{Extra, Fanout, Got, Raw, ledger_bytes, request, settings};
 
@@ -49,8 +49,8 @@ fn ask(server: &Fanout, request: &[u8]) -> String {
 }
 
 fn sluice_settings(
-    change: impl FnOnce(&mut sluice::ledger::server::fanout_worker::FanoutSettings),
-) -> sluice::ledger::server::fanout_worker::FanoutSettings {
+    change: impl FnOnce(&mut sluice::internal::ledger::server::fanout_worker::FanoutSettings),
+) -> sluice::internal::ledger::server::fanout_worker::FanoutSettings {
     let mut settings = settings();
     change(&mut settings);
     settings

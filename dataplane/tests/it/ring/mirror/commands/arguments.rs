@@ -182,7 +182,7 @@ fn an_appliance_of_rings_shows_its_counters() {
     let _leaf = mirror(&site, &leaf, "oldest", &[]);
     source.push(1_000, 8);
     Checker::attach(&leaf, 18).whole_until(1_000);
-    let get = |path: &str| sluice::cli::stat::get(control.parse().expect("an address"), path).ok();
+    let get = |path: &str| sluice::internal::metrics::client::get(control.parse().expect("an address"), path).ok();
     let metrics = until("the counters", || {
         get("/metrics").filter(|text| text.contains("sluice_ring_mirror_records_total{mirror=\"hub\"} 1000"))
     });

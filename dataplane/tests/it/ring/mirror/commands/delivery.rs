@@ -1,6 +1,6 @@
 //! Records and blobs in each transport, over slow paths and by any address.
 
-use sluice::ring::raw::RawWriter;
+use sluice::internal::ring::raw::RawWriter;
 
 use super::*;
 
@@ -152,7 +152,7 @@ fn a_source_has_any_address_or_a_name() {
 #[test]
 #[ignore = "slow"]
 fn blobs_are_copied_in_every_transport() {
-    use sluice::ring::{BlobConsumer, BlobProducer, ConsumerSettings, StartAt};
+    use sluice::internal::ring::{BlobConsumer, BlobProducer, ConsumerSettings, StartAt};
 
     const LENGTHS: [usize; 9] = [0, 1, 63, 64, 1_400, 1_500, 9_000, 64_000, 200_000];
     let blob = |sequence: u64| -> Vec<u8> {
@@ -223,7 +223,7 @@ fn slow_path(to: &str, bytes_per_second: usize) -> String {
 #[test]
 #[ignore = "slow"]
 fn a_long_blob_comes_over_a_slow_path() {
-    use sluice::ring::{BlobConsumer, BlobProducer, ConsumerSettings, StartAt};
+    use sluice::internal::ring::{BlobConsumer, BlobProducer, ConsumerSettings, StartAt};
 
     let (ring, copy) = (Shm::new("source"), Shm::new("copy"));
     let settings = RingSettings { capacity: 16, ..RingSettings::default() };

@@ -2,8 +2,8 @@
 
 use std::net::TcpListener;
 
-use sluice::ring::BlobProducer;
-use sluice::ring::raw::RawReader;
+use sluice::internal::ring::BlobProducer;
+use sluice::internal::ring::raw::RawReader;
 
 use super::*;
 use crate::support::command::sluice_line;

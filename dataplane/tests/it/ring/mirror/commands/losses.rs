@@ -18,7 +18,7 @@ fn a_gap_fails_once_and_a_timed_run_but_no_stop_by_a_signal() {
     source.push(5_000, 0);
 
     let folder = tempfile::tempdir().expect("a directory");
-    let cpu = sluice::sys::process::cpu::allowed()[0];
+    let cpu = sluice::internal::sys::process::cpu::allowed()[0];
     let text = format!(
         "core = [{{ name = \"c\", cpu = {cpu} }}]\n{}\
          [[ring.mirror]]\nname = \"m\"\ncore = \"c\"\nsource = \"{bind}\"\nring = {:?}\nfrom = \"resume\"\n",
@@ -35,7 +35,9 @@ fn a_gap_fails_once_and_a_timed_run_but_no_stop_by_a_signal() {
 
     let [mut once, stopped] = [&copies[0], &copies[1]].map(|copy| {
         let process = mirror(&bind, copy, "resume", &["--once"]);
-        until("the copy has caught up", || sluice::ring::inspect::inspect(copy).ok().filter(|it| it.head == 5_010));
+        until("the copy has caught up", || {
+            sluice::internal::ring::inspect::inspect(copy).ok().filter(|it| it.head == 5_010)
+        });
         process
     });
     assert_eq!(stopped.terminate(), Some(0));

@@ -13,7 +13,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use sluice::ring::RingSettings;
+use sluice::internal::ring::RingSettings;
 
 use crate::support::ring::mirrors::{Checker, Shm, Source, Way, mirror, serve, tcp_address, terminate_json};
 use crate::support::wait::until;

@@ -2,7 +2,7 @@
 
 use std::process::{Command, Stdio};
 
-use sluice::ring::Producer;
+use sluice::internal::ring::Producer;
 
 use super::*;
 use crate::support::wait::together;

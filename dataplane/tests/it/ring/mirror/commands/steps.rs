@@ -6,8 +6,8 @@ use crate::support::wait::Deadline;
 /// The library's stepped server and mirror: a step never waits, and moves at most 32 datagrams and one frame.
 #[test]
 fn mirror_step_bound() {
-    use sluice::config::{Mirror as MirrorConfig, MirrorStart, Serve};
-    use sluice::ring::replication::step::{Mirror, Server};
+    use sluice::internal::config::{Mirror as MirrorConfig, MirrorStart, Serve};
+    use sluice::internal::ring::replication::step::{Mirror, Server};
 
     for way in Way::ALL {
         let (ring, copy) = (Shm::new("source"), Shm::new("copy"));
@@ -57,9 +57,9 @@ fn mirror_step_bound() {
 /// The producer's own thread sends the datagrams; the server does the rest.
 #[test]
 fn an_inline_producer_sends_its_own_datagrams() {
-    use sluice::config::{Mirror as MirrorConfig, MirrorStart, Serve};
-    use sluice::ring::RingProducer;
-    use sluice::ring::replication::step::{Mirror, Server};
+    use sluice::internal::config::{Mirror as MirrorConfig, MirrorStart, Serve};
+    use sluice::internal::ring::RingProducer;
+    use sluice::internal::ring::replication::step::{Mirror, Server};
 
     for way in [Way::Unicast, Way::Multicast] {
         let (ring, copy) = (Shm::new("source"), Shm::new("copy"));
@@ -112,9 +112,9 @@ fn server_step_bound() {
     use std::io::{Read, Write};
     use std::net::TcpStream;
 
-    use sluice::config::Serve;
-    use sluice::ring::replication::step::Server;
-    use sluice::wire::mirror::{HEADER_BYTES, Header, Hello, WANT_NEW, WANT_OLDEST, hello_flag, kind};
+    use sluice::internal::config::Serve;
+    use sluice::internal::ring::replication::step::Server;
+    use sluice::internal::wire::mirror::{HEADER_BYTES, Header, Hello, WANT_NEW, WANT_OLDEST, hello_flag, kind};
 
     let ring = Shm::new("source");
     let mut source = Source::create(&ring, CAPACITY, 1);
@@ -176,8 +176,8 @@ fn server_step_bound() {
 /// Both ends change between plain system calls and the io_uring: at a full socket, and at each sleep.
 #[test]
 fn a_stream_stays_complete_through_full_sockets_and_sleeps() {
-    use sluice::config::{Mirror as MirrorConfig, Serve};
-    use sluice::ring::replication::step::{Mirror, Server};
+    use sluice::internal::config::{Mirror as MirrorConfig, Serve};
+    use sluice::internal::ring::replication::step::{Mirror, Server};
 
     let (ring, copy) = (Shm::new("source"), Shm::new("copy"));
     let mut source = Source::create(&ring, 1 << 18, 18);

@@ -1,6 +1,6 @@
 //! Multicast groups, and datagrams that leave together.
 
-use sluice::ring::mirror::sender::Linger;
+use sluice::internal::ring::mirror::sender::Linger;
 
 use super::*;
 

@@ -1,7 +1,7 @@
 //! Keys, tokens and new rings.
 
-use sluice::ring::mirror::auth::PresharedKey;
-use sluice::ring::mirror::receiver::{Start, Transport};
+use sluice::internal::ring::mirror::auth::PresharedKey;
+use sluice::internal::ring::mirror::receiver::{Start, Transport};
 
 use super::*;
 

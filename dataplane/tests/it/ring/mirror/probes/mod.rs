@@ -9,14 +9,18 @@ mod silence;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 
-use sluice::ring::mirror::datagram_sender::PUNCH_NS_MAX;
-use sluice::ring::mirror::receiver::{
+use sluice::internal::ring::mirror::datagram_sender::PUNCH_NS_MAX;
+use sluice::internal::ring::mirror::receiver::{
     MirrorHost, MirrorSettings, OpenFailed, OpenMode, Receiver, ResumePoint, StreamStep,
 };
-use sluice::ring::mirror::sender::{MulticastSettings, Sender, ServeSettings, SessionId};
-use sluice::ring::mirror::{CloseReason, Datagrams, Destination, MirrorRing, SendOutcome, SourceRing, StreamPoll};
-use sluice::wire::mirror::{Greeting, HEADER_BYTES, Header, Hello, Nak, WANT_NEW, WANT_OLDEST, hello_flag, kind};
-use sluice::wire::ring::Geometry;
+use sluice::internal::ring::mirror::sender::{MulticastSettings, Sender, ServeSettings, SessionId};
+use sluice::internal::ring::mirror::{
+    CloseReason, Datagrams, Destination, MirrorRing, SendOutcome, SourceRing, StreamPoll,
+};
+use sluice::internal::wire::mirror::{
+    Greeting, HEADER_BYTES, Header, Hello, Nak, WANT_NEW, WANT_OLDEST, hello_flag, kind,
+};
+use sluice::internal::wire::ring::Geometry;
 
 use crate::support::ring::memory::{FIXED_PAYLOAD_BYTES, MemoryRing, geometry, record};
 

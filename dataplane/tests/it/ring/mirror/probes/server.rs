@@ -1,6 +1,6 @@
 //! The work and memory that mirrors can cost a server.
 
-use sluice::ring::mirror::sender::{ANSWER_RECORD_BYTES, Refusal, SendBudget};
+use sluice::internal::ring::mirror::sender::{ANSWER_RECORD_BYTES, Refusal, SendBudget};
 
 use super::*;
 

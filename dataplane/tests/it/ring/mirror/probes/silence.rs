@@ -1,6 +1,6 @@
 //! Heartbeats, silence, and peers that do not read.
 
-use sluice::ring::mirror::receiver::{DATAGRAMS_PER_STEP, DEAD_NS};
+use sluice::internal::ring::mirror::receiver::{DATAGRAMS_PER_STEP, DEAD_NS};
 
 use super::*;
 

@@ -33,7 +33,10 @@ fn info_and_verify_cover_all_parts() {
     assert!(shown.contains(": 2 parts, 5 segments, 4 streams\n") && shown.contains("\n  part-1/00"), "{shown}");
     let (code, verified, _) = report(&["store", "verify", site.path()]);
     assert_eq!((code, &verified["segments"], &verified["data_records"]), (0, &5.into(), &120.into()));
-    assert!(sluice::store::Reader::open(&site.store).is_err_and(|error| error.to_string().contains("several parts")));
+    assert!(
+        sluice::internal::store::Reader::open(&site.store)
+            .is_err_and(|error| error.to_string().contains("several parts"))
+    );
 
     let codes = || ["info", "verify", "query"].map(|verb| sluice(&["store", verb, site.path()]).status.code());
     let (part, away) = (site.store.join("part-1"), site.folder.path().join("away"));

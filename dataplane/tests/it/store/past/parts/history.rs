@@ -130,7 +130,7 @@ fn the_position_of_an_earlier_record_is_saved_for_all_parts() {
 #[test]
 fn a_lapped_reader_waits_for_the_store_of_a_quiet_stream() {
     for (cores, begin) in
-        [(Cores::Parts(2), Begin::Oldest), (Cores::OneRing(2), Begin::Ring(sluice::ring::StartAt::Head))]
+        [(Cores::Parts(2), Begin::Oldest), (Cores::OneRing(2), Begin::Ring(sluice::internal::ring::StartAt::Head))]
     {
         let (site, ring, mut got) = (Site::new(), Shm::new("parts"), Got::default());
         let capture = Capture::start(&site, Some(&ring), cores);

@@ -1,7 +1,7 @@
 //! The live readers of Rust, C and the command line on a directory of rings.
 
-use sluice::ring::StartAt;
-use sluice::ring::feed::follow::FeedFollower;
+use sluice::internal::ring::StartAt;
+use sluice::internal::ring::feed::follow::FeedFollower;
 
 use super::*;
 use crate::ring::c_readers::{C, compile, finish, start, wait_for_readers};
@@ -60,7 +60,9 @@ fn a_sleeping_reader_is_counted_in_each_ring_and_wakes_for_any() {
     let reader = std::thread::spawn(move || read(&mut follower, &mut Got::default(), 1));
     for channel in 0..CHANNELS {
         let file = ring.join(format!("part-{channel}-of-{CHANNELS}"));
-        until("it sleeps", || (sluice::ring::inspect::inspect(&file).expect("a ring").sleepers == 1).then_some(()));
+        until("it sleeps", || {
+            (sluice::internal::ring::inspect::inspect(&file).expect("a ring").sleepers == 1).then_some(())
+        });
         capture.send(channel, 1..=1);
     }
     assert_eq!(reader.join().expect("no panic"), "");

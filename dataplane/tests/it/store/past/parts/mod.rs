@@ -8,8 +8,8 @@ mod strategy;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
-use sluice::ring::ConsumerSettings;
-use sluice::ring::feed::follow::Followed;
+use sluice::internal::ring::ConsumerSettings;
+use sluice::internal::ring::feed::follow::Followed;
 
 use super::*;
 

@@ -1,7 +1,7 @@
 //! What a strategy needs of a history reader: to know when it is live, and not to wait for the disk then.
 
-use sluice::history::Position;
-use sluice::ring::StartAt;
+use sluice::internal::history::Position;
+use sluice::internal::ring::StartAt;
 
 use super::*;
 use crate::support::wait::{Deadline, wait};

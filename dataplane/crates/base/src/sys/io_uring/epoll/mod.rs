@@ -91,7 +91,6 @@ impl EpollRing {
 
     pub(super) fn push(&mut self, request: Request, key: u64) -> io::Result<()> {
         match request {
-            Request::Released(_) => return Err(io::Error::from_raw_os_error(libc::EOPNOTSUPP)),
             // At once: a caller that gets no thread must know it, and then waits by time.
             Request::Blocking(call @ BlockingCall::FutexWait { .. }) => {
                 self.start_queued();
@@ -130,7 +129,6 @@ impl EpollRing {
                     let found = self.cancel(request);
                     self.complete(key, if found { 0 } else { -libc::ENOENT });
                 }
-                Request::Released(_) => unreachable!("it is never queued"),
             }
         }
     }

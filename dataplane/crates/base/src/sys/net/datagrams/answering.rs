@@ -12,14 +12,12 @@ use nix::sys::socket::{
 };
 
 /// A socket that blocks for a limited time.
-#[doc(hidden)]
 pub struct AnsweringSocket {
     socket: UdpSocket,
     control: Vec<u8>,
 }
 
 /// Both ends of a request.
-#[doc(hidden)]
 pub struct Client {
     address: SockaddrStorage,
     asked_ipv4: Option<libc::in_pktinfo>,
@@ -28,7 +26,6 @@ pub struct Client {
 
 impl AnsweringSocket {
     /// `wait`: the longest time that [`AnsweringSocket::receive`] takes.
-    #[doc(hidden)]
     pub fn bind(address: SocketAddr, wait: Duration) -> io::Result<AnsweringSocket> {
         let socket = UdpSocket::bind(address)?;
         socket.set_read_timeout(Some(wait))?;
@@ -40,13 +37,11 @@ impl AnsweringSocket {
         Ok(AnsweringSocket { socket, control: nix::cmsg_space!(libc::in_pktinfo, libc::in6_pktinfo) })
     }
 
-    #[doc(hidden)]
     pub fn address(&self) -> io::Result<SocketAddr> {
         self.socket.local_addr()
     }
 
     /// The length and the client of the next request; `None` if none has come in time.
-    #[doc(hidden)]
     pub fn receive(&mut self, bytes: &mut [u8]) -> Option<(usize, Client)> {
         let (descriptor, mut parts) = (self.socket.as_raw_fd(), [IoSliceMut::new(bytes)]);
         let control = Some(&mut self.control[..]);
@@ -65,7 +60,6 @@ impl AnsweringSocket {
         Some((request.bytes, client))
     }
 
-    #[doc(hidden)]
     pub fn answer(&self, client: &Client, bytes: &[u8]) -> io::Result<()> {
         let ipv4 = client.asked_ipv4.as_ref().map(ControlMessage::Ipv4PacketInfo);
         let source = ipv4.or_else(|| client.asked_ipv6.as_ref().map(ControlMessage::Ipv6PacketInfo));

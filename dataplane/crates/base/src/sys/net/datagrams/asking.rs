@@ -12,14 +12,12 @@ use nix::sys::socket::{MsgFlags, recvmsg, setsockopt, sockopt};
 const ERRORS_MAX: usize = 64;
 
 /// A socket that never blocks. It has both families, if the host has IPv6.
-#[doc(hidden)]
 pub struct AskingSocket {
     socket: UdpSocket,
     has_ipv6: bool,
 }
 
 impl AskingSocket {
-    #[doc(hidden)]
     pub fn open() -> io::Result<AskingSocket> {
         let both = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0));
         let has_ipv6 = both.is_ok();
@@ -32,13 +30,11 @@ impl AskingSocket {
         Ok(AskingSocket { socket, has_ipv6 })
     }
 
-    #[doc(hidden)]
     pub fn descriptor(&self) -> RawFd {
         self.socket.as_raw_fd()
     }
 
     /// Sends one datagram. The error can be that of an earlier one; then this one is not sent either.
-    #[doc(hidden)]
     pub fn send(&self, bytes: &[u8], to: SocketAddr) -> io::Result<()> {
         let to = match to {
             SocketAddr::V4(v4) if self.has_ipv6 => SocketAddr::from((v4.ip().to_ipv6_mapped(), v4.port())),
@@ -48,7 +44,6 @@ impl AskingSocket {
     }
 
     /// The length and the sender of the next datagram, if one waits. An error belongs to a datagram that was sent.
-    #[doc(hidden)]
     pub fn receive(&self, bytes: &mut [u8]) -> io::Result<Option<(usize, SocketAddr)>> {
         match self.socket.recv_from(bytes) {
             Ok((length, from)) => Ok(Some((length, SocketAddr::new(from.ip().to_canonical(), from.port())))),

@@ -7,7 +7,5 @@ mod answering;
 mod asking;
 
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub use answering::AnsweringSocket;
-#[doc(hidden)]
 pub use asking::AskingSocket;

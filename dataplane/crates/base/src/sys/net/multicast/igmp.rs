@@ -30,7 +30,6 @@ pub(crate) type Membership = (Ipv4Addr, Option<Ipv4Addr>);
 
 /// Sends reports. Only opening it needs CAP_NET_RAW.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Announcer {
     fd: OwnedFd,
 }

@@ -27,7 +27,6 @@ pub(crate) type Membership = (Ipv6Addr, Option<Ipv6Addr>);
 
 /// Sends reports. Only opening it needs CAP_NET_RAW.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Announcer {
     fd: OwnedFd,
 }

@@ -154,13 +154,11 @@ impl Memberships {
         self.v4.len() + self.v6.len()
     }
 
-    #[doc(hidden)]
     pub fn sockets(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         self.v4.iter().chain(&self.v6).map(AsFd::as_fd)
     }
 
     /// Ends the memberships now, even if another process holds the sockets too.
-    #[doc(hidden)]
     pub fn leave(self) {
         for (group, interface, _) in &self.joined {
             // SAFETY: an all-zero group_req is valid.
@@ -217,7 +215,6 @@ fn udp_socket(family: libc::c_int) -> Result<OwnedFd, SocketError> {
         .map_err(|source| SocketError::Kernel { what: "opening a UDP socket for memberships", source })
 }
 
-#[doc(hidden)]
 pub use self::ReceiveMode as Admit;
 
 /// Frames that the NIC receives in addition to its own address and the joined groups.

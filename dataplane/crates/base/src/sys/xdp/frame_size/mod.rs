@@ -13,7 +13,6 @@ pub const CHUNK_HEADROOM_BYTES: u32 = 256;
 /// buffers: mlx5 from 3,499, veth from 3,507 (measured; attach gives ERANGE), both with 4 KiB pages.
 pub const SINGLE_BUFFER_MTU_MAX: u32 = 3498;
 /// Ethernet's usual MTU. Every driver with XDP accepts it.
-#[doc(hidden)]
 pub const USUAL_MTU: u32 = 1500;
 /// The longest frame in a chunk of 2,048 bytes, if the driver rounds down.
 const ROUNDED_DOWN_BYTES: u32 = 1024;
@@ -24,7 +23,6 @@ pub const FRAME_BUFFERS_MAX: u32 = 18;
 
 /// Longest frame for a chunk of `chunk_bytes`. The kernel also counts the timestamp that the XDP program puts before the
 /// frame (`xsk_rcv_check`, net/xdp/xsk.c).
-#[doc(hidden)]
 pub const fn frame_bytes_max(chunk_bytes: u32) -> u32 {
     chunk_bytes - CHUNK_HEADROOM_BYTES - METADATA_BYTES as u32
 }
@@ -43,7 +41,6 @@ pub struct FrameChoice {
 /// The settings that the choice depends on. The default leaves everything open.
 #[derive(Clone, Copy, Debug, Default)]
 #[cfg_attr(not(feature = "cli"), allow(dead_code))]
-#[doc(hidden)]
 pub struct FrameRequest {
     pub frame_bytes: Option<u32>,
     pub multi_buffer: Option<bool>,
@@ -56,7 +53,6 @@ pub struct FrameRequest {
 
 /// Why an interface would lose frames with these settings, or could not start.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub struct FrameRefusal {
     pub why: String,
     pub remedy: FrameRemedy,
@@ -66,7 +62,6 @@ pub struct FrameRefusal {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub enum FrameRemedy {
     LowerMtu(u32),
     /// A change of the configuration.
@@ -96,7 +91,6 @@ impl FrameRefusal {
 }
 
 /// The largest MTU at which `driver` runs the program and gives each frame in one buffer. The usual MTU for an unknown driver.
-#[doc(hidden)]
 pub fn working_mtu(driver: &str) -> u32 {
     note_of(driver).map_or(USUAL_MTU, |note| note.single_buffer_mtu_max.min(SINGLE_BUFFER_MTU_MAX))
 }

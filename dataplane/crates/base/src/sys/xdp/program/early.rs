@@ -6,7 +6,6 @@ use crate::sys::net::interface::XdpAttached;
 
 impl XdpProgram {
     /// The number of receive queues during the capture. If the attach can change it, this attaches the program now.
-    #[doc(hidden)]
     pub fn settle_queues(&mut self, kept: &mut KeptLinks) -> Result<u32, BpfError> {
         if self.interface.adds_queues() {
             let uncovered = std::mem::replace(&mut self.settings.uncovered_queues, true);
@@ -19,7 +18,6 @@ impl XdpProgram {
 
     /// Begins the capture, after the last socket was inserted. Attaches the program, unless [`XdpProgram::settle_queues`] did.
     /// `uncovered_queues` is as in the settings; only now does the caller know it.
-    #[doc(hidden)]
     pub fn begin(&mut self, kept: &mut KeptLinks, uncovered_queues: bool) -> Result<XdpAttached, BpfError> {
         self.settings.uncovered_queues = uncovered_queues;
         let Some(link) = self.link.take() else { return self.attach_kept(kept) };

@@ -107,9 +107,6 @@ pub enum BpfError {
     /// The kernel refuses the program, or the file is not an object of sluice. One line.
     #[error("XDP program: {0}")]
     Object(String),
-    #[doc(hidden)] // For programs of earlier releases.
-    #[error("interface {interface:?}: the kernel gave no BPF link: kernel 5.10 or later is needed")]
-    NoLink { interface: String },
     /// The kernel refused otherwise.
     #[error("{what}: {source}")]
     Kernel {

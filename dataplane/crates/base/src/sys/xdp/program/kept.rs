@@ -61,7 +61,6 @@ impl KeptLinks {
     }
 
     /// Ends the memberships of the earlier process. Call it after this one has joined. Returns whether there were any.
-    #[doc(hidden)]
     pub fn remove_joins(&mut self) -> bool {
         let has_joins = self.0.extract_if(.., |kept| kept.name == NAME_JOINS).count() > 0;
         if has_joins {
@@ -92,7 +91,6 @@ fn remove_from_store(name: &str) {
 }
 
 /// Hands the sockets with memberships to the service manager, if there is one. They replace those that it has.
-#[doc(hidden)]
 pub fn keep_joins(sockets: &[BorrowedFd<'_>]) {
     remove_from_store(NAME_JOINS);
 
@@ -168,7 +166,6 @@ impl XdpProgram {
     }
 
     /// Removes the sockets from the program, which stays attached. From now on it passes every frame to the kernel.
-    #[doc(hidden)]
     pub fn release_sockets(&mut self) {
         if self.released.is_none() {
             self.released = Some(self.no_socket_counts());

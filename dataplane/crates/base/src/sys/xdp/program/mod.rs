@@ -29,7 +29,6 @@ pub use sluice_bpf_common::{METADATA_BYTES, METADATA_MAGIC, METADATA_NIC_TIME, R
 pub(crate) use self::error::missing_capabilities;
 pub use self::error::{BpfError, lacking_capabilities};
 use self::error::{map_error, program_error};
-#[doc(hidden)]
 pub use self::kept::keep_joins;
 pub use self::kept::{KeptLinks, is_own_program};
 use self::link::{BPF_ENABLE_STATS, BPF_STATS_RUN_TIME, bpf, driver_reason, remove_program};
@@ -253,7 +252,6 @@ impl XdpProgram {
 
     /// The smallest distance between the host's clock and the NIC's timestamp of a frame since the last call. The program
     /// measures at least one frame in each timer tick.
-    #[doc(hidden)]
     pub fn take_nic_distance(&self) -> Option<ClockDistance> {
         self.shared.as_ref()?.take_nic_distance()
     }

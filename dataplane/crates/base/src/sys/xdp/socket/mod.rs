@@ -18,7 +18,6 @@ use std::sync::Arc;
 
 use xsk_rs::{CompQueue, FillQueue, FrameDesc, RxQueue, TxQueue, Umem};
 
-#[doc(hidden)]
 pub use self::lend::SocketLoan;
 pub use self::open::XskError;
 use self::open::{Context, get_option, set_busy_poll};
@@ -332,7 +331,6 @@ impl XskQueue {
 
     /// Returns frames to the pool. They reach the fill ring with the next [`XskQueue::refill`].
     #[inline]
-    #[doc(hidden)]
     pub fn recycle_all(&mut self, tokens: impl IntoIterator<Item = FrameToken>) {
         let XskSettings { area, frame_count, jumbo_slots, .. } = self.settings;
         for token in tokens {
@@ -603,20 +601,4 @@ fn base_of(umem: &Umem, descriptors: &[FrameDesc]) -> *mut u8 {
     // the whole mapping, which is not a Rust object; libxdp also has its address.
     let at = data.contents_mut().as_mut_ptr();
     std::ptr::with_exposed_provenance_mut(at.expose_provenance() - offset)
-}
-
-#[doc(hidden)] // For programs of earlier releases.
-impl XskQueue {
-    pub fn recycle_batch(&mut self, tokens: impl IntoIterator<Item = FrameToken>) {
-        self.recycle_all(tokens);
-        self.refill();
-    }
-
-    pub fn area_id(&self) -> crate::units::AreaId {
-        self.settings.area
-    }
-
-    pub fn frames_at_home(&self) -> u32 {
-        self.free.len() as u32
-    }
 }

@@ -13,7 +13,6 @@ const LZ4_RATIO_MAX: usize = 255;
 impl Plan {
     /// Whether the header at the start of `payload` marks its packet as compressed.
     #[cfg(feature = "capture")]
-    #[doc(hidden)]
     pub fn is_compressed(&self, payload: &[u8]) -> bool {
         self.compressed.is_some_and(|test| test.finds(payload))
     }
@@ -21,7 +20,6 @@ impl Plan {
     /// Replaces `out` with the messages of a compressed block, and returns their number.
     ///
     /// `None` if the framing has no compression, the block is damaged or too large, or the result is not complete messages.
-    #[doc(hidden)]
     pub fn unpack(&self, block: &[u8], out: &mut Vec<u8>) -> Option<u32> {
         out.clear();
         if self.form.zlib.is_some() {

@@ -9,7 +9,6 @@ use crate::wire::framing::segment::Segment;
 
 /// A packet that continues its side exactly.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub enum InOrder {
     /// Its messages are the next ones of this stream. The caller passes them on.
     Next(StreamId),

@@ -9,7 +9,6 @@ use crate::wire::framing::segment::{SessionId, SessionKey};
 
 /// The leads of one channel. Each array has side A, then side B.
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub struct Lead {
     /// Its first session.
     pub session: SessionKey,
@@ -25,7 +24,6 @@ pub struct Lead {
 
 /// By a group of the channel, and its key without a session id.
 #[derive(Clone, Debug, Default)]
-#[doc(hidden)]
 pub struct Leads(pub BTreeMap<(Option<SocketAddr>, SessionKey), Lead>);
 
 impl Leads {

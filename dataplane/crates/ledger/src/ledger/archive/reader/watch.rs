@@ -18,14 +18,12 @@ struct Seen {
 }
 
 /// A directory's segments at the last check.
-#[doc(hidden)]
 pub struct Watch {
     directory: PathBuf,
     seen: BTreeMap<u64, Seen>,
 }
 
 impl Watch {
-    #[doc(hidden)]
     pub fn new(directory: &Path) -> Watch {
         Watch { directory: directory.into(), seen: BTreeMap::new() }
     }

@@ -69,7 +69,6 @@ impl Resume {
 
     /// A real ledger in the directory that the missing ones must fit: the nearest, or the one before it if its header is cut.
     #[cfg(feature = "cli")]
-    #[doc(hidden)]
     pub fn anchor(&self) -> Option<Link> {
         let nearest = self.nearest?;
         let is_short = || files::length(&self.directory, nearest).is_ok_and(|bytes| bytes < PREFIX_BYTES as u64);
@@ -86,7 +85,6 @@ impl Resume {
 
     /// Whether the directory has a complete copy of a ledger that [`Resume::admit`] has accepted.
     #[cfg(feature = "cli")]
-    #[doc(hidden)]
     pub fn has(&self, sequence: u32, bytes: &[u8]) -> bool {
         files::read(&self.directory, sequence).is_ok_and(|held| !is_incomplete(sequence, &held, bytes))
     }
@@ -155,7 +153,6 @@ impl Resume {
     }
 
     /// The message for a file that may be the only wrong one. `None` if the next file confirms it.
-    #[doc(hidden)]
     pub fn wrong_file(&self, why: &str, suspect: Option<Suspect>) -> Option<String> {
         let suspect = suspect.filter(|suspect| self.link(suspect.sequence.saturating_add(1)).is_none())?;
         let file = self.directory.join(files::file_name(suspect.sequence));

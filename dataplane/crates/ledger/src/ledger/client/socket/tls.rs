@@ -84,19 +84,16 @@ mod with {
         }
 
         /// Trusts no server. It is for an HTTP client that needs a configuration also for `http://`.
-        #[doc(hidden)]
         pub fn without_authorities() -> Result<ClientTls, TlsError> {
             ClientTls::with_roots(RootCertStore::empty())
         }
 
         /// For another HTTP client.
-        #[doc(hidden)]
         pub fn config(&self) -> ClientConfig {
             ClientConfig::clone(&self.0)
         }
 
         /// Explains an error of that client, if it is one of TLS.
-        #[doc(hidden)]
         pub fn explain(error: &(dyn std::error::Error + 'static)) -> Option<String> {
             // The `source` of an I/O error skips the error that it wraps.
             match error.downcast_ref::<io::Error>() {

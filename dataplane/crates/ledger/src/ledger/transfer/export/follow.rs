@@ -17,7 +17,6 @@ use crate::wire::ledger::SEQUENCE_MAX;
 const CHECK: Duration = Duration::from_millis(100);
 
 /// Exports each complete batch when it is stored, until a signal or the end of the selection.
-#[doc(hidden)]
 pub fn follow(
     reader: &mut Reader,
     mut watch: Watch,

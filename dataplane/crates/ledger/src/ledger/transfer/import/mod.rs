@@ -132,7 +132,6 @@ pub fn place(
 }
 
 /// As [`place`]. The first ledger with a transaction must prove the passphrase.
-#[doc(hidden)]
 pub fn place_of_network(
     recorder: &mut Recorder,
     place: &Location,
@@ -158,7 +157,6 @@ pub fn stream(
 }
 
 /// As [`stream`]. The first ledger with a transaction must prove the passphrase.
-#[doc(hidden)]
 pub fn stream_of_network(
     recorder: &mut Recorder,
     path: &Path,

@@ -51,7 +51,6 @@ pub struct MirrorSettings {
     /// The same with a TCP stream (heartbeats come each 200 ms).
     pub silent_stream_ns: i64,
     /// A bug for the simulator.
-    #[doc(hidden)]
     pub fault: InjectedBug,
 }
 

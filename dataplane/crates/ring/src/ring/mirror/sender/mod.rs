@@ -23,8 +23,6 @@ pub(crate) use self::reports::Distance;
 pub use self::settings::{ANSWER_RECORD_BYTES, MulticastSettings, ServeSettings};
 pub use self::status::{Delivery, Refusal, SenderCounters, SessionStatus};
 pub use self::stream::SendBudget;
-#[doc(hidden)] // The name of earlier releases.
-pub use self::stream::SendBudget as Room;
 pub use super::datagram_sender::{Linger, SessionId};
 
 mod common_gap;

@@ -56,7 +56,6 @@ pub struct ServeSettings {
     /// PUNCH datagrams with a session's token that are checked per second, over all sessions.
     pub punches_per_second: u32,
     /// A bug for the simulator.
-    #[doc(hidden)]
     pub fault: InjectedBug,
 }
 

@@ -15,7 +15,6 @@ const LOOK: [Duration; 2] = [Duration::from_micros(500), Duration::from_millis(2
 /// Runs a command for each segment. After `limit`, after a failure and at the end of this process, all its processes are killed.
 ///
 /// With the exit code `damaged`, the command says that the segment is damaged, and that another try would not help.
-#[doc(hidden)]
 pub fn command_within(words: Vec<String>, limit: Option<Duration>, damaged: Option<i32>) -> Deliver {
     Box::new(move |segment, patience| {
         let Some((program, arguments)) = words.split_first() else { return Err("the command is empty".into()) };

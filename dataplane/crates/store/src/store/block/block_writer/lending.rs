@@ -11,7 +11,6 @@ use crate::wire::tri::fill::loan::{Block, Loan};
 impl<B: BlockBuffer> StoreWriter<B> {
     /// The open block, for the streams with these numbers. `None` if no block is open: the next record that is appended opens one.
     #[inline]
-    #[doc(hidden)]
     pub fn lend(&mut self, streams: Range<usize>, clock: CaptureClock) -> Option<Loan<'_>> {
         let (flags, known) = (clock_flag(clock), self.streams.len());
         let watched = self.watched(flags);

@@ -106,7 +106,6 @@ impl LossRecords {
 
 impl<B: BlockBuffer> StoreWriter<B> {
     /// Makes the writer add a record for each loss. These records take arrival indexes, like those of the caller.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_loss_records(mut self) -> StoreWriter<B> {
         self.unwritten.is_on = true;

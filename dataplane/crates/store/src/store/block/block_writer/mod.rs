@@ -215,7 +215,6 @@ impl<B: BlockBuffer> StoreWriter<B> {
     }
 
     /// Sets the format before the first record. The header of each granted segment must name it.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_format(mut self, format: Format) -> StoreWriter<B> {
         assert_eq!(self.block_serial, 0, "a segment has one format");
@@ -268,7 +267,6 @@ impl<B: BlockBuffer> StoreWriter<B> {
 
     /// Sets the envelope of the messages that follow.
     #[inline(always)]
-    #[doc(hidden)]
     pub fn set_envelope(&mut self, envelope: Option<&Envelope<'_>>) {
         self.headers.set(envelope);
     }

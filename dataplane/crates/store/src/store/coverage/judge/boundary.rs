@@ -10,9 +10,7 @@ use crate::store::coverage::report::{Cause, Span};
 use crate::store::coverage::time_range::TimeRange;
 use crate::units::NANOS_PER_SECOND;
 
-#[doc(hidden)]
 pub const NO_CAPTURE: &str = "no capture has this time";
-#[doc(hidden)]
 pub const NUMBERS_RESTART: &str = "the sequence numbers restart, so sluice cannot check the end of the earlier run";
 /// With the default `flush`, a running capture has written a packet and its marks after this time.
 const WRITTEN_AFTER_NS: i64 = 3 * NANOS_PER_SECOND;

@@ -99,7 +99,6 @@ impl Facts {
     }
 
     /// Expects the channels with these groups. A delivery must also have those that [`Question::hours`] lists for its feed.
-    #[doc(hidden)]
     pub fn expecting(self, pairs: &[[SocketAddr; 2]], is_delivery: bool) -> Facts {
         Facts { pairs: pairs.into(), is_delivery, ..self }
     }

@@ -68,6 +68,5 @@ pub struct Watched {
     /// It is silent beside live channels or refused packets, by the rules of the live verdict.
     pub is_silent: bool,
     /// Its latest packets were refused: the cause, and the time of the last one.
-    #[doc(hidden)]
     pub refused: Option<(Refused, i64)>,
 }

@@ -138,7 +138,6 @@ impl Notes {
     }
 
     /// Tells the protocol of the channel with these groups.
-    #[doc(hidden)]
     pub fn expect_protocol(&self, groups: &str, protocol: Protocol) {
         let description_id = Description::of(protocol, 0).map_or(0, |description| description.id);
 
@@ -153,7 +152,6 @@ impl Notes {
     }
 
     /// Tells that a live feed stores its raw frames, with or without its messages.
-    #[doc(hidden)]
     pub fn stores_raw_frames(&self, feed: &str, has_messages: bool) {
         lock(&self.pending).raw_feeds.push(Evidence::RawFrames { has_messages, from_ns: clock::utc_ns() }.fact(feed));
     }
@@ -195,7 +193,6 @@ impl Notes {
     /// Ends the notes of [`Notes::lapped`] that lie within these times, both included, or one of a report's `unnamed` losses.
     ///
     /// Flush the repaired records first: the manifest's thread can write this fact at any moment.
-    #[doc(hidden)]
     pub fn lap_repaired(&self, times: (i64, i64)) {
         lock(&self.pending).closed.push(Evidence::LapRepaired(times).fact(""));
     }

@@ -44,7 +44,6 @@ pub(crate) fn each_absent(
 
 /// What a stream had in damaged or missing segments. Pruned segments do not count.
 #[derive(Clone, Copy)]
-#[doc(hidden)]
 pub struct LostStream {
     /// Around its messages there.
     pub numbers: (u64, u64),

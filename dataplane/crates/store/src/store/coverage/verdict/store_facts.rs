@@ -648,7 +648,6 @@ impl Part {
 
 /// The time from which retention has left the records of all parts; `None` if it has taken none.
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub fn kept_from(path: &Path) -> Result<Option<i64>, StoreError> {
     let mut from = None;
     for path in parts::list(path)?.0 {

@@ -13,7 +13,6 @@ use crate::store::{ClassTotals, Segment, Selection};
 use crate::wire::tri::{RangeClass, RecordHeader, RecordKind};
 
 /// The messages that a reader has given of each stream of an answer.
-#[doc(hidden)]
 pub struct Tally {
     store: PathBuf,
     streams: Vec<Count>,

@@ -6,7 +6,6 @@ use crate::store::segments::scan::Damage;
 use crate::store::{Answer, QueryResult, StoreError};
 
 /// Why [`Export::put_until_damage`] has stopped.
-#[doc(hidden)]
 pub enum ExportError {
     Read(StoreError),
     Write(StoreError),
@@ -21,7 +20,6 @@ impl From<ExportError> for StoreError {
 
 impl Export {
     /// As [`Export::put`] with each next record of the answer. Returns the damage that follows them; `None` at the end.
-    #[doc(hidden)]
     pub fn put_until_damage(
         &mut self,
         answer: &mut Answer,

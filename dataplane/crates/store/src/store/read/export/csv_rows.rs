@@ -16,7 +16,6 @@ pub const COLUMNS: [&str; 10] =
     ["arrival", "stream", "kind", "side", "flags", "sequence", "capture_ns", "send_ns", "bytes", "body"];
 
 /// The first line of a table, with the columns of [`row`].
-#[doc(hidden)]
 pub fn head() -> String {
     format!("{},last,capture_unix_ns,send_unix_ns\n", COLUMNS.join(","))
 }
@@ -77,7 +76,6 @@ fn push_line(out: &mut Vec<u8>, stream_cell: &str, found: &FoundRecord<'_>) -> (
 }
 
 /// A row of a table: the [`line`] of a record, and the columns that have a number in every row. Their digits are mostly in the line.
-#[doc(hidden)]
 pub fn row(out: &mut Vec<u8>, key: &str, found: &FoundRecord<'_>) {
     push_row(out, &cell_of(key), found);
 }
@@ -100,7 +98,6 @@ fn push_row(out: &mut Vec<u8>, stream_cell: &str, found: &FoundRecord<'_>) {
 
 /// Appends the [`row`] of each next record that the answer has in memory, and returns their number. `keys` are those of its streams.
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub fn rest_of_chunk(out: &mut Vec<u8>, keys: &[String], answer: &mut crate::store::Answer) -> u64 {
     let mut rows = 0;
     // A key is checked for commas once for the records that follow each other.

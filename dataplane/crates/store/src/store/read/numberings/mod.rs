@@ -18,13 +18,11 @@ use crate::wire::tri::RangeClass;
 
 /// The runs with messages, by session and then in the order of sending.
 #[derive(Default)]
-#[doc(hidden)]
 pub struct Numberings {
     runs: Vec<RunExtent>,
 }
 
 /// The messages that a store has of one run.
-#[doc(hidden)]
 pub struct RunExtent {
     pub key: Arc<str>,
     /// Of all its messages.
@@ -40,7 +38,6 @@ pub struct RunExtent {
 
 /// Runs of one session that follow each other, and whose sequence numbers rise.
 #[derive(Clone, Copy)]
-#[doc(hidden)]
 pub struct Numbering<'a> {
     pub runs: &'a [RunExtent],
     /// The numbers of its session begin again after it.

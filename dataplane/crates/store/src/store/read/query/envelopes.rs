@@ -27,7 +27,6 @@ impl Search {
 
 impl Query<'_> {
     /// As [`Query::step`], with the envelope if it `is_wanted`.
-    #[doc(hidden)]
     pub fn step_with_envelope(&mut self, is_wanted: bool) -> Result<Option<Enveloped<'_>>, StoreError> {
         Ok(self.search.next(self.reader)?.map(|next| self.search.enveloped(next, is_wanted)))
     }

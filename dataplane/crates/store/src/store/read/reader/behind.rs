@@ -13,7 +13,6 @@ use crate::wire::tri::{FLAG_LATE_FILL, RangeClass, RecordHeader, RecordKind, Sta
 
 impl Reader {
     /// From now on, queries return such messages with the flag, and the totals count them as late fills.
-    #[doc(hidden)]
     pub fn flag_by_numbers(&mut self) {
         if !std::mem::replace(&mut self.flags_by_numbers, true) {
             mark(&mut self.segments, &mut self.streams);
@@ -21,13 +20,11 @@ impl Reader {
     }
 
     /// Whether queries leave out second copies, as in an archive. The totals count them.
-    #[doc(hidden)]
     pub fn hides_copies(&self) -> bool {
         !self.duplicates.is_empty()
     }
 
     /// What a stream had in segments that are damaged or missing now.
-    #[doc(hidden)]
     pub fn lost_stream(&self, key: &str) -> Option<LostStream> {
         self.lost_streams.get(key).copied()
     }

@@ -104,7 +104,6 @@ impl InboxFile {
     }
 
     /// Ends the laps of a recorder within these times, once all records are durable.
-    #[doc(hidden)]
     pub fn lap_repaired(&mut self, times: (i64, i64)) {
         self.table.repaired_laps.push(times);
     }

@@ -12,7 +12,6 @@ use crate::feed::arbiter::StoredRuns;
 use crate::store::archive::delivery::Destination;
 use crate::store::parts::later_format::refuse_later_format_at_start;
 use crate::store::parts::{COUNT_NAME, number_of};
-#[doc(hidden)]
 pub use crate::store::retention::disk::Disks;
 use crate::store::retention::shared::Share;
 use crate::store::segments::file_list;
@@ -27,7 +26,6 @@ use crate::sys::{file, modes};
 pub(crate) type Writer = (StoreParts, Vec<Option<StoredRuns>>);
 
 /// The sections of the store's parts that exist on the disk. The first one is the store's own directory.
-#[doc(hidden)]
 pub fn existing(store: &Store) -> Result<Vec<Store>, StoreError> {
     let (paths, _) = parts_of(&store.path)?;
     let parts = paths.iter().filter(|path| **path != store.path).filter_map(|path| number_of(path));
@@ -37,7 +35,6 @@ pub fn existing(store: &Store) -> Result<Vec<Store>, StoreError> {
 /// Makes a worker for each of the `writers`, in their order, and a view for each part.
 ///
 /// `disks` is `None` if the process has only this store.
-#[doc(hidden)]
 pub fn open_store(
     store: &Store,
     writers: Vec<Writer>,

@@ -24,7 +24,6 @@ const HIGHEST: [&str; 10] = [
 ];
 
 /// The status of every store, from the views of their parts. The parts of a store are side by side.
-#[doc(hidden)]
 pub struct Stores(pub Vec<Arc<StoreView>>);
 
 impl Stores {
@@ -33,7 +32,6 @@ impl Stores {
     }
 
     /// Keeps the limits after the last delivery. A part can delete more when it has seen what the others deleted.
-    #[doc(hidden)]
     pub fn retain_at_end(&self) {
         for parts in self.each() {
             let round = || parts.iter().map(|part| part.retain_at_end()).sum::<usize>();

@@ -159,7 +159,6 @@ pub(super) const FEED: [OfFeed; 4] = [
 ];
 
 /// The streams of unplaced packets that one feed can have.
-#[doc(hidden)]
 pub const UNPLACED_STREAMS: usize = SIDES_MAX * Reason::ALL.len();
 
 /// Numbers that a store reserves for the streams of one feed: its own, then those of raw frames and of unplaced packets.

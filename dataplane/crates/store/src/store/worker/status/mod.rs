@@ -25,7 +25,6 @@ use crate::sys::file::Lock;
 use crate::units::{NANOS_PER_SECOND, StreamId};
 
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub mod all_parts;
 pub(super) mod compression;
 pub mod counters;
@@ -65,9 +64,7 @@ pub struct StoreView {
     pub(crate) known_runs: KnownRuns,
     pub(crate) coverage: Arc<RetainedTime>,
     pub(crate) handed: Arc<HandedOver>,
-    #[doc(hidden)]
     pub handover: Option<Arc<Handover>>,
-    #[doc(hidden)]
     pub notes: Arc<crate::store::coverage::Notes>,
     pub(crate) search: Option<String>,
     pub(crate) share: Option<Share>,
@@ -106,13 +103,11 @@ impl StoreView {
     }
 
     /// Whether the disk works, and has not finished a block or a new segment.
-    #[doc(hidden)]
     pub fn awaits_disk(&self) -> bool {
         self.awaits_disk.load(Ordering::Relaxed)
     }
 
     /// Whether it stores the feed with this name.
-    #[doc(hidden)]
     pub fn has_feed(&self, name: &str) -> bool {
         self.feeds.iter().any(|feed| feed == name)
     }

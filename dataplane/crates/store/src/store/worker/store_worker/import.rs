@@ -58,14 +58,12 @@ pub(super) fn append(
 
 impl StoreWorker {
     /// Sets the comparison, before the first record.
-    #[doc(hidden)]
     pub fn compare_with(&mut self, importer: Option<Box<Importer>>) {
         let counts = vec![(0, 0); self.taken.len()];
         self.comparison = importer.map(|importer| Comparison { importer, counts, flush_at: None, has_failed: false });
     }
 
     /// `begin` writes an import into the manifest. Those that it returns can end when the files are read and all records are stored.
-    #[doc(hidden)]
     pub fn begin_import(
         &mut self,
         begin: impl FnOnce(&Notes) -> Result<Vec<Import>, StoreError>,

@@ -12,7 +12,6 @@ mod marks;
 pub mod publish;
 mod repairs;
 mod stream_begin;
-#[doc(hidden)]
 pub mod unplaced;
 
 use std::fs::File;
@@ -229,7 +228,6 @@ impl StoreWorker {
     ///
     /// # Errors
     /// When there is no memory.
-    #[doc(hidden)]
     pub fn split(&mut self, doorbell: &Arc<Doorbell>) -> Result<Box<dyn Worker>, StoreError> {
         let StoreParts { settings, doorbell: own, .. } = &self.parts;
         let (core, worker) = disk_worker::pair(self.name.clone(), settings.clone(), &mut self.writer, own, doorbell)

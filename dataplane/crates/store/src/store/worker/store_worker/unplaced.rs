@@ -2,26 +2,22 @@
 
 use super::{StoreWorker, ids_per_feed, import};
 use crate::feed::arbiter::unplaced::{Reason, Unplaced};
-#[doc(hidden)]
 pub use crate::store::worker::status::counters::UNPLACED_STREAMS;
 use crate::store::{FLAG_CUT, NO_TIME, RecordKind, RecordMeta, UNPLACED_PREFIX, clock_flag};
 use crate::sys::xdp::frame::FrameToken;
 use crate::units::StreamId;
 
 /// The place of a packet's stream among those of its feed.
-#[doc(hidden)]
 pub fn unplaced_place(packet: &Unplaced<'_>) -> usize {
     packet.side.index() * Reason::ALL.len() + packet.reason as usize
 }
 
 /// The key of a packet's stream: `unplaced/FEED/A/differs`.
-#[doc(hidden)]
 pub fn unplaced_key(feed: &str, packet: &Unplaced<'_>) -> String {
     format!("{UNPLACED_PREFIX}{feed}/{}/{}", packet.side, packet.reason.label())
 }
 
 /// The record of a packet. Its body is the frame.
-#[doc(hidden)]
 pub fn unplaced_record(packet: &Unplaced<'_>, stream: StreamId, sequence: u64) -> RecordMeta {
     let wire_bytes = packet.frame.len() as i64 + i64::from(packet.cut);
     let (cut, send_ns) = if packet.cut > 0 { (FLAG_CUT, wire_bytes) } else { (0, NO_TIME) };

@@ -264,7 +264,6 @@ impl Files {
     }
 
     /// The way to the manifest.
-    #[doc(hidden)]
     pub fn notes(&self) -> &Arc<Notes> {
         &self.notes
     }

@@ -85,9 +85,10 @@ fn two_real_packets_follow_each_other() {
     let mut day = Day::new("otc-link");
     for name in ["v4_3-EndOfSpin.12.pcap", "v4_3-MarketOpen.13.pcap"] {
         let file = data.join("framings/otc-link").join(name);
-        let mut source = sluice::capture::source::file::FileSource::open(file.to_str().expect("UTF-8")).expect("opens");
+        let mut source =
+            sluice::internal::capture::source::file::FileSource::open(file.to_str().expect("UTF-8")).expect("opens");
         let found = source.next().expect("readable").expect("a packet");
-        day.send(sluice::wire::packet::udp(found.data, found.link).expect("UDP").payload.to_vec());
+        day.send(sluice::internal::wire::packet::udp(found.data, found.link).expect("UDP").payload.to_vec());
     }
     day.play().expect(&[run("otc-link/r0", 2, &[])], 0);
 }

@@ -11,7 +11,6 @@ const DISORDER_NS: i64 = 10 * NANOS_PER_SECOND;
 
 /// Watches the records of one selection.
 #[derive(Default)]
-#[doc(hidden)]
 pub struct LateWatch {
     /// For each stream, the first stream of its session.
     sessions: Vec<usize>,

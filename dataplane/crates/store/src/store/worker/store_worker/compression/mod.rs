@@ -35,7 +35,6 @@ pub(super) struct Compression {
 ///
 /// # Errors
 /// When the host refuses a thread or its CPUs.
-#[doc(hidden)]
 pub fn start_compressor(workers: &mut [StoreWorker], cpus: Vec<usize>) -> Result<(), StoreError> {
     if workers.first().expect("a store has a writer").writer.settings().codec == Codec::None {
         return Ok(());

@@ -7,7 +7,6 @@ use std::collections::VecDeque;
 use crate::units::{NANOS_PER_MILLI, NANOS_PER_SECOND};
 
 /// One in so many blocks of the pool may wait for the compressor. The others cover a stall of the disk.
-#[doc(hidden)]
 pub const WAITING_ONE_IN: usize = 4;
 /// The longest wait of a block, as long as the default `flush`. A quiet feed reaches the limit of blocks only after hours,
 /// and a crash loses all that waits.

@@ -10,7 +10,6 @@ use crate::wire::tri::{RecordHeader, RecordKind};
 
 /// Late fills that stand for records which the store has lost: the sequences from `first` to before `end`.
 #[derive(Clone, Copy)]
-#[doc(hidden)]
 pub struct Refill {
     pub first: u64,
     pub end: u64,
