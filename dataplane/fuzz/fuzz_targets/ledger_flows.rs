@@ -3,7 +3,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use sluice::internal::ledger::client::flows::{FlowOffer, Merge, Verdict};
+use sluice::internal::ledger::client::flows::{FlowOffer, Merge, MergeDecision};
 use sluice::internal::ledger::server::flows as share;
 use sluice::internal::ledger::server::flows::FlowRequest;
 use sluice::internal::wire::ledger::{Begin, ChunkHeader, Codec, End, Message};
@@ -32,8 +32,8 @@ fuzz_target!(|bytes: &[u8]| {
         assert!(due < merge.flows());
         match merge.judge(due, &message) {
             Err(_) => return,
-            Ok(Verdict::Drop | Verdict::Again) => {}
-            Ok(Verdict::Take) => match message {
+            Ok(MergeDecision::Drop | MergeDecision::Again) => {}
+            Ok(MergeDecision::Take) => match message {
                 Message::Begin(begin) => {
                     assert_eq!(open, None, "a ledger is taken to its end");
                     (open, next) = (Some(begin.sequence), 0);

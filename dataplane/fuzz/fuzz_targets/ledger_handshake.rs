@@ -10,11 +10,15 @@ use sluice::internal::ledger::client::query::Range;
 use sluice::internal::ledger::client::url::Url;
 use sluice::internal::ledger::server::subscriber::{Connection, Server, Step};
 
+struct AllowAll;
+
+impl sluice::internal::ledger::server::subscriber::AccessPolicy for AllowAll {}
+
 fuzz_target!(|bytes: &[u8]| {
     let mut hub = LedgerBuffer::default();
-    let mut connection = Connection::new(0);
+    let mut connection = Connection::new(0, Default::default());
     for part in bytes.chunks(1 + bytes.len() / 3) {
-        connection.on_bytes(part, &hub, Server { run: "run", subscribers: 0 }, 0);
+        connection.on_bytes(part, &hub, Server { run: "run", subscribers: 0 }, &mut AllowAll, 0);
     }
     for _ in 0..8 {
         if matches!(connection.poll(&mut hub, 0), Step::End) {
@@ -24,9 +28,9 @@ fuzz_target!(|bytes: &[u8]| {
     let mut client = Client::new(Range::TIP, Limits { chunk_bytes_max: 4096, ledger_bytes_max: 4096 }).expect("memory");
     let url = Url::parse("ws://h").expect("an address");
     client.connect(&url, None, [0; 24]);
-    client.feed(bytes);
-    let _ = client.poll();
-    let _ = client.disconnected();
+    client.line(0).feed(bytes);
+    let _ = client.advance();
+    let _ = client.disconnected(0);
     if let Ok(text) = std::str::from_utf8(bytes) {
         if let Ok(range) = query::parse(text) {
             assert!(range.end().is_none_or(|end| end >= range.start()));

@@ -24,7 +24,7 @@ fuzz_target!(|bytes: &[u8]| {
             };
             assert_eq!(again, message);
         }
-        match assembler.take(message) {
+        match assembler.push(message).map(|_| assembler.verified()) {
             Ok(None) => {}
             Ok(Some(ledger)) => {
                 assert!(ledger.bytes.len() <= 1 << 20);

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use libfuzzer_sys::fuzz_target;
-use sluice::internal::ledger::server::tokens::{TOKEN_BYTES_MIN, Tokens};
+use sluice::internal::access::tokens::{TOKEN_BYTES_MIN, Tokens};
 
 /// A path in shared memory where there is some: no disk is worn.
 fn path() -> PathBuf {

@@ -87,7 +87,7 @@ fuzz_target!(|input: &[u8]| {
             let near = Header { sequence: header.sequence % 100, bytes: part.len() as u32 - 16, ..header };
             datagram[..16].copy_from_slice(&near.encode());
         }
-        receiver.on_datagram(from, &datagram, now);
+        receiver.on_datagrams(from, &datagram, u16::MAX, now);
         stream.extend_from_slice(part);
         let mut used = 0;
         loop {

@@ -5,11 +5,15 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 
 use libfuzzer_sys::fuzz_target;
 use sluice::internal::ring::mirror::auth::PresharedKey;
+use sluice::internal::ring::mirror::sender::SendBudget;
 use sluice::internal::ring::mirror::sender::{MulticastSettings, Sender, ServeSettings};
 use sluice::internal::ring::mirror::{Datagrams, Destination, SendOutcome, StreamPoll};
 use sluice::internal::ring::raw::RawWriter;
 use sluice::internal::wire::mirror::{Hello, WANT_OLDEST};
 use sluice::internal::wire::ring::{Geometry, flag};
+
+const FRAME_BUDGET: SendBudget =
+    SendBudget { bytes: sluice::internal::wire::mirror::STREAM_FRAME_BYTES, frames: usize::MAX };
 
 struct Nowhere(usize);
 
@@ -64,7 +68,7 @@ fuzz_target!(|input: &[u8]| {
         sender.on_bytes(id, part, now);
         sender.poll_datagrams(now, &mut wire, 16);
         out.clear();
-        if let StreamPoll::Close(_) = sender.poll_stream(id, &mut out, now) {
+        if let StreamPoll::Close(_) = sender.poll_stream(id, FRAME_BUDGET, &mut out, now) {
             return;
         }
         assert!(out.len() <= 1 << 20);

@@ -468,7 +468,7 @@ mod tests {
 
     fn report(day: &str) -> FullReport {
         let started = format!("{day}T12:00:00.000000000Z");
-        let started_ns = crate::capture::quality::parse_instant(&started).expect("a moment");
+        let started_ns = crate::values::time(&started).expect("a moment");
         let settings = RecorderSettings { day_begins_s: 0, stamps: Vec::new(), pid: 1, started_ns };
         let day = Recorder::new(settings).report(&QualityCounters::default(), started_ns + 5, PartEnd::Running);
         FullReport {

@@ -13,7 +13,7 @@ use crate::appliance::host_check::service::{self, Service};
 use crate::appliance::host_check::start::Start;
 use crate::appliance::{output, preflight};
 use crate::config::{self, Config};
-use crate::doctor::findings::{judge_start, with_start};
+use crate::doctor::findings::{judge, with_start};
 use crate::doctor::text::{Summary, text};
 use crate::doctor::{Finding, HostRequests, HostSnapshot, HostState, Level, SyscallData, read};
 use crate::units::{quoted, quoted_path};
@@ -67,13 +67,13 @@ type Report = (Vec<Finding>, Option<(&'static str, String)>);
 
 fn of_this_host(args: &Args, path: Option<&Path>) -> Result<Report, Failure> {
     let Some(path) = path else {
-        return Ok((judge_start(&live(args, None, None, &Start::Caller)?, None, CAPTURED_CONFIG, false), None));
+        return Ok((judge(&live(args, None, None, &Start::Caller)?, None, CAPTURED_CONFIG, false), None));
     };
     let start = start_flag::start(args.start, path)?;
     let config = start.load(path).map_err(|error| Failure::usage(error.to_string()))?;
     let host = live(args, Some(path), Some(&config), &start)?;
     let shown = args.start.map_or(quoted_path(path), |_| format!("{} --as {}", quoted_path(path), start.word()));
-    let mut findings = judge_start(&host, Some(&config), &path.display().to_string(), start.service().is_some());
+    let mut findings = judge(&host, Some(&config), &path.display().to_string(), start.service().is_some());
     let preflight::Judged { checked, mut of_sluice, mut doubts, missing } = preflight::judge(path, &config, &start);
     // The doctor may run beside a capture. But the service does not start beside a sluice that was started by hand.
     of_sluice.retain(|_| start.service().is_none());
@@ -93,7 +93,7 @@ pub(super) fn failures(path: &Path, config: &Config, start: &Start) -> Vec<confi
     let asked = HostRequests::of(Some(config));
     let host = read(&HostSnapshot::live(), &calls(&asked, false, start), &asked);
     let path = path.display().to_string();
-    let findings = judge_start(&host, Some(config), &path, start.service().is_some());
+    let findings = judge(&host, Some(config), &path, start.service().is_some());
     let failed = findings.into_iter().filter(|finding| finding.level == Level::Fail && finding.id != SHARED);
     let warning = |finding: Finding| config::Finding {
         key: format!("{} {}", finding.id, finding.subject).trim_end().into(),
@@ -125,7 +125,7 @@ fn captured(from: &Path, path: Option<&Path>) -> Result<Report, Failure> {
     let shown = path.unwrap_or(Path::new(CAPTURED_CONFIG)).display().to_string();
     eprintln!("these results are for the host that was captured in {}; run the commands on that host", from.display());
     let judged = calls.service.as_ref().map(|_| ("service", format!("judged: the start by {}\n", service::UNIT)));
-    Ok((judge_start(&host, config.as_ref(), &shown, judged.is_some()), judged))
+    Ok((judge(&host, config.as_ref(), &shown, judged.is_some()), judged))
 }
 
 fn live(args: &Args, path: Option<&Path>, config: Option<&Config>, start: &Start) -> Result<HostState, Failure> {

@@ -17,7 +17,7 @@ use sluice::internal::config::capture::protocols;
 use sluice::internal::config::{self, Config};
 use sluice::internal::feed::arbiter::publish::Publisher;
 use sluice::internal::metrics::table::Source as _;
-use sluice::internal::store::{QueryResult, Reader, RecordKind, Select, verify};
+use sluice::internal::store::{QueryResult, Reader, RecordKind, Select};
 use sluice::internal::sys::clock;
 use sluice::internal::units::{CaptureClock, NANOS_PER_MILLI};
 use sluice::internal::wire::framing::segment::{Protocol, SessionKey};
@@ -29,6 +29,7 @@ use self::witness::Witness;
 use crate::support::feed::{EPOCH_NS, session};
 use crate::support::memory_queue::{Faults, MemoryQueue, Pace, Scripted};
 use crate::support::pipeline::{ByHand, with_layout};
+use crate::support::store::verify;
 
 const PROTOCOLS: [&str; 5] = ["iex-tp", "moldudp64", "cme-mdp3", "sola", "t7-fast"];
 /// The cores of one or two ports, of the arbiters and of the store. Each seed runs two ports on one core, and one of these.
@@ -217,7 +218,7 @@ type Lines = BTreeMap<String, Vec<String>>;
 
 /// Each record of a verified store, with its envelope. Marks have the time of the host, which is left out.
 fn add_records(store: &Path, lines: &mut Lines) {
-    let damage = verify(store, |_, _| ()).expect("a readable store").damage;
+    let damage = verify(store).expect("a readable store").damage;
     assert!(damage.is_empty(), "{damage:?}");
     let mut reader = Reader::open(store).expect("opens");
     let keys: Vec<String> = reader.streams().iter().map(|stream| stream.key.clone()).collect();

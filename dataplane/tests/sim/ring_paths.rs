@@ -17,6 +17,10 @@ use sluice::internal::wire::ring::Geometry;
 use crate::ring_world::{Link, MS, Plan, US, World};
 use crate::support::ring::memory::geometry;
 use crate::support::ring::mirrors::{Shm, Tick, tick};
+use sluice::internal::ring::mirror::sender::SendBudget;
+
+const FRAME_BUDGET: SendBudget =
+    SendBudget { bytes: sluice::internal::wire::mirror::STREAM_FRAME_BYTES, frames: usize::MAX };
 
 /// Pacific-like: 50 ms one way, 1 % loss in both directions, a record each millisecond for 20 s.
 const WAN_DELAY_NS: i64 = 50 * MS;
@@ -154,7 +158,7 @@ impl Slow<'_> {
         let mut out = Vec::new();
         self.receiver.poll_stream(&mut out, self.now);
         self.sender.on_bytes(self.id, &out, self.now);
-        while self.sender.poll_stream(self.id, &mut self.input, self.now) == StreamPoll::Data {}
+        while self.sender.poll_stream(self.id, FRAME_BUDGET, &mut self.input, self.now) == StreamPoll::Data {}
         let mut used = 0;
         while let StreamStep::Frame { bytes } = self.receiver.on_bytes(&self.input[used..], self.now) {
             used += bytes;
@@ -164,7 +168,7 @@ impl Slow<'_> {
         self.sender.poll_datagrams(self.now, &mut wire, 64);
         for bytes in wire.0 {
             if !g.random_bool(loss) {
-                self.receiver.on_datagram(source, &bytes, self.now);
+                self.receiver.on_datagrams(source, &bytes, u16::MAX, self.now);
             }
         }
         self.now += MS;

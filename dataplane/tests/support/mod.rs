@@ -19,6 +19,7 @@ pub mod promtool;
 pub mod ring;
 pub mod skipped;
 pub mod status_keys;
+pub mod store;
 pub mod wait;
 
 use std::path::PathBuf;

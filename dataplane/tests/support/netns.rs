@@ -4,6 +4,9 @@
 //! it. It is anonymous: when its last thread and descriptor are gone, the kernel removes it with every link, program
 //! and socket in it, also after a panic or a kill. Nothing outside is touched.
 
+use sluice::internal::sys::net::interface::Interface;
+use sluice::internal::sys::xdp::drivers::DriverFacts;
+use sluice::internal::sys::xdp::frame_size::{FrameChoice, FrameRequest};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::process::Command;
 
@@ -148,4 +151,9 @@ impl Raw {
             }
         }
     }
+}
+
+/// The sizes of frames that sluice chooses for this interface.
+pub fn default_frames(interface: &Interface) -> FrameChoice {
+    FrameRequest::default().sizes(&DriverFacts::of(interface), interface.mtu).expect("a possible MTU")
 }

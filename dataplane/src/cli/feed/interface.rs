@@ -288,7 +288,7 @@ impl Rig {
     fn round(&mut self, take: &mut dyn FnMut(LiveEvent<'_>) -> ControlFlow<()>) -> ControlFlow<(), usize> {
         let mut tokens = Vec::with_capacity(BATCH_FRAMES * self.queues.len());
         for queue in &mut self.queues {
-            queue.receive(BATCH_FRAMES, 0, |token| tokens.push(token));
+            queue.receive(BATCH_FRAMES, |token| tokens.push(token));
         }
         tokens.sort_by_key(|token| token.capture_ns);
         let count = tokens.len();

@@ -100,8 +100,8 @@ pub fn run(args: Args) -> Outcome {
     };
     let passphrase = Some(args.network_passphrase.as_str());
     let (imported, result) = match &streamed {
-        Some(path) => import::stream_of_network(&mut recorder, path, settings, passphrase, report),
-        None => import::place_of_network(&mut recorder, &place, settings, manifest.as_ref(), passphrase, report),
+        Some(path) => import::stream(&mut recorder, path, settings, passphrase, report),
+        None => import::place(&mut recorder, &place, settings, manifest.as_ref(), passphrase, report),
     };
     bar.finish_and_clear();
     let suspect = recorder.suspect;
@@ -219,7 +219,7 @@ fn open(args: &Args) -> Result<(Recorder, Opened), Failure> {
         start: 0,
         reset: false,
     };
-    Recorder::open_unlisted(&settings).map_err(|error| failure(&error.into()))
+    Recorder::open(&settings).map_err(|error| failure(&error.into()))
 }
 
 /// Logs damage that was found in the data directory.

@@ -11,7 +11,7 @@ use crate::cli::store::interrupt::Interrupt;
 use crate::cli::store::select::{Records, refused};
 use crate::cli::{Exit, Failure, Outcome};
 use crate::config::read::ring_sizes::{SLOTS_MIN, default_capacity};
-use crate::history::{PlaySettings, is_feed, play_answer};
+use crate::history::{PlaySettings, is_feed, play};
 use crate::sys::net::packet_socket::Pace;
 use crate::units::{NANOS_PER_MILLI, counted};
 use crate::values::{self, Span, path_argument};
@@ -111,7 +111,7 @@ pub fn run(args: Args) -> Outcome {
         !interrupt.came()
     };
     let selection = (args.records.sequence, answer.selected_times().is_some());
-    let result = play_answer(&mut answer, selection, &args.ring, &settings, &mut continues);
+    let result = play(&mut answer, selection, &args.ring, &settings, &mut continues);
     is_made.store(false, Ordering::Relaxed);
     let (played, left_out) = result.map_err(failure)?;
     match args.json {

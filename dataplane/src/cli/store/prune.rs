@@ -76,7 +76,7 @@ fn prune(args: Args) -> Outcome {
         free_bytes_min: args.min_free.map(|size| size.bytes),
     };
     let now = clock::utc_ns();
-    let plan = Plan::with(&args.path, &retention, now, !args.undelivered).map_err(failure)?;
+    let plan = Plan::new(&args.path, &retention, now, !args.undelivered).map_err(failure)?;
     if !args.force {
         refuse_bare_sizes(&args, &plan)?;
     }

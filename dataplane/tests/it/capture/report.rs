@@ -5,10 +5,10 @@ use std::path::Path;
 use std::process::Output;
 
 use serde_json::Value;
-use sluice::internal::capture::quality::parse_instant;
 use sluice::internal::feed::generate::{Product, Settings};
 use sluice::internal::feed::split::SideSplit;
 use sluice::internal::metrics::client;
+use sluice::internal::values;
 use sluice::internal::wire::framing::iextp;
 use sluice::internal::wire::packet::{self, LinkType};
 
@@ -103,7 +103,7 @@ fn a_report_has_the_counters_of_the_run() {
     };
     let stamps = |side: &Vec<Scripted>| side.iter().filter(carries).map(|packet| packet.capture_ns).collect::<Vec<_>>();
     let stamps: Vec<Vec<i64>> = made.packets.iter().map(stamps).collect();
-    let moment = |value: &Value| parse_instant(value.as_str().expect("text")).expect("a moment");
+    let moment = |value: &Value| values::time(value.as_str().expect("text")).expect("a moment");
     let (first, last) = (moment(&feed["first"]), moment(&feed["last"]));
     assert!(stamps.iter().any(|side| side[0] == first), "{feed}");
     assert!(stamps.iter().any(|side| side[side.len() - 1] == last), "{feed}");

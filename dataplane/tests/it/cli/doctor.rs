@@ -9,7 +9,7 @@ use serde_json::Value;
 use sluice::internal::config::{self, Config};
 use sluice::internal::doctor::findings::rules;
 use sluice::internal::doctor::text::text;
-use sluice::internal::doctor::{HostRequests, HostSnapshot, Level, SyscallData, judge, judge_of, read};
+use sluice::internal::doctor::{HostRequests, HostSnapshot, Level, SyscallData, judge, read};
 
 use crate::support::Process;
 use crate::support::command::sluice;
@@ -59,7 +59,10 @@ fn levels(files: &BTreeMap<String, String>) -> Vec<(String, Level)> {
     let (config, calls) = loaded(root.path());
     let tree = HostSnapshot::captured(root.path(), calls.denied.iter().cloned());
     let host = read(&tree, &calls, &HostRequests::of(Some(&config)));
-    judge(&host, Some(&config)).into_iter().map(|finding| (finding.id.to_owned(), finding.level)).collect()
+    judge(&host, Some(&config), "CONFIG", false)
+        .into_iter()
+        .map(|finding| (finding.id.to_owned(), finding.level))
+        .collect()
 }
 
 fn loaded(root: &Path) -> (Config, SyscallData) {
@@ -266,7 +269,7 @@ fn a_missing_driver_feature_is_reported_with_its_remedy() {
         let root = lay_out(&files);
         let (config, calls) = loaded(root.path());
         let tree = HostSnapshot::captured(root.path(), calls.denied.iter().cloned());
-        judge(&read(&tree, &calls, &HostRequests::of(Some(&config))), Some(&config))
+        judge(&read(&tree, &calls, &HostRequests::of(Some(&config))), Some(&config), "CONFIG", false)
     };
     let found = findings(&[("calls.json", "\"native\": true", "\"native\": false")]);
     let native = found.iter().find(|finding| finding.id == "xdp.native").expect("judged");
@@ -304,7 +307,7 @@ fn the_frames_follow_the_driver_of_the_captured_host() {
         let root = lay_out(&files);
         let (config, calls) = loaded(root.path());
         let tree = HostSnapshot::captured(root.path(), calls.denied.iter().cloned());
-        let found = judge(&read(&tree, &calls, &HostRequests::of(Some(&config))), Some(&config));
+        let found = judge(&read(&tree, &calls, &HostRequests::of(Some(&config))), Some(&config), "CONFIG", false);
         let one = found.iter().find(|finding| finding.id == "xdp.mtu").expect("judged");
         let next = format!("{}{}", one.command, one.advice);
         assert!(one.level == level && one.seen.contains(seen) && next.contains(remedy), "{driver}, {mtu}: {one:?}");
@@ -395,7 +398,7 @@ fn only_real_commands_are_listed_as_commands() {
         let (config, calls) = loaded(root.path());
         let tree = HostSnapshot::captured(root.path(), calls.denied.iter().cloned());
         let host = read(&tree, &calls, &HostRequests::of(Some(&config)));
-        for finding in judge_of(&host, Some(&config), "/etc/sluice/sluice.toml") {
+        for finding in judge(&host, Some(&config), "/etc/sluice/sluice.toml", false) {
             let (command, advice) = (&finding.command, &finding.advice);
             if finding.level == Level::Ok {
                 assert_eq!((command.as_str(), advice.as_str()), ("", ""), "{finding:?}");
@@ -547,7 +550,7 @@ proptest! {
         let (config, calls) = loaded(root.path());
         let host = read(&HostSnapshot::captured(root.path(), denied), &calls, &HostRequests::of(Some(&config)));
         for config in [Some(&config), None] {
-            let findings = judge(&host, config);
+            let findings = judge(&host, config, "CONFIG", false);
             prop_assert!(!text(&findings).is_empty());
             prop_assert!(findings.iter().all(|finding| !finding.needs_root || finding.level == Level::Warn));
         }
@@ -579,7 +582,7 @@ proptest! {
         let config = config::load(&root.path().join("sluice.toml")).expect("a configuration");
         if let Ok(calls) = SyscallData::load(root.path()) {
             let host = read(&HostSnapshot::captured(root.path(), []), &calls, &HostRequests::of(Some(&config)));
-            prop_assert!(!judge(&host, Some(&config)).is_empty());
+            prop_assert!(!judge(&host, Some(&config), "CONFIG", false).is_empty());
         }
     }
 }

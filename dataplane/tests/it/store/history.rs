@@ -14,7 +14,7 @@ use sluice::internal::history::{
 use sluice::internal::ring::feed::follow::FeedFollower;
 use sluice::internal::ring::feed::publish::{FeedPublisher, PublishSettings};
 use sluice::internal::ring::{ConsumerSettings, Received, StartAt, Wait};
-use sluice::internal::store::{Reader, RecordKind, RecordMeta, Select, SyncSettings, SyncStore};
+use sluice::internal::store::{Reader, RecordKind, RecordMeta, SyncSettings, SyncStore};
 use sluice::internal::sys::net::packet_socket;
 use sluice::internal::units::{CaptureClock, Side, StreamId};
 use sluice::internal::wire::feed_record::{FeedMeta, FeedRecord, StampOrigin};
@@ -339,8 +339,10 @@ fn played(store: &Path, ring: &Shm) -> Vec<Record> {
             silence_ns_max: None,
             readers: 1,
         };
-        let mut store = Reader::open(store).expect("opens");
-        let played = play(&mut store, Select::All, ring.path(), &settings, &mut |_| true).expect("plays");
+        let mut answer = sluice::store::Answer::open(store, &Default::default()).expect("opens");
+        let (played, left_out) =
+            play(&mut answer, (None, false), ring.path(), &settings, &mut |_| true).expect("plays");
+        assert_eq!((left_out.messages, left_out.late_fills), (0, 0));
         assert_eq!((played.finished, played.too_long, played.damage), (true, 0, 0));
         reader.join().expect("the reader ends well")
     })

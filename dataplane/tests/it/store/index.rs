@@ -5,13 +5,14 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use sluice::internal::store::prune::enforce;
+use crate::support::store::prune;
 use sluice::internal::store::retention::Retention;
-use sluice::internal::store::{QueryResult, Reader, RecordMeta, Select, SyncSettings, SyncStore, known_runs, verify};
+use sluice::internal::store::{QueryResult, Reader, RecordMeta, Select, SyncSettings, SyncStore, known_runs};
 use sluice::internal::units::{Side, StreamId};
 
 use crate::store::operation::{filled, sealed};
 use crate::support::command::sluice;
+use crate::support::store::verify;
 
 const INDEX: &str = "segments.index";
 
@@ -62,7 +63,7 @@ fn a_store_gives_the_same_answers_with_and_without_its_index() {
     assert_eq!(told(folder.path()), with);
     // The query reports it, and reads the blocks. `verify` reads every footer from the beginning.
     assert_eq!(messages(folder.path()), (last, 1));
-    let verified = verify(folder.path(), |_, _| {}).unwrap();
+    let verified = verify(folder.path()).unwrap();
     assert!(verified.damage.iter().any(|damage| damage.what.contains("footer")), "{:?}", verified.damage);
 }
 
@@ -146,13 +147,13 @@ fn retention_neither_counts_nor_deletes_the_index() {
     assert!(all.iter().all(|path| path.extension().is_some_and(|extension| extension == "tri")), "{all:?}");
     let keep = Retention { bytes_max: Some(150 << 10), ..Retention::default() };
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_nanos() as i64;
-    let removed = enforce(folder.path(), &keep, now).unwrap();
+    let removed = prune(folder.path(), &keep, now).unwrap();
     assert!(!removed.is_empty() && removed.iter().all(|removed| removed.path.extension().unwrap() == "tri"));
     let reader = Reader::open(folder.path()).unwrap();
     assert_eq!(reader.segments().len(), all.len() - removed.len());
     assert_eq!((reader.damage(), reader.missing()), (&[][..], &[][..]));
     let index = fs::read(folder.path().join(INDEX)).unwrap();
-    enforce(folder.path(), &Retention { bytes_max: Some(0), ..Retention::default() }, now).unwrap();
+    prune(folder.path(), &Retention { bytes_max: Some(0), ..Retention::default() }, now).unwrap();
     assert!(!folder.path().join("segments.index").exists(), "with the last segment goes its index");
     fs::write(folder.path().join(INDEX), index).unwrap();
     assert!(Reader::open(folder.path()).is_err(), "an index alone is no store");

@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
-use sluice::internal::store::coverage::{self, Cause, Loss, State, Watched};
+use sluice::internal::store::block::progress::Loss;
+use sluice::internal::store::coverage::{self, Cause, State, Watched};
 use sluice::internal::store::retention::list;
 use sluice::internal::store::{Codec, FLAG_LATE_FILL, RecordKind, RecordMeta, SyncSettings, SyncStore};
 use sluice::internal::units::{Side, StreamId};
@@ -113,7 +114,7 @@ fn the_oldest_segments_may_go_but_not_all_of_them() {
 
     let pruned = Folder::with(2);
     let all = sluice::internal::store::retention::Retention { bytes_max: Some(1), ..Default::default() };
-    assert_eq!(sluice::internal::store::prune::enforce(&pruned.store(), &all, i64::MAX).unwrap().len(), 2);
+    assert_eq!(crate::support::store::prune(&pruned.store(), &all, i64::MAX).unwrap().len(), 2);
     assert_eq!(pruned.spans(), []);
     pruned.write(201..=300).close().unwrap();
     assert!(pruned.is_whole() && pruned.segment(3).exists());

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::{Duration, SystemTime};
 
-use sluice::internal::store::prune::enforce;
+use crate::support::store::prune;
 use sluice::internal::store::retention::{Retention, list};
 use sluice::internal::store::{Reader, RecordMeta, Select, SyncSettings, SyncStore, Wanted};
 use sluice::internal::units::{Side, StreamId};
@@ -235,7 +235,7 @@ fn thousands_of_segments_are_pruned_in_order() {
     let file = |number: u32| folder.path().join(format!("{number:010}-0a0b0c0d.tri"));
     (1..=5000).for_each(|number| fs::write(file(number), [1; 4096]).unwrap());
     let keep = Retention { bytes_max: Some(10 * 4096), ..Retention::default() };
-    assert_eq!(enforce(folder.path(), &keep, 0).unwrap().len(), 4990);
+    assert_eq!(prune(folder.path(), &keep, 0).unwrap().len(), 4990);
     assert_eq!(sealed(folder.path()), (4991..=5000).map(file).collect::<Vec<_>>());
 }
 
@@ -344,12 +344,14 @@ fn a_reader_for_one_query_keeps_only_the_segments_that_can_answer_it() {
         count
     };
     let wanted = Wanted { time: Some((200_000_000, 202_000_000)), ..Wanted::default() };
-    let mut reader = Reader::open_for(folder.path(), wanted).unwrap();
+    let mut reader =
+        Reader::open_part(folder.path(), sluice::internal::store::scan::ScanMode::Index, Some(wanted)).unwrap();
     assert!(reader.segments().len() <= 2 && whole.segments().len() >= 8, "{}", reader.segments().len());
     assert_eq!(found(&mut reader, Select::Time { from: 200_000_000, to: 202_000_000, stream: None }), 3);
     assert_eq!((reader.times(), reader.streams()[0].sequences), (whole.times(), Some((1, last))));
     let wanted = Wanted { stream: Some("feed".into()), sequence: Some((5, 6)), ..Wanted::default() };
-    let mut reader = Reader::open_for(folder.path(), wanted).unwrap();
+    let mut reader =
+        Reader::open_part(folder.path(), sluice::internal::store::scan::ScanMode::Index, Some(wanted)).unwrap();
     assert_eq!(reader.segments().len(), 1);
     assert_eq!(found(&mut reader, Select::Sequence { stream: 0, first: 5, last: 6 }), 2);
 }

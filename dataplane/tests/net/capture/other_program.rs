@@ -11,7 +11,7 @@ use crate::support::netns::{self, Raw, Veth, command, ip};
 use crate::support::wait::until;
 
 fn join(group: &str, interface: &str) -> Memberships {
-    let (mut socket, index) = (Memberships::new(), Interface::find(interface).expect("it exists").index);
+    let (mut socket, index) = (Memberships::default(), Interface::find(interface).expect("it exists").index);
     socket.join(group.parse::<IpAddr>().expect("a group"), index, None).expect("it joins");
     socket
 }

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 
 use serde_json::{Value, json};
 use sluice::internal::sys::clock;
-use sluice::internal::sys::net::interface::{Interface, XdpAttached, choose_frames};
+use sluice::internal::sys::net::interface::{Interface, XdpAttached};
 use sluice::internal::sys::xdp::frame::FrameToken;
 use sluice::internal::sys::xdp::program::{Destination, OBJECT, XdpMode, XdpProgram, XdpSettings};
 use sluice::internal::sys::xdp::socket::{XskQueue, XskSettings};
@@ -13,6 +13,7 @@ use sluice::internal::units::{AreaId, CaptureClock, NANOS_PER_SECOND};
 
 use crate::appliance::{Config, PORT, Publisher, Run, check_sent, check_store, done, emitted, queues, workspace};
 use crate::support::frames::Udp;
+use crate::support::netns::default_frames;
 use crate::support::netns::{self, Raw, Veth};
 use crate::support::wait::BOUND;
 
@@ -64,7 +65,7 @@ fn bound(name: &str, mtu: u32) -> Vec<FrameToken> {
     const ADDRESS: Ipv4Addr = Ipv4Addr::new(239, 1, 2, 3);
     let veth = Veth::new(name, 1, mtu);
     let inside = Interface::find(&veth.inside).expect("just made");
-    let frames = choose_frames(&inside, None, None).expect("a possible MTU");
+    let frames = default_frames(&inside);
     let settings = XdpSettings {
         destinations: vec![Destination { address: ADDRESS.into(), port: PORT }],
         mode: XdpMode::NativeThenGeneric,
@@ -92,8 +93,7 @@ fn bound(name: &str, mtu: u32) -> Vec<FrameToken> {
     sent.iter().for_each(|frame| sender.send(frame));
     let (area, mut tokens) = (queue.area(), Vec::new());
     while tokens.len() < sent.len() && queue.wait(BOUND.as_millis() as i32).expect("a working socket") {
-        let offset_ns = i64::from(clock::tai_offset_seconds()) * NANOS_PER_SECOND;
-        queue.receive(64, offset_ns, |token| tokens.push(token));
+        queue.receive(64, |token| tokens.push(token));
     }
     assert_eq!(tokens.iter().map(|token| area.packet(token).to_vec()).collect::<Vec<_>>(), sent);
     assert_eq!(queue.counters().unstamped, 0);

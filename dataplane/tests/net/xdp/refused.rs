@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use sluice::internal::sys::clock;
-use sluice::internal::sys::net::interface::{Interface, choose_frames};
+use sluice::internal::sys::net::interface::Interface;
 use sluice::internal::sys::xdp::program::{
     Destination, METADATA_BYTES, NO_ROOM, OBJECT, Reason, XdpProgram, XdpSettings,
 };
@@ -22,6 +22,7 @@ use crate::appliance::{Config, Publisher, Run, check_sent, check_store, done, em
 use crate::support::Process;
 use crate::support::command::tied_program;
 use crate::support::frames::Udp;
+use crate::support::netns::default_frames;
 use crate::support::netns::{self, Raw, Veth};
 use crate::support::wait::{BOUND, until};
 
@@ -95,7 +96,7 @@ fn settings() -> XdpSettings {
 }
 
 fn small_queue(interface: &Interface) -> XskQueue {
-    let frames = choose_frames(interface, None, None).expect("a possible MTU");
+    let frames = default_frames(interface);
     let small = XskSettings {
         frame_count: 256,
         fill_ring: 64,
@@ -127,7 +128,7 @@ fn a_kernel_that_refuses_timestamps_still_captures_every_frame() {
         let mut received = Vec::new();
         while received.len() < sent.len() && queue.wait(BOUND.as_millis() as i32).expect("a working socket") {
             let mut tokens = Vec::new();
-            queue.receive(64, 0, |token| tokens.push(token));
+            queue.receive(64, |token| tokens.push(token));
             for token in tokens {
                 assert!((before..=clock::utc_ns()).contains(&token.capture_ns), "the time at which it was read");
                 received.push(area.packet(&token).to_vec());

@@ -88,7 +88,7 @@ impl Disk {
             if segment.deleted {
                 continue;
             }
-            match retention::open(&segment.bytes[..], ScanMode::Opening) {
+            match retention::open(&segment.bytes[..]) {
                 Ok(mut found) => {
                     tools.tally.torn += u64::from(found.damage.is_some());
                     if tools.bug == Bug::TornIsWhole && found.damage.is_some() {

@@ -14,7 +14,7 @@ use std::rc::Rc;
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 use sluice::internal::ledger::archive::format as retention;
-use sluice::internal::ledger::archive::format::{Run, ScanMode};
+use sluice::internal::ledger::archive::format::Run;
 use sluice::internal::ledger::archive::writer::{DiskOperation, WriterSettings};
 use sluice::internal::ledger::buffer::{Outcome, StoredLedger};
 use sluice::internal::ledger::client::assemble::{AssemblyError, Limits, StreamError};
@@ -461,7 +461,7 @@ impl World {
         if let Feed::Relay(relay) = &mut below[0].feed
             && !relay.peer.pipes.is_empty()
         {
-            let _ = relay.peer.client.disconnected();
+            let _ = relay.peer.client.disconnected(0);
             relay.hang_up(&mut above[number - 1], &mut self.tools);
         }
     }

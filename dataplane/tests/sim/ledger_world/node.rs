@@ -106,7 +106,7 @@ impl Node {
     pub fn new(run: Run, settings: WriterSettings, feed: Feed, streams_max: usize, flows_max: u32) -> Node {
         Node {
             hub: LedgerBuffer::default(),
-            writer: ArchiveWriter::open(Vec::new(), run.clone(), settings, 0).0,
+            writer: ArchiveWriter::of_segments(Vec::new(), run.clone(), settings, 0).0,
             disk: Disk::default(),
             settings,
             announced: run.to_string(),
@@ -285,7 +285,7 @@ impl Node {
         if !lies && !failed_sync {
             self.disk.apply(op, part);
         }
-        self.writer.on_done(result, &mut self.hub, tools.now, tools.now);
+        self.writer.on_done(result, true, &mut self.hub, tools.now, tools.now);
     }
 
     /// What this server has counted goes to the tally: it ends, or the run does.
@@ -311,22 +311,27 @@ impl Node {
         let opened = self.disk.crash(tools);
         let latest_run = opened.iter().rev().find(|segment| !segment.records.is_empty());
         let run = latest_run.map(|segment| segment.header.run.clone());
-        let (writer, found) =
-            ArchiveWriter::open(opened, run.clone().unwrap_or_else(|| self.run.clone()), self.settings, tools.now);
-        let has = |sequence: &u32| found.stored.iter().any(|stored: &StoredLedger| stored.sequence == *sequence);
-        let found_bytes: u64 = found.stored.iter().map(|stored| stored.wire_bytes).sum();
+        let (writer, _) = ArchiveWriter::of_segments(
+            opened,
+            run.clone().unwrap_or_else(|| self.run.clone()),
+            self.settings,
+            tools.now,
+        );
+        let found = Vec::from_iter(writer.stored());
+        let has = |sequence: &u32| found.iter().any(|stored: &StoredLedger| stored.sequence == *sequence);
+        let found_bytes: u64 = found.iter().map(|stored| stored.wire_bytes).sum();
         let bounds = self.settings.bounds;
         // What is older than everything that was found has left by a bound, which what was just written counts for as well.
         let has_left = |sequence: u32| {
-            found.stored.first().is_some_and(|first| sequence < first.sequence)
-                && (found.stored.len() >= bounds.ledgers_max as usize
+            found.first().is_some_and(|first| sequence < first.sequence)
+                && (found.len() >= bounds.ledgers_max as usize
                     || bounds.bytes_max.is_some_and(|most| found_bytes + 2 * tools.plan.ledger_bytes_max > most)
                     || bounds.age_ns_max.is_some())
         };
         if let Some(lost) = durable.iter().find(|sequence| !has(sequence) && !has_left(**sequence)) {
             return Err(format!("ledger {lost} of {durable:?} was durable and is gone: {found:?}"));
         }
-        (self.writer, self.hub) = (writer, LedgerBuffer::new(&found.stored));
+        (self.writer, self.hub) = (writer, LedgerBuffer::of(found));
         (self.draining, self.tainted) = (None, None);
         let latest = self.hub.bounds().1;
         match &mut self.feed {

@@ -44,7 +44,7 @@ impl Peer {
         }
         self.corrupted = false;
         self.client.connect(&tools.url, None, tools.random.random());
-        self.pipes.push(Pipe { connection: Some(Connection::new(tools.now)), ..Pipe::default() });
+        self.pipes.push(Pipe { connection: Some(Connection::new(tools.now, Default::default())), ..Pipe::default() });
         true
     }
 
@@ -53,7 +53,7 @@ impl Peer {
         while !self.pipes.is_empty() && self.pipes.len() < self.client.lines() {
             let flow = self.pipes.len();
             self.client.connect_flow(flow, &tools.url, None, tools.random.random());
-            let mut pipe = Pipe { connection: Some(Connection::new(tools.now)), ..Pipe::default() };
+            let mut pipe = Pipe { connection: Some(Connection::new(tools.now, Default::default())), ..Pipe::default() };
             self.client.line(flow).take_output(&mut pipe.up);
             let request = String::from_utf8(std::mem::take(&mut pipe.up)).expect("a request is text");
             pipe.up = match tools.bug {
@@ -120,7 +120,7 @@ impl Peer {
             let pipe = &self.pipes[flow];
             let over = pipe.connection.is_none() && pipe.down.is_empty();
             if over && (!self.client.line(flow).is_streaming() || flow == self.client.due()) {
-                return Some(self.client.flow_disconnected(flow));
+                return Some(self.client.disconnected(flow));
             }
         }
         None
@@ -133,7 +133,7 @@ impl Pipe {
         let taken = if self.up.is_empty() { 0 } else { tools.random.random_range(1..=self.up.len()) };
         let up: Vec<u8> = self.up.drain(..taken).collect();
         let server = Server { run: &node.announced, subscribers: node.door.streams };
-        connection.on_bytes_at(&up, &node.hub, server, &mut node.door, tools.now);
+        connection.on_bytes(&up, &node.hub, server, &mut node.door, tools.now);
         if let Some(entered) = node.door.entered.take() {
             self.entered = Some(entered);
         }
@@ -201,7 +201,7 @@ impl Pipe {
         let Some(connection) = &mut self.connection else { return };
         let segment = &node.disk.segments[&stored.segment];
         if tools.shows(Bug::WrongPlace, 5) {
-            let other = retention::open(&segment.bytes[..], ScanMode::Opening).expect("a segment");
+            let other = retention::open(&segment.bytes[..]).expect("a segment");
             stored = other.records[tools.random.random_range(0..other.records.len())].stored;
         }
         let read = retention::read_record(&segment.bytes[..], stored.segment, stored.offset);

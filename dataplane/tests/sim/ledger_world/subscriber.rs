@@ -1,6 +1,6 @@
 //! A subscriber that checks each ledger and each close.
 
-use sluice::internal::ledger::client::{Polled, Truncated};
+use sluice::internal::ledger::client::{Advanced, Truncated};
 
 use super::*;
 
@@ -79,7 +79,7 @@ impl Subscriber {
         if self.ended || !connected {
             return Ok(());
         }
-        match self.peer.client.disconnected() {
+        match self.peer.client.disconnected(0) {
             Ok(()) => self.ended = true,
             Err(error) => self.judge(error, node, tools)?,
         }
@@ -90,9 +90,10 @@ impl Subscriber {
     pub(super) fn poll(&mut self, node: &mut Node, tools: &mut Tools) -> Result<bool, String> {
         loop {
             let flows = self.peer.client.lines() > 1;
-            match self.peer.client.poll() {
-                Ok(Polled::Wait) => return Ok(true),
-                Ok(Polled::Ledger(ledger)) => {
+            match self.peer.client.advance() {
+                Ok(Advanced::Wait | Advanced::Message) => return Ok(true),
+                Ok(Advanced::Ledger) => {
+                    let ledger = self.peer.client.ledger().expect("verified");
                     tools.tally.ledgers += 1;
                     tools.tally.live += u64::from(ledger.is_live());
                     tools.tally.partials += u64::from(ledger.discarded_partials);
@@ -100,7 +101,7 @@ impl Subscriber {
                     let (sequence, bytes) = (ledger.sequence, ledger.bytes.to_vec());
                     self.check(sequence, &bytes, tools)?;
                 }
-                Ok(Polled::Done) => {
+                Ok(Advanced::Done) => {
                     tools.tally.complete += 1;
                     self.ended = true;
                     self.peer.hang_up(node, tools);

@@ -42,7 +42,7 @@ impl World {
                 let this = &mut self.mirrors[mirror];
                 if !this.frozen {
                     let held = this.receiver.counters().held;
-                    this.receiver.on_datagram(from, &bytes, self.now);
+                    this.receiver.on_datagrams(from, &bytes, u16::MAX, self.now);
                     if this.receiver.counters().held > held {
                         let header = Header::decode(&bytes).expect("it was held");
                         this.early.push((header.sequence, header.sequence + u64::from(header.count)));
@@ -255,7 +255,7 @@ impl World {
         for (session, conn) in conns {
             while !self.conns[conn].to_mirror.sending {
                 let mut out = Vec::new();
-                match self.serves[serve].sender.poll_stream_within(session, room, &mut out, now) {
+                match self.serves[serve].sender.poll_stream(session, room, &mut out, now) {
                     StreamPoll::Data => self.carry(conn, false, out),
                     StreamPoll::Idle => break,
                     StreamPoll::Close(reason) => {

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use sluice::internal::ledger::archive::Purpose;
 use sluice::internal::ledger::archive::format::{Bounds, LedgerFacts};
 use sluice::internal::ledger::archive::writer::{SyncPolicy, WriterSettings};
 use sluice::internal::ledger::archive::{Archive, ArchivePort, ArchiveSettings, LostLedger, Opened, StoredFrames};
@@ -66,12 +67,13 @@ pub struct Kit {
 impl Kit {
     /// Opens a directory.
     pub fn open(settings: &ArchiveSettings) -> (Kit, Opened) {
-        let (archive, opened) = Archive::open(settings, clock::utc_ns()).expect("opens");
+        let (archive, opened) = Archive::open(settings, Purpose::Record, clock::utc_ns()).expect("opens");
         let mut ring = CoreRing::new(64).expect("a ring");
         ring.enable(&[], 2).expect("enables");
         let chunker = Chunker::new(ChunkSizes::new(65_536, None).expect("a cut"));
         let packer = ChunkCompressor::new(1).expect("zstd");
-        (Kit { ring, archive, hub: LedgerBuffer::new(&opened.stored), chunker, packer }, opened)
+        let hub = LedgerBuffer::of(archive.stored());
+        (Kit { ring, archive, hub, chunker, packer }, opened)
     }
 
     /// Completes a ledger, after a reset if it does not follow the latest one.

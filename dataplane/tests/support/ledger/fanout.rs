@@ -7,10 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sluice::internal::config::Idle;
+use sluice::internal::ledger::archive::Purpose;
 use sluice::internal::ledger::archive::format::Bounds;
 use sluice::internal::ledger::archive::writer::WriterSettings;
 use sluice::internal::ledger::archive::{Archive, ArchiveSettings};
-use sluice::internal::ledger::buffer::{Outcome, StoredLedger};
+use sluice::internal::ledger::buffer::Outcome;
 use sluice::internal::ledger::counters::{FanoutCounter, FanoutView, fanout_metrics};
 use sluice::internal::ledger::encode::chunker::{ChunkSizes, Chunker};
 use sluice::internal::ledger::encode::item::SourceEvent;
@@ -50,11 +51,11 @@ pub fn settings() -> FanoutSettings {
 /// What not every server has.
 #[derive(Default)]
 pub struct Extra {
-    pub archive: Option<(Archive, Vec<StoredLedger>)>,
+    pub archive: Option<Archive>,
     pub tokens: Option<TokenCheck>,
     pub awaits_run: bool,
     #[cfg(feature = "ledger-tls")]
-    pub tls: Option<sluice::internal::ledger::server::tls::TlsServer>,
+    pub tls: Option<sluice::internal::access::tls::TlsServer>,
 }
 
 /// A running fan-out. It ends when dropped.
@@ -89,8 +90,8 @@ impl Fanout {
             start: 0,
             reset: false,
         };
-        let (archive, opened) = Archive::open(&archive, clock::utc_ns()).expect("a directory");
-        Fanout::start_with(settings, Extra { archive: Some((archive, opened.stored)), ..Extra::default() })
+        let (archive, _) = Archive::open(&archive, Purpose::Record, clock::utc_ns()).expect("a directory");
+        Fanout::start_with(settings, Extra { archive: Some(archive), ..Extra::default() })
     }
 
     pub fn start_with(settings: FanoutSettings, extra: Extra) -> Fanout {

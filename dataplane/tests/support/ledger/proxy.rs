@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use sluice::internal::ledger::server::tls::{TlsServer, TlsSession};
+use sluice::internal::access::tls::{TlsServer, TlsSession};
 use sluice::internal::sys::clock;
 
 /// Bytes towards the client after which the connection with this number (from 0) is cut; `None`: it is not.

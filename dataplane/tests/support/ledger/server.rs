@@ -17,6 +17,10 @@ use sluice::internal::ledger::source::generator::PayloadKind;
 use sluice::internal::sys::clock;
 use sluice::internal::wire::ledger::Begin;
 
+struct AllowAll;
+
+impl sluice::internal::ledger::server::subscriber::AccessPolicy for AllowAll {}
+
 /// What is served, and what cuts and packs it.
 pub struct Publisher {
     pub hub: LedgerBuffer,
@@ -171,7 +175,7 @@ fn serve(listener: &TcpListener, publisher: &Mutex<Publisher>, stop: &AtomicBool
     while !stop.load(Ordering::Relaxed) {
         if let Ok((stream, _)) = listener.accept() {
             stream.set_nonblocking(true).expect("non-blocking");
-            let connection = Connection::new(clock::monotonic_ns());
+            let connection = Connection::new(clock::monotonic_ns(), Default::default());
             let cuts = publisher.lock().expect("the test is well").cuts;
             served.push(Served { stream, connection, out: Vec::new(), sent: 0, ending: false, cuts });
         }
@@ -195,7 +199,7 @@ impl Served {
             Ok(0) => self.connection.on_closed(),
             Ok(read) => {
                 let server = Server { run: &publisher.run, subscribers: 1 };
-                self.connection.on_bytes(&bytes[..read], &publisher.hub, server, now);
+                self.connection.on_bytes(&bytes[..read], &publisher.hub, server, &mut AllowAll, now);
                 *moved = true;
             }
             Err(error) if error.kind() == ErrorKind::WouldBlock => {}

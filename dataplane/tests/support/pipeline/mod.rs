@@ -29,7 +29,7 @@ use sluice::internal::runtime::launch::{CorePlan, Launched, launch};
 use sluice::internal::runtime::link::{Doorbell, link};
 use sluice::internal::runtime::worker::Worker;
 use sluice::internal::store::plan::{StoreParts, StoreView, store_books, store_worker};
-use sluice::internal::store::{FLAG_LATE_FILL, QueryResult, Reader, RecordKind, Select, StampSource, verify};
+use sluice::internal::store::{FLAG_LATE_FILL, QueryResult, Reader, RecordKind, Select, StampSource};
 use sluice::internal::sys::clock;
 use sluice::internal::sys::xdp::frame::Areas;
 use sluice::internal::units::{AreaId, Side};
@@ -42,6 +42,7 @@ use sluice::internal::wire::pcap::PcapWriter;
 use crate::support::memory_queue::{Facts, Faults, MemoryQueue, Scripted};
 use crate::support::wait::{BOUND, until_ok};
 
+use crate::support::store::verify;
 #[allow(unused_imports)] // Not each test program uses it.
 pub use by_hand::ByHand;
 use tampering::{Blocker, SlowDisk, Thief, rob};
@@ -506,7 +507,7 @@ pub fn reread(directory: &Path) -> BTreeMap<String, Stored> {
 
 /// The same for a store that a crash has torn; its damage, a line each.
 pub fn reread_torn(directory: &Path) -> (BTreeMap<String, Stored>, Vec<String>) {
-    let verified = verify(directory, |_, _| ()).expect("a readable store");
+    let verified = verify(directory).expect("a readable store");
     let mut reader = Reader::open(directory).expect("opens");
     let keys: Vec<String> = reader.streams().iter().map(|stream| stream.key.clone()).collect();
     let mut streams: BTreeMap<String, Stored> = keys.iter().map(|key| (key.clone(), Stored::default())).collect();

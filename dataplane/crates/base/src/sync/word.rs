@@ -7,7 +7,6 @@ pub use loom::sync::atomic::{Ordering, fence};
 #[cfg(not(loom))]
 pub use std::sync::atomic::{Ordering, fence};
 
-pub use self::{SharedU32 as Half, SharedU64 as Word};
 use crate::sys::shared_memory::ReadWord;
 
 /// Eight bytes that can be read.
@@ -74,8 +73,6 @@ pub trait SharedU32 {
     fn store(&self, value: u32, order: Ordering);
     /// Adds, wrapping. Returns the old value.
     fn fetch_add(&self, value: u32, order: Ordering) -> u32;
-    /// Subtracts, wrapping. Returns the old value.
-    fn fetch_sub(&self, value: u32, order: Ordering) -> u32;
     /// Puts `new` in the place of `expected` (acquire and release); whether it was there.
     fn exchange(&self, expected: u32, new: u32) -> bool;
 }
@@ -109,9 +106,6 @@ macro_rules! atomics {
             }
             fn fetch_add(&self, value: u32, order: Ordering) -> u32 {
                 self.fetch_add(value, order)
-            }
-            fn fetch_sub(&self, value: u32, order: Ordering) -> u32 {
-                self.fetch_sub(value, order)
             }
             fn exchange(&self, expected: u32, new: u32) -> bool {
                 self.compare_exchange(expected, new, Ordering::AcqRel, Ordering::Relaxed).is_ok()

@@ -9,8 +9,6 @@ use super::net::socket_calls::set_option;
 /// Most descriptors of one wait.
 pub const POLLED_MAX: usize = 16;
 
-pub use self::PollEvents as Interest;
-
 /// The event to wait for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum PollEvents {

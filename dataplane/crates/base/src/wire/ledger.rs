@@ -18,8 +18,6 @@ const MESSAGE_BYTES_MIN: usize = 6;
 pub const CHUNK_BYTES_MIN: usize = 4 << 10;
 /// Most bytes of a chunk, raw; the protocol's limit.
 pub const CHUNK_BYTES_MAX: usize = 8 << 20;
-/// Default size of a chunk in bytes, as in the reference server.
-pub const CHUNK_BYTES_DEFAULT: usize = 256 << 10;
 /// Most bytes of a ledger; the protocol's limit on both ends.
 pub const LEDGER_BYTES_MAX: u64 = 256 << 20;
 /// The last sequence that can be streamed: the protocol has no wrap, so the very last u32 is left out.
@@ -124,24 +122,7 @@ pub enum MessageError {
     },
 }
 
-impl Message<'_> {
-    pub fn name(&self) -> &'static str {
-        match self {
-            Message::Begin(_) => "BEGIN",
-            Message::Chunk(..) => "CHUNK",
-            Message::End(_) => "END",
-        }
-    }
-
-    /// The ledger it belongs to.
-    pub fn sequence(&self) -> u32 {
-        match self {
-            Message::Begin(begin) => begin.sequence,
-            Message::Chunk(header, _) => header.sequence,
-            Message::End(end) => end.sequence,
-        }
-    }
-}
+impl Message<'_> {}
 
 /// Reads one message.
 ///

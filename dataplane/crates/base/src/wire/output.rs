@@ -30,8 +30,6 @@ pub struct MessageSpan {
     pub send_ns: Option<i64>,
 }
 
-pub use self::StoreItem as Handoff;
-
 /// One item of the link from an arbiter to a store. Its fields are ordered so that no field of one variant lies inside a
 /// word of another's token: then moving an item is copying aligned words.
 #[derive(Debug)]
@@ -50,8 +48,6 @@ pub enum StoreItem<T> {
     },
     /// Records that the arbiter copied (see [`CopiedRecord`]): what the reorder window gave back, and the gaps between.
     Copies {
-        /// Messages among the records.
-        messages: u32,
         /// A frame of the copy pool.
         token: T,
     },

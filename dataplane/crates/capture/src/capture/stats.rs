@@ -18,8 +18,6 @@ pub enum RejectReason {
     Unmatched,
 }
 
-pub use self::RejectReason as RawReason;
-
 impl RejectReason {
     /// The number of reasons.
     pub const COUNT: usize = PacketReason::ALL.len() + SegmentError::ALL.len() + 1;

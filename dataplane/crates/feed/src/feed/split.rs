@@ -99,8 +99,6 @@ fn is_first(group: &u16) -> bool {
     *group == 0
 }
 
-pub use self::ExpectedLoss as Truth;
-
 /// A truth file.
 #[derive(Clone, PartialEq, Debug, serde::Serialize, serde::Deserialize)]
 pub struct ExpectedLoss {
@@ -123,7 +121,6 @@ pub struct ExpectedLoss {
 
 /// The timestamps of one packet on one side: none, one, or two for a duplicate.
 pub type SideTimestamps = [Option<i64>; 2];
-pub use self::SideTimestamps as Copies;
 
 /// Decides for each packet what each side gets. The same seed gives the same split.
 #[derive(Debug)]

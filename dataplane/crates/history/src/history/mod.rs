@@ -35,9 +35,9 @@ mod whole;
 pub use crate::tables::{Decoder, Entries, Fields, Schemas, TableAnswer, Value};
 pub use cursor::{CursorReader, Save};
 #[cfg(feature = "capture")]
-pub use play::{PlaySettings, Played, play};
+pub use play::{PlaySettings, Played};
 #[cfg(feature = "cli")]
-pub use play::{is_feed, late_fills::ReturnedGaps, play_answer};
+pub use play::{is_feed, late_fills::ReturnedGaps, play};
 pub use position::{Position, StreamPosition};
 pub use reader::{Begin, HistorySettings};
 // For the simulation.

@@ -15,5 +15,5 @@ pub mod text;
 pub use crate::doctor::collect::read;
 pub use crate::doctor::snapshot::HostSnapshot;
 pub use crate::doctor::syscalls::{HostRequests, SyscallData};
-pub use findings::{Finding, Level, judge, judge_of};
+pub use findings::{Finding, Level, judge};
 pub use host::HostState;

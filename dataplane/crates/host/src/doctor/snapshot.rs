@@ -87,11 +87,6 @@ impl HostSnapshot {
         Ok(names)
     }
 
-    /// Whether a file or directory with this name exists.
-    pub fn has(&self, name: &str) -> bool {
-        self.path(name).is_ok_and(|path| path.exists())
-    }
-
     fn read(&self, name: &str) -> Reading<String> {
         let path = self.path(name)?;
         let mut bytes = Vec::new();

@@ -17,7 +17,6 @@ pub mod verdict;
 
 use std::collections::BTreeMap;
 
-pub use arbiter::{ArbiterMemory, memory as arbiter_memory};
 pub use descriptors::connections;
 pub use descriptors::{descriptors, threads};
 pub use frames::{frames, frames_risk, sized, spare};

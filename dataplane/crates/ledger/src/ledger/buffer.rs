@@ -113,14 +113,8 @@ pub struct LedgerBufferCounters {
 }
 
 impl LedgerBuffer {
-    /// A buffer over the ledgers of an archive. Panics if they are not in order.
-    pub fn new(stored: &[StoredLedger]) -> LedgerBuffer {
-        assert!(stored.is_sorted_by(|a, b| a.sequence < b.sequence), "a store's ledgers are ascending");
-        LedgerBuffer::of(stored.iter().copied())
-    }
-
-    /// As [`LedgerBuffer::new`], without the memory for a list.
-    pub(crate) fn of(stored: impl Iterator<Item = StoredLedger>) -> LedgerBuffer {
+    /// A buffer over the ledgers of an archive.
+    pub fn of(stored: impl IntoIterator<Item = StoredLedger>) -> LedgerBuffer {
         let mut kept = Paged::default();
         for stored in stored {
             kept.insert(stored.sequence, LedgerLocation::Stored(stored));

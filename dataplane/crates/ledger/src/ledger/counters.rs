@@ -13,7 +13,7 @@ pub(crate) mod upstream;
 
 counters! {
     /// Counters of a source worker.
-    pub enum SourceCounter [] of struct SourceCounters {
+    pub enum SourceCounter [] {
         counter ledgers as Ledgers("Complete ledgers from the source", "sluice_ledger_source_ledgers");
         counter bytes as Bytes("Bytes from the source", "sluice_ledger_source_bytes");
         counter chunks as Chunks("Chunks made from the source's bytes", "sluice_ledger_source_chunks");
@@ -29,7 +29,7 @@ counters! {
 
 counters! {
     /// Counters of an encoder.
-    pub enum EncodeCounter ["queue"] of struct EncodeCounters {
+    pub enum EncodeCounter ["queue"] {
         counter chunks as Chunks("Chunks compressed", "sluice_ledger_encoder_chunks");
         counter raw_bytes as RawBytes("Bytes of these chunks before compression", "sluice_ledger_encoder_raw_bytes");
         counter packed_bytes as PackedBytes("Bytes of these chunks after compression", "sluice_ledger_encoder_packed_bytes");

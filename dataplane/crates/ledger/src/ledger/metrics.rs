@@ -320,7 +320,7 @@ mod tests {
             FanoutCounters { refused_token: 3, raw_bytes: 100, packed_bytes: 50, ..FanoutCounters::default() };
         FanoutCounter::write(&mut writer.counters, &counted);
         let (mut encoder, reader) = counters();
-        EncodeCounter::write(&mut encoder, &EncodeCounters { chunks: 7, ..EncodeCounters::default() });
+        encoder.set(EncodeCounter::Chunks, 7);
         let (mut source, source_reader) = counters();
         source.set(SourceCounter::EmissionNs, 1_500_000_000);
         let status = LedgerStatus {

@@ -45,8 +45,6 @@ pub struct LedgerSchedule {
     late: bool,
 }
 
-pub type Cadence = LedgerSchedule;
-
 impl LedgerSchedule {
     /// One ledger every `interval_ns`; 0 is without a pause. Panics if the interval is negative.
     pub fn new(interval_ns: i64) -> LedgerSchedule {

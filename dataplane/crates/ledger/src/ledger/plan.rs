@@ -189,24 +189,21 @@ fn serve_plan(
             workers.push((core, Box::new(worker)));
         }
     }
-    let fanout = FanoutWorker::of_archive(
-        archive,
-        FanoutParts {
-            name: "ledger.serve".into(),
-            listen: listen(serve.listen),
-            order: ways.order_end,
-            encoders: ways.packed_ends,
-            settings: fanout_settings(serve),
-            run,
-            awaits_run: serve.source == LedgerSource::Follow && latest.is_none(),
-            archive: None,
-            tokens: tokens(&reload),
-            #[cfg(feature = "ledger-tls")]
-            tls: reload.tls.clone(),
-            load,
-            books,
-        },
-    );
+    let fanout = FanoutWorker::new(FanoutParts {
+        name: "ledger.serve".into(),
+        listen: listen(serve.listen),
+        order: ways.order_end,
+        encoders: ways.packed_ends,
+        settings: fanout_settings(serve),
+        run,
+        awaits_run: serve.source == LedgerSource::Follow && latest.is_none(),
+        archive: Some(archive),
+        tokens: tokens(&reload),
+        #[cfg(feature = "ledger-tls")]
+        tls: reload.tls.clone(),
+        load,
+        books,
+    });
     let fanout = fanout.with_rpc(status.fanout.rpc.clone());
     let fanout = if serve.trial.stamp_drained { fanout.stamping_drained() } else { fanout };
     workers.push((serve.core.clone(), Box::new(fanout)));
@@ -535,7 +532,7 @@ fn archive(serve: &LedgerServe, purpose: Purpose, source: String, network: [u8; 
         reset: serve.reset,
     };
     let (archive, opened) =
-        Archive::open_for(&settings, purpose, clock::utc_ns()).map_err(|error| format!("data_dir: {error}"))?;
+        Archive::open(&settings, purpose, clock::utc_ns()).map_err(|error| format!("data_dir: {error}"))?;
     log_opened(&settings.directory, purpose, &opened, &archive);
     Ok(archive)
 }
@@ -648,7 +645,7 @@ mod tests {
         };
         let (mut recorder, _) = Recorder::open(&settings).expect("opens");
         (5..=9).for_each(|sequence| recorder.put(sequence, b"ledger").expect("put"));
-        recorder.finish().expect("finished");
+        recorder.close().1.expect("finished");
         assert_eq!([starts(asked(5, false)), starts(asked(9, false))], [10, 10]);
         assert_eq!(starts(asked(5, true)), 5, "the stored ledgers are to be deleted");
         assert_eq!([starts(asked(10, false)), starts(asked(12, false))], [10, 12], "later than the stored ledgers");

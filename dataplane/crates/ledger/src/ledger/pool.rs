@@ -80,6 +80,7 @@ impl Pool {
     }
 
     /// Unused buffers.
+    #[cfg(test)]
     pub fn spare(&self) -> usize {
         self.free.len()
     }

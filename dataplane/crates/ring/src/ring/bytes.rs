@@ -264,12 +264,6 @@ impl BytesConsumer {
         }
     }
 
-    /// From now on, the reader continues with each new ring, as with [`ConsumerSettings::following`](crate::ring::ConsumerSettings::following).
-    /// This also works after [`Received::Replaced`], which then comes again with `followed`.
-    pub fn follow(&mut self) {
-        self.reader.keep_following();
-    }
-
     /// Removes the descriptor of the blob, and returns its flags.
     fn without_descriptor(&self, out: &mut Vec<u8>) -> u32 {
         if !self.reader.view.geometry.has_arena() {

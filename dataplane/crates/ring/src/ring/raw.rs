@@ -356,11 +356,6 @@ impl RawWriter {
         self.writer.incarnation
     }
 
-    /// Sets the incarnation of the source.
-    pub fn set_incarnation(&mut self, incarnation: u64) {
-        self.writer.set_incarnation(incarnation);
-    }
-
     /// Sets the number of the source's name; 0 for none.
     pub fn set_source(&mut self, source: u32) {
         self.writer.set_source(source);

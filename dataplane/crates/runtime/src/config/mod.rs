@@ -45,12 +45,11 @@ pub use limits::UMEM_BYTES_MAX;
 pub use listen::Listen;
 #[cfg(feature = "ledger")]
 pub(crate) use listen::access::AccessKeys;
-pub use process::Process;
 #[cfg(feature = "cli")]
 pub use read::load::load_here;
-pub use report::{LogFormat, Report, TimeOfDay};
+pub use report::LogFormat;
 pub use ring::{Linger, Mirror, MirrorStart, Ring, Serve};
 pub use root::Config;
 pub use sockets::{Socket, Transport, sockets};
 pub use umem::sized_for_nic;
-pub use umem::{frames_needed, queue_frames_min, sized};
+pub use umem::{frames_needed, sized};

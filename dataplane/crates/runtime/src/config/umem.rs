@@ -57,11 +57,6 @@ fn frames_with_nic(config: &Config, interface: &Interface, nic_frames: u32) -> u
     u64::from(ring) + NIC_RING.min(u64::from(ring)).max(nic_frames.into()) + links
 }
 
-/// As [`frames_needed`], for the named interface.
-pub fn queue_frames_min(config: &Config, interface: &str) -> Option<u64> {
-    config.interfaces.iter().find(|i| i.name == interface).map(|i| frames_needed(config, i))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -80,12 +80,6 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Marks a complete file as an output of this command. For a file that was not written with [`Writer::open`]; call
-    /// [`Writer::check`] first.
-    pub fn mark(&self, file: &File) {
-        crate::disk::mark::set(file, self.command);
-    }
-
     /// Opens an output. A name with `.gz` or `.zst` is compressed, but never `-`, `/dev/stdout`, a pipe or a device.
     ///
     /// # Errors

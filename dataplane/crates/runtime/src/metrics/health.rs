@@ -168,8 +168,6 @@ pub struct HealthMonitor {
     watched: Vec<Watched>,
 }
 
-pub type Keeper = HealthMonitor;
-
 #[derive(Default, PartialEq, Eq, Debug)]
 pub struct Changes {
     pub began: Vec<Reason>,
@@ -272,8 +270,6 @@ pub struct HealthState {
     /// Every reason, the worst first.
     pub reasons: Vec<Reason>,
 }
-
-pub type Verdict = HealthState;
 
 impl HealthState {
     /// The reasons for which `/healthz` answers 503.

@@ -179,8 +179,6 @@ pub enum SignRule {
     Grows(u64),
 }
 
-pub use self::SignRule as Shape;
-
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Sign {
     /// The reason that it may become.

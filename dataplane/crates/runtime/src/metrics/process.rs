@@ -147,8 +147,6 @@ pub struct ProcessMetrics {
     log: LogReader,
 }
 
-pub type Vitals = ProcessMetrics;
-
 impl ProcessMetrics {
     /// For a process that starts now, with these cores. `stamps`: it takes timestamps.
     pub fn new(cores: impl IntoIterator<Item = String>, stamps: bool, log: LogReader) -> ProcessMetrics {

@@ -50,12 +50,6 @@ pub fn instant(utc_ns: i64) -> String {
     format!("{:.9}", Timestamp::UNIX_EPOCH + SignedDuration::from_nanos(utc_ns))
 }
 
-/// Reads the text of [`instant`].
-pub fn parse_instant(text: &str) -> Option<i64> {
-    let utc_ns = text.parse::<Timestamp>().ok()?.as_nanosecond().try_into().ok()?;
-    (instant(utc_ns) == text).then_some(utc_ns)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -76,8 +70,6 @@ mod tests {
         }
         let moment = 1_795_996_799_000_000_001;
         assert_eq!(instant(moment), "2026-11-29T23:59:59.000000001Z");
-        assert_eq!(parse_instant(&instant(moment)), Some(moment));
-        assert_eq!(parse_instant("2026-11-29T23:59:59Z"), None);
     }
 
     #[test]
@@ -89,13 +81,13 @@ mod tests {
             (0, "1970-01-01T00:00:00.000000000Z"),
             (i64::MAX, "2262-04-11T23:47:16.854775807Z"),
         ] {
-            assert_eq!((instant(moment).as_str(), parse_instant(text)), (text, Some(moment)));
+            assert_eq!(instant(moment), text);
         }
     }
 
     #[test]
     fn a_day_may_begin_at_another_time() {
-        let moment = parse_instant("2026-11-30T05:59:59.999999999Z").expect("a moment");
+        let moment = crate::values::time("2026-11-30T05:59:59.999999999Z").expect("a moment");
         assert_eq!(Day::at(moment, 0).to_string(), "2026-11-30");
         assert_eq!(Day::at(moment, 6 * 3_600).to_string(), "2026-11-29");
         assert_eq!(Day::at(moment + 1, 6 * 3_600).to_string(), "2026-11-30");

@@ -38,10 +38,7 @@ pub mod threads;
 mod worker;
 mod write;
 
-#[cfg(feature = "capture")]
-#[doc(inline)]
-pub use archive::delivery as handover;
-pub use block::block_loss::{LOSS_RANGES_MAX, LossCount, LossLog, LossRange, LostCause};
+pub use block::block_loss::{LossRange, LostCause};
 pub use block::block_writer::StoreWriter;
 pub use block::block_writer::settings::{
     BlockBuffer, Counters, DiskError, Op, SegmentGrant, SyncPolicy, WriterSettings,
@@ -61,17 +58,15 @@ pub use read::answer::{LateWatch, RepairedRuns, Tally, UsualRecord};
 #[cfg(feature = "capture")]
 #[doc(inline)]
 pub use read::export;
-pub use read::numberings::{Numbering, Numberings, RunExtent};
+pub use read::numberings::{Numbering, Numberings};
 #[doc(inline)]
-pub use read::query::{FoundRecord, Query, QueryCost, QueryResult, Select};
+pub use read::query::{FoundRecord, QueryCost, QueryResult, Select};
 #[cfg(feature = "ring")]
 pub use read::reader::without_parts;
 #[doc(inline)]
 pub use read::reader::{Reader, StreamInfo, Wanted};
 pub use read::repair_scan::{RepairScan, RepairedRange};
 pub use read::time_border::TimeBorder;
-#[doc(inline)]
-pub use read::verify::{Verified, verify, verify_while};
 #[cfg(all(feature = "capture", feature = "ring"))]
 pub use read::whole_store::WholeStore;
 pub use segments::codec::Packer;
@@ -79,7 +74,7 @@ pub use segments::copies::SegmentCopy;
 pub use segments::known_runs::{KnownRuns, known_runs};
 pub use segments::missing::MissingSegments;
 pub use segments::scan;
-pub use segments::segment::{LazyIndex, LoadedIndex, Segment};
+pub use segments::segment::Segment;
 pub use segments::summary::{ClassTotals, SegmentSummary, StreamTotals};
 use streams::keys::RAW_PREFIX;
 pub use streams::keys::RING_PREFIX;
@@ -92,8 +87,8 @@ pub use streams::keys::{parse_key, raw_key, session_key, stream_key};
 pub use worker::store_worker::unplaced;
 #[cfg(feature = "capture")]
 pub use worker::{plan, status};
+pub use write::segment_files;
 pub use write::sync_store::{Closed, SyncSettings, SyncStore};
-pub use write::{disk_io, segment_files};
 
 pub use crate::wire::tri::{Codec, FLAG_CUT, FLAG_LATE_FILL, NO_TIME, RecordKind, StampSource, clock_flag, clock_name};
 #[doc(inline)]

@@ -66,16 +66,12 @@ impl Destinations {
 
 impl Plan {
     /// Selects the oldest sealed segments until every limit is kept or none is left. Deletes nothing. `utc_ns` is the current time.
+    /// Without `keeps_waiting` it also selects segments that wait for a destination.
     /// Unsealed files count unless a writer holds the directory. A segment that waits for `upload`, `on_seal` or `tables` stays, and so do all newer ones.
     ///
     /// # Errors
     /// A limit is impossible, or the directory or the file system returns an error.
-    pub fn new(directory: &Path, retention: &Retention, utc_ns: i64) -> Result<Plan, StoreError> {
-        Plan::with(directory, retention, utc_ns, true)
-    }
-
-    /// As [`Plan::new`]. Without `keeps_waiting` it also selects segments that wait for a destination.
-    pub fn with(directory: &Path, retention: &Retention, utc_ns: i64, keeps_waiting: bool) -> Result<Plan, StoreError> {
+    pub fn new(directory: &Path, retention: &Retention, utc_ns: i64, keeps_waiting: bool) -> Result<Plan, StoreError> {
         crate::store::segments::lock::refuse_restored(directory)?;
         crate::store::parts::later_format::refuse_later_format(directory)?;
         reachable(directory, retention)?;
@@ -164,21 +160,11 @@ impl Plan {
     }
 
     /// Deletes the selected segments. Calls `go_on` after each one and stops when it returns false. Deletes more for a bound on free
+    /// Afterwards the plan has the segments that stay because they wait.
     /// space when the file system freed less than the files' size.
     ///
     /// # Errors
     /// When a file cannot be deleted. `go_on` was called for each file deleted before it.
-    pub fn carry_out(
-        mut self,
-        directory: &Path,
-        retention: &Retention,
-        utc_ns: i64,
-        go_on: impl FnMut(&Removed) -> bool,
-    ) -> Result<Vec<Removed>, StoreError> {
-        self.delete(directory, retention, utc_ns, go_on)
-    }
-
-    /// As [`Plan::carry_out`]. Afterwards the plan has the segments that stay because they wait.
     pub fn delete(
         &mut self,
         directory: &Path,
@@ -306,22 +292,6 @@ fn times(path: &Path) -> Option<(i64, i64)> {
     let index = read_footer(&file, path, &read_info(&file, path).ok()?).ok()??;
     let times = index.blocks.iter().map(|block| (block.time_min, block.time_max));
     times.reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)))
-}
-
-/// Deletes the oldest sealed segments until every limit is kept or none is left. `utc_ns` is the current time, and is not checked: a
-/// running store uses a [`crate::store::retention::RetentionTask`] instead.
-///
-/// # Errors
-/// As [`Plan::new`] and [`Plan::carry_out`]. Also when a limit is not kept because a segment waits for `upload`, `on_seal` or `tables`.
-pub fn enforce(directory: &Path, retention: &Retention, utc_ns: i64) -> Result<Vec<Removed>, StoreError> {
-    if !retention.is_bounded() {
-        return Ok(Vec::new());
-    }
-    let mut plan = Plan::new(directory, retention, utc_ns)?;
-    let removed = plan.delete(directory, retention, utc_ns, |_| true)?;
-    let Some(first) = plan.held.first() else { return Ok(removed) };
-    let why = format!("it waits for its delivery; deleted {} before it", counted(removed.len() as u64, "segment"));
-    Err(StoreError::io("delete", &first.path, std::io::Error::other(why)))
 }
 
 /// The rest of a store, if a limit is not kept although there are no more sealed segments to delete.

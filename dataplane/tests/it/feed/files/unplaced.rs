@@ -15,9 +15,12 @@ fn other_traffic() -> Vec<Timed> {
 }
 
 fn raw_frames(folder: &Folder, store: &str) -> Vec<Vec<u8>> {
-    let mut reader =
-        Reader::open_for(&folder.path(store), Wanted { stream: Some("unplaced/".into()), ..Wanted::default() })
-            .expect("a store");
+    let mut reader = Reader::open_part(
+        &folder.path(store),
+        sluice::internal::store::scan::ScanMode::Index,
+        Some(Wanted { stream: Some("unplaced/".into()), ..Wanted::default() }),
+    )
+    .expect("a store");
     let (mut query, mut frames) = (reader.query(Select::All), Vec::new());
     while let Some(QueryResult::Record(found)) = query.step().expect("readable") {
         frames.extend((found.header.kind == RecordKind::Raw).then(|| found.body.to_vec()));

@@ -106,7 +106,7 @@ fn gaps_finds_damage_in_a_data_directory() {
     with_a_gap(&site);
     site.run(0, "gaps data --start 15 --verify");
     let damage = |sequence: u32, at: fn(u64, u64) -> u64| {
-        let record = *Reader::open(&site.at("data/ledgers")).expect("a directory").record(sequence).expect("stored");
+        let record = Reader::open(&site.at("data/ledgers")).expect("a directory").find(sequence).expect("stored");
         let name = format!("segment-{:010}.ledgers", record.stored.segment);
         let segment = fs::File::options().write(true).open(site.at("data/ledgers").join(&name)).expect("a segment");
         segment.write_all_at(b"damage", at(record.stored.offset, record.bytes())).expect("written");
@@ -145,7 +145,7 @@ fn an_export_names_gaps_and_damage_until_an_import_fills_them() {
     }
     assert!(site.run(1, "export data --out one.xdr").contains("11 to 14") && !site.at("one.xdr").exists());
     site.run(0, "export data --out one.xdr --start 15");
-    let record = *Reader::open(&site.at("data/ledgers")).expect("a directory").record(17).expect("stored");
+    let record = Reader::open(&site.at("data/ledgers")).expect("a directory").find(17).expect("stored");
     let segment = site.at(&format!("data/ledgers/segment-{:010}.ledgers", record.stored.segment));
     let segment = fs::File::options().write(true).open(segment).expect("a segment");
     segment.write_all_at(b"damage", record.stored.offset + record.bytes() - 60).expect("written");

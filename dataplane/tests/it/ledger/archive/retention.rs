@@ -13,6 +13,7 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
+use sluice::internal::ledger::archive::Purpose;
 use sluice::internal::ledger::archive::writer::SyncPolicy;
 use sluice::internal::ledger::archive::{
     Archive, ArchiveError, ArchiveSettings, ArchiveStart, IMPORTED, Reader, RecordError, Recorder, segment_name,
@@ -41,7 +42,7 @@ fn segment_files(directory: &Path) -> Vec<String> {
 fn ledgers_are_written_replayed_and_there_when_it_opens_again() {
     let path = tempfile::tempdir().expect("a directory");
     let (mut kit, opened) = Kit::open(&settings(path.path(), 10));
-    assert_eq!((opened.began, opened.stored.len()), (ArchiveStart::New, 0));
+    assert_eq!((opened.began, kit.archive.stored().count()), (ArchiveStart::New, 0));
     let run = kit.archive.run().clone();
     assert_eq!((run.epoch, run.start), (1, 10));
     for sequence in 10..=40 {
@@ -106,8 +107,8 @@ fn a_smaller_retention_holds_from_the_opening_on() {
     kit.settle();
     kit.close();
     let before = segment_files(path.path()).len();
-    let (mut kit, opened) = Kit::open(&ArchiveSettings { keeper: keeper(10), ..settings(path.path(), 61) });
-    assert_eq!((opened.stored.len(), kit.hub.bounds()), (10, (51, 60)));
+    let (mut kit, _) = Kit::open(&ArchiveSettings { keeper: keeper(10), ..settings(path.path(), 61) });
+    assert_eq!((kit.archive.stored().count(), kit.hub.bounds()), (10, (51, 60)));
     kit.put(61, &ledger(61));
     kit.settle();
     kit.until("deleted", |kit| kit.archive.counters().deleted >= 2);
@@ -129,7 +130,7 @@ fn another_source_or_network_is_refused_and_a_reset_lets_it_go() {
     let other_source = ArchiveSettings { source: "captive".into(), ..settings(path.path(), 10) };
     let other_network = ArchiveSettings { network: [8; 8], ..settings(path.path(), 10) };
     for other in [&other_source, &other_network] {
-        let error = Archive::open(other, 0).err().expect("refused");
+        let error = Archive::open(other, Purpose::Record, 0).err().expect("refused");
         assert!(matches!(error, ArchiveError::Another { oldest: 5, latest: 9, .. }), "{error}");
         let text = error.to_string();
         for told in ["ledgers 5 to 9", "synthetic", "0707070707070707", "reset = true"] {
@@ -183,7 +184,7 @@ fn an_imported_directory_is_gone_on_with_by_any_source_of_its_network() {
         Recorder::open(&ArchiveSettings { source: IMPORTED.into(), ..settings(path.path(), 0) }).expect("opens");
     (5..=9).for_each(|sequence| recorder.put(sequence, &ledger(sequence)).expect("put"));
     assert!(matches!(recorder.put(11, &ledger(11)), Err(RecordError::Order(_))));
-    assert_eq!(recorder.finish().expect("finished"), Some(9));
+    assert_eq!(recorder.close().1.expect("finished"), Some(9));
     let (mut kit, opened) = Kit::open(&settings(path.path(), 10));
     assert_eq!((opened.began, kit.hub.bounds()), (ArchiveStart::GoesOn, (5, 9)));
     kit.put(10, &ledger(10));
@@ -191,7 +192,7 @@ fn an_imported_directory_is_gone_on_with_by_any_source_of_its_network() {
     assert_eq!(kit.replay(5).expect("read"), ledger(5));
     kit.close();
     let other = ArchiveSettings { network: [8; 8], ..settings(path.path(), 11) };
-    assert!(matches!(Archive::open(&other, 0), Err(ArchiveError::Another { .. })));
+    assert!(matches!(Archive::open(&other, Purpose::Record, 0), Err(ArchiveError::Another { .. })));
 }
 
 #[test]
@@ -200,7 +201,7 @@ fn two_processes_do_not_share_a_directory_and_a_reader_does_not_mind() {
     let path = tempfile::tempdir().expect("a directory");
     let mut writer = Writer::start(path.path(), &["1", "1000000", "50", "seal"]);
     writer.until(5);
-    let error = Archive::open(&settings(path.path(), 0), 0).err().expect("refused");
+    let error = Archive::open(&settings(path.path(), 0), Purpose::Record, 0).err().expect("refused");
     assert!(matches!(error, ArchiveError::Locked(_)), "{error}");
     for _ in 0..20 {
         let mut reader = Reader::open(&path.path().join("ledgers")).expect("read beside its writer");
@@ -210,7 +211,7 @@ fn two_processes_do_not_share_a_directory_and_a_reader_does_not_mind() {
         }
     }
     writer.kill();
-    assert!(Archive::open(&settings(path.path(), 0), 0).is_ok(), "a dead process holds no lock");
+    assert!(Archive::open(&settings(path.path(), 0), Purpose::Record, 0).is_ok(), "a dead process holds no lock");
 }
 
 #[test]
@@ -276,10 +277,10 @@ fn an_incomplete_last_record_is_removed_and_reported() {
     for _ in 0..40 {
         let cut = random.random_range(512..whole.len());
         fs::write(&file, &whole[..cut]).expect("written");
-        let (archive, opened) = Archive::open(&settings(path.path(), 0), 0).expect("opens");
+        let (archive, opened) = Archive::open(&settings(path.path(), 0), Purpose::Record, 0).expect("opens");
         let end = |stored: &StoredLedger| stored.offset + 80 + 12 * u64::from(stored.frames) + stored.wire_bytes;
         let kept: Vec<StoredLedger> = places.values().copied().filter(|stored| end(stored) <= cut as u64).collect();
-        assert_eq!(opened.stored, kept, "seed {seed}, cut {cut}");
+        assert_eq!(Vec::from_iter(archive.stored()), kept, "seed {seed}, cut {cut}");
         let good = kept.last().map_or(512, end);
         assert_eq!(opened.torn.len(), usize::from(good != cut as u64), "seed {seed}, cut {cut}");
         for torn in &opened.torn {
@@ -302,8 +303,8 @@ fn ledgers_after_a_missing_or_damaged_segment_are_not_served() {
     let file = path.path().join("ledgers").join(segment_name(middle));
     let bytes = fs::read(&file).expect("a segment");
     flip(&file, 100, 3);
-    let (archive, opened) = Archive::open(&settings(path.path(), 0), 0).expect("opens");
-    assert_eq!(opened.stored.first().map(|stored| stored.sequence), Some(after));
+    let (archive, opened) = Archive::open(&settings(path.path(), 0), Purpose::Record, 0).expect("opens");
+    assert_eq!(archive.stored().next().map(|stored| stored.sequence), Some(after));
     assert!(opened.unreadable.len() == 1 && opened.unreadable[0].path == file, "{:?}", opened.unreadable);
     assert!(opened.left_out > 0);
     drop(archive);
@@ -426,7 +427,7 @@ fn plays_its_part() {
             std::io::stdout().flush().expect("told");
         }
     }
-    recorder.finish().expect("finished");
+    recorder.close().1.expect("finished");
 }
 
 #[test]

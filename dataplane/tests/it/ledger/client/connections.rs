@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use sluice::internal::access::tls::TlsServer;
 use sluice::internal::ledger::client::ClientError;
 use sluice::internal::ledger::client::assemble::{AssemblyError, Limits, StreamError};
 use sluice::internal::ledger::client::follow::{FollowError, FollowSettings, Follower, Notice};
@@ -11,7 +12,6 @@ use sluice::internal::ledger::client::socket::tls::TlsError;
 use sluice::internal::ledger::client::token;
 use sluice::internal::ledger::counters::FanoutCounter;
 use sluice::internal::ledger::meta_stream::mark;
-use sluice::internal::ledger::server::tls::TlsServer;
 
 use crate::ledger::client::follow::{manifest, metas};
 use crate::support;

@@ -41,7 +41,7 @@ fn ledgers_stay_when_other_files_fill_the_disk() {
     // The last page of the file may have had room for a ledger or two, also after a longer write has failed.
     let outages = 1 + first.matches("the disk has room again").count();
     assert!(outages <= 3 && first.matches("No space left").count() == outages, "one warning for all tries: {first}");
-    let kept = (20..27).rfind(|&sequence| site.reader("data").record(sequence).is_some()).expect("ledger 20 stays");
+    let kept = (20..27).rfind(|&sequence| site.reader("data").find(sequence).is_some()).expect("ledger 20 stays");
     assert!(first.contains(&format!("2 to {kept} are stored")), "{first}");
     assert!(second.contains(&format!("gap: ledgers {} to 27 are missing", kept + 1)), "{second}");
     site.assert_stored("data", &[(2, kept), (28, 29)]);

@@ -76,7 +76,7 @@ fn half_a_ledger_decides_nothing() {
 
 /// Changes a bit in the stored frames of a ledger. Returns the segment's file.
 pub(super) fn damage(site: &Site, sequence: u32) -> std::path::PathBuf {
-    let record = *site.reader("data").record(sequence).expect("stored");
+    let record = site.reader("data").find(sequence).expect("stored");
     let path = site.path("data/ledgers").join(sluice::internal::ledger::archive::segment_name(record.stored.segment));
     let mut bytes = fs::read(&path).expect("a segment");
     bytes[(record.stored.offset + record.frames_at() + 100) as usize] ^= 1;

@@ -49,7 +49,7 @@ fn copy_in(site: &Site, after: u64, ledgers: &[(u32, Vec<u8>)]) {
         ArchiveSettings { directory, keeper, source: "copy".into(), network: [0; 8], start: 0, reset: false };
     let (mut recorder, _) = Recorder::open(&settings).expect("opens");
     ledgers.iter().for_each(|(sequence, meta)| recorder.put(*sequence, meta).expect("stored"));
-    recorder.finish().expect("written");
+    recorder.close().1.expect("written");
     fs::remove_file(placeholder).expect("removed");
     shell(site, &[], "mkdir -p data/ledgers; mv elsewhere/* data/ledgers");
 }
@@ -274,7 +274,7 @@ fn more_segments_than_descriptors_are_read_and_served() {
 #[test]
 fn a_read_only_copy_with_an_incomplete_record_is_served() {
     let Some(site) = Site::with_ledgers() else { return };
-    let cut = site.reader("data").record(20).expect("stored").stored.offset + 100;
+    let cut = site.reader("data").find(20).expect("stored").stored.offset + 100;
     configure(&site, "[rpc]\nlisten = \"127.0.0.1:0\"\n");
     let script = format!(
         "truncate -s {cut} data/ledgers/segment-*; mount --bind data data; mount -o remount,bind,ro data
@@ -291,7 +291,7 @@ fn a_server_overwrites_no_segment_that_was_copied_in_while_it_runs() {
     let server = site.pipe(&[]).reach(0);
     copy_in(&site, 0, &[2, 3].map(|sequence| (sequence, site.meta(HISTORY, sequence))));
     site.set(&[("tip", "5")]);
-    until("ledger 5 is written", || site.reader("data").record(5).map(drop));
+    until("ledger 5 is written", || site.reader("data").find(5).map(drop));
     server.stop(0);
     site.assert_stored("data", &[(2, 5)]);
 }
@@ -307,7 +307,7 @@ fn the_manual_backs_up_a_live_server_and_restores_it() {
     let run =
         |step| shell(&site, &["DATA=data", "BACKUP=backup", &format!("PASSPHRASE={NETWORK}")], &format!("# {step}"));
     let server = site.pipe(&["--retention", "64"]).reach(20);
-    until("ledger 20 is written", || site.reader("data").record(20).map(drop));
+    until("ledger 20 is written", || site.reader("data").find(20).map(drop));
     site.set(&[("apply", "0.01"), ("tip", "26")]);
     // A backup that copies such a file fails whenever the server renames it first.
     fs::write(site.path("data/ledgers/segment-0000009999.ledgers.tmp"), "").expect("written");

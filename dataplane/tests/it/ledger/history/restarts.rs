@@ -155,7 +155,7 @@ fn reset_replaces_another_history_and_keeps_the_same() {
     site.set(&[("lcl", "19")]);
     site.pipe(&["--reset"]).reach(24).stop(0);
     assert_eq!(site.reader("data").bounds(), (20, 24));
-    assert!(site.run_id() != run && site.reader("data").record(19).is_none());
+    assert!(site.run_id() != run && site.reader("data").find(19).is_none());
 }
 
 #[test]

@@ -150,7 +150,7 @@ impl Site {
     #[track_caller]
     pub fn assert_stored(&self, data_dir: &str, ranges: &[(u32, u32)]) {
         let mut reader = self.reader(data_dir);
-        let found: Vec<u32> = (1..40).filter(|&sequence| reader.record(sequence).is_some()).collect();
+        let found: Vec<u32> = (1..40).filter(|&sequence| reader.find(sequence).is_some()).collect();
         assert_eq!(found, ranges.iter().flat_map(|&(first, last)| first..=last).collect::<Vec<u32>>());
         assert_eq!(Some(&reader.bounds()), ranges.last());
         for sequence in found {

@@ -223,11 +223,12 @@ fn a_consumer_can_end_the_stream() {
     client.connect(&url, None, [7; 24]);
     let key = sluice::internal::wire::http::base64(&[7; 16]);
     let accept = sluice::internal::wire::http::accept_of(&key);
-    client.sent(client.output().len());
-    client.feed(&sluice::internal::wire::http::upgrade_response(&accept, &[]));
-    assert!(client.poll().is_ok() && client.is_streaming());
+    let request_bytes = client.line(0).output().len();
+    client.line(0).sent(request_bytes);
+    client.line(0).feed(&sluice::internal::wire::http::upgrade_response(&accept, &[]));
+    assert!(client.advance().is_ok() && client.is_streaming());
     client.stop();
-    let frame = client.output().to_vec();
+    let frame = client.line(0).output().to_vec();
     let mask: [u8; 4] = frame[2..6].try_into().expect("a mask");
     let said: Vec<u8> = frame[6..].iter().zip(mask.iter().cycle()).map(|(byte, mask)| byte ^ mask).collect();
     assert_eq!((frame[0], said), (0x88, [&1000_u16.to_be_bytes()[..], b"consumer done"].concat()));

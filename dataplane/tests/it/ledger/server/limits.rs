@@ -79,23 +79,24 @@ fn a_ledger_of_256_mib_passes_and_one_byte_more_does_not() {
     let mut assembler = Assembler::new(range(1, None), Limits::default()).expect("zstd");
     let zeros = vec![0; CHUNK];
     chunker.begin(1, Some(LEDGER_BYTES_MAX)).expect("exactly the limit");
-    assembler.take(&begin(1)).expect("BEGIN");
+    assembler.push(&begin(1)).expect("BEGIN");
     for _ in 0..LEDGER_BYTES_MAX / CHUNK as u64 {
         let mut input = &zeros[..];
         while !input.is_empty() {
             if let Some(chunk) = chunker.push(&mut input).expect("within the limit") {
                 let message = packer.pack(chunk, chunker.spare());
                 assert!(message.message().len() < 4096, "zeros shrink");
-                assembler.take(message.message()).expect("a chunk");
+                assembler.push(message.message()).expect("a chunk");
             }
         }
     }
     let (last, stated) = chunker.finish(0).expect("whole");
     if let Some(chunk) = last {
-        assembler.take(packer.pack(chunk, chunker.spare()).message()).expect("a chunk");
+        assembler.push(packer.pack(chunk, chunker.spare()).message()).expect("a chunk");
     }
     assert_eq!(stated.bytes, LEDGER_BYTES_MAX);
-    let ledger = assembler.take(&stated.encode()).expect("verified").expect("whole");
+    assembler.push(&stated.encode()).expect("verified");
+    let ledger = assembler.verified().expect("whole");
     assert_eq!(ledger.bytes.len() as u64, LEDGER_BYTES_MAX);
 
     // One byte more: the source side refuses it when it is declared, and when it comes.
@@ -117,12 +118,12 @@ fn a_ledger_of_256_mib_passes_and_one_byte_more_does_not() {
     }
     assert!(matches!(pushed, Err(ChunkerError::LedgerBytes { sequence: 2, .. })), "{pushed:?}");
     // And so does the client, from a server that does not.
-    assembler.take(&begin(2)).expect("BEGIN");
+    assembler.push(&begin(2)).expect("BEGIN");
     let packed = zstd::bulk::compress(&zeros, 1).expect("zstd");
     for index in 0..(LEDGER_BYTES_MAX / CHUNK as u64) as u32 {
-        assembler.take(&chunk(2, index, Codec::Zstd, &packed)).expect("within the limit");
+        assembler.push(&chunk(2, index, Codec::Zstd, &packed)).expect("within the limit");
     }
-    let refused = assembler.take(&chunk(2, 32, Codec::Raw, b"x"));
+    let refused = assembler.push(&chunk(2, 32, Codec::Raw, b"x"));
     let expected = AssemblyError::LedgerBytes { sequence: 2, bytes: one_more, limit: LEDGER_BYTES_MAX };
     assert_eq!(refused, Err(StreamError::Protocol(expected)));
 }

@@ -88,7 +88,7 @@ fn a_dump_and_a_data_directory_are_replayed_in_a_loop_with_new_numbers() {
         writer.put(sequence, ledger).expect("written");
         recorder.put(sequence, ledger).expect("recorded");
     }
-    recorder.finish().expect("durable");
+    recorder.close().1.expect("durable");
     for path in [&dump, &settings.directory] {
         let cycle = FileSettings { cycle: true, count: 8, ..played_file(path) };
         let setup = Setup { renumber: Some(1), ..Setup::default() };

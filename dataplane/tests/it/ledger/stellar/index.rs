@@ -34,7 +34,7 @@ fn add_table(site: &Site, sequences: std::ops::Range<u32>) {
     }
     let header = SegmentHeader { number: 2, run: site.reader("data").run().expect("a run").clone() };
     let file = File::create(site.path("data/ledgers").join(segment_name(2))).expect("made");
-    file.write_all_at(&header.encode(), 0).expect("written");
+    file.write_all_at(&header.encode(false), 0).expect("written");
     file.write_all_at(&seal(&records, end), end).expect("written");
 }
 

@@ -181,8 +181,8 @@ fn retention_moves_the_oldest_ledger_and_no_segment_stays_open() {
 #[test]
 fn a_damaged_ledger_ends_a_page_and_then_counts_as_missing() {
     let Some(site) = imported() else { return };
-    let stored = site.reader("data").record(15).expect("imported").stored;
-    let end = site.reader("data").record(16).expect("imported").stored.offset;
+    let stored = site.reader("data").find(15).expect("imported").stored;
+    let end = site.reader("data").find(16).expect("imported").stored.offset;
     let path = site.path("data/ledgers").join(sluice::internal::ledger::archive::segment_name(stored.segment));
     let mut bytes = fs::read(&path).expect("a segment");
     bytes[(stored.offset + end) as usize / 2] ^= 1;

@@ -111,7 +111,7 @@ fn a_flipped_bit_loses_only_its_block_and_is_reported() {
         let told = lazy.damage().len();
         let (found, damage) = read_all(&mut lazy, Select::All);
         assert!(told + damage > 0 && found.len() >= expected.len(), "bit at byte {at}");
-        assert!(verify(directory.path(), |_, _| ()).unwrap().damage.len() == 1, "bit at byte {at}");
+        assert!(verify(directory.path()).unwrap().damage.len() == 1, "bit at byte {at}");
     }
 }
 
@@ -157,7 +157,7 @@ fn random_bytes_are_refused_without_a_panic() {
         if let Ok(mut reader) = Reader::open_with(directory.path(), ScanMode::Full) {
             read_all(&mut reader, Select::All);
         }
-        let _ = verify(directory.path(), |_, _| ());
+        let _ = verify(directory.path());
     }
 }
 
@@ -232,7 +232,7 @@ fn wild_fields_under_right_checksums_are_refused_or_read_without_a_panic() {
                         while let Ok(Some(_)) = query.step() {}
                     }
                 }
-                let _ = verify(directory.path(), |_, _| ());
+                let _ = verify(directory.path());
                 known_runs(directory.path()).unwrap();
                 if partial {
                     let _ = sluice::internal::store::segment_files::recover(&path);

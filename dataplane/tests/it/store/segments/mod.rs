@@ -10,13 +10,13 @@ mod retention;
 use std::fs;
 use std::path::Path;
 
+use crate::support::store::verify;
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 use sluice::internal::store::retention::list;
 use sluice::internal::store::scan::ScanMode;
 use sluice::internal::store::{
     FLAG_LATE_FILL, NO_TIME, QueryResult, Reader, RecordKind, RecordMeta, Select, StoreError, SyncSettings, SyncStore,
-    verify,
 };
 use sluice::internal::units::{Side, StreamId};
 use sluice::internal::wire::framing::segment::{Protocol, SessionId, SessionKey};

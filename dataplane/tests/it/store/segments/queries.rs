@@ -24,7 +24,7 @@ fn written_records_are_read_in_order_with_every_field() {
         assert!(reader.damage().is_empty());
         assert!(reader.segments().iter().all(|segment| segment.sealed));
         assert_eq!(read_all(&mut reader, Select::All), (kept(&records), 0), "seed {seed}");
-        let found = verify(directory.path(), |_, _| ()).unwrap();
+        let found = verify(directory.path()).unwrap();
         assert_eq!((found.records, found.damage.len(), found.arrival_holes), (3000, 0, 0), "seed {seed}");
     }
 }
@@ -42,7 +42,7 @@ fn a_query_finds_exactly_the_range() {
     let mut random = Pcg64Mcg::seed_from_u64(99);
     for _ in 0..200 {
         let run = random.random_range(0..2u32);
-        let stream = reader.find_stream(&format!("/r{run}")).unwrap();
+        let stream = reader.streams().iter().position(|stream| stream.key.ends_with(&format!("/r{run}"))).unwrap();
         let first = random.random_range(0..4000u64);
         let last = first + random.random_range(0..50);
         let expected: Vec<Kept> = kept(&records)
@@ -59,7 +59,9 @@ fn a_query_finds_exactly_the_range() {
             kept(&records).into_iter().filter(|kept| (from..=to).contains(&kept.capture_ns)).collect();
         assert_eq!(read_all(&mut reader, Select::Time { from, to, stream: None }), (expected, 0));
     }
-    let wanted = reader.find_stream("0x8004");
+    let mut selection = sluice::store::Selection::default();
+    (selection.stream, selection.sequence) = (Some("0x8004".into()), Some((1, 1)));
+    let wanted = sluice::store::Answer::open(directory.path(), &selection);
     assert!(matches!(wanted, Err(StoreError::Stream { candidates, .. }) if candidates.len() == 2));
 }
 

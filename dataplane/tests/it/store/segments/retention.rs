@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use sluice::internal::store::prune::enforce;
+use crate::support::store::prune;
 use sluice::internal::store::retention::{Retention, RetentionTask, SWEEP_EVERY_NS};
 
 use super::*;
@@ -33,26 +33,26 @@ fn retention_deletes_the_oldest_one_at_a_time_until_each_bound_holds() {
     fs::write(&foreign, vec![1; 100_000]).unwrap();
     let left = |directory: &Path| list(directory).unwrap().into_iter().map(|file| file.path).collect::<Vec<_>>();
     let bytes = Retention { bytes_max: Some(total - 1), ..Retention::default() };
-    let removed = enforce(directory.path(), &bytes, 0).unwrap();
+    let removed = prune(directory.path(), &bytes, 0).unwrap();
     assert_eq!(removed.iter().map(|removed| &removed.path).collect::<Vec<_>>(), [&foreign, &files[0]]);
     assert_eq!(left(directory.path()), files[1..]);
-    assert_eq!(enforce(directory.path(), &bytes, 0).unwrap(), []);
+    assert_eq!(prune(directory.path(), &bytes, 0).unwrap(), []);
     let newest = list(directory.path()).unwrap().iter().map(|file| file.modified_ns).max().unwrap();
     let age = Retention { age_ns_max: Some(3600 * 1_000_000_000), ..Retention::default() };
-    assert_eq!(enforce(directory.path(), &age, newest).unwrap(), []);
+    assert_eq!(prune(directory.path(), &age, newest).unwrap(), []);
     let second = fs::File::open(&files[1]).unwrap();
     second.set_modified(std::time::SystemTime::now() - std::time::Duration::from_secs(7200)).unwrap();
-    let removed = enforce(directory.path(), &age, newest).unwrap();
+    let removed = prune(directory.path(), &age, newest).unwrap();
     assert_eq!(removed.iter().map(|removed| (&removed.path, removed.bound)).collect::<Vec<_>>(), [(&files[1], "age")]);
     let free = Retention { free_bytes_min: Some(1), ..Retention::default() };
-    assert_eq!(enforce(directory.path(), &free, newest).unwrap(), []);
+    assert_eq!(prune(directory.path(), &free, newest).unwrap(), []);
     let total = sluice::internal::sys::file::space(directory.path()).unwrap().total_bytes;
     let unreachable = Retention { free_bytes_min: Some(total + 1), ..Retention::default() };
-    let refused = enforce(directory.path(), &unreachable, newest).expect_err("no deletion reaches that");
+    let refused = prune(directory.path(), &unreachable, newest).expect_err("no deletion reaches that");
     assert!(refused.to_string().contains("set a lower limit"), "{refused}");
     assert_eq!(left(directory.path()), files[2..], "nothing is deleted for it");
     let free = Retention { free_bytes_min: Some(total), ..Retention::default() };
-    let removed = enforce(directory.path(), &free, newest).unwrap();
+    let removed = prune(directory.path(), &free, newest).unwrap();
     assert_eq!(removed.iter().map(|removed| &removed.path).collect::<Vec<_>>(), files[2..].iter().collect::<Vec<_>>());
     assert!(removed.iter().all(|removed| removed.bound == "free"));
 }
@@ -62,7 +62,7 @@ fn open_segments_do_not_count_against_the_bound_and_left_over_ones_do() {
     let (directory, files) = filled(4);
     let open = [directory.path().join("0000000090-aa.tri.partial"), directory.path().join("0000000091-bb.tri.partial")];
     open.iter().for_each(|path| fs::write(path, vec![1; 128 << 10]).unwrap());
-    let sealed = |files: &[sluice::internal::store::retention::SegmentFile]| -> u64 {
+    let sealed = |files: &[sluice::internal::store::segments::file_list::SegmentFile]| -> u64 {
         files.iter().filter(|file| file.sealed).map(|file| file.disk_bytes).sum()
     };
     let retention = Retention { bytes_max: Some(sealed(&list(directory.path()).unwrap())), ..Retention::default() };

@@ -126,7 +126,7 @@ impl Driver {
 
     fn token(&mut self) -> Option<FrameToken> {
         let mut found = None;
-        self.queue.receive(usize::MAX, 37, |token| assert!(found.replace(token).is_none(), "one packet, one token"));
+        self.queue.receive(usize::MAX, |token| assert!(found.replace(token).is_none(), "one packet, one token"));
         found
     }
 }

@@ -1,5 +1,8 @@
 //! Large packets.
 
+use sluice::internal::sys::xdp::drivers::DriverFacts;
+use sluice::internal::sys::xdp::frame_size::FrameRequest;
+
 use super::*;
 
 #[test]
@@ -7,9 +10,10 @@ fn mtu_3000_takes_larger_chunks_and_loses_nothing() {
     netns::run(|| {
         let veth = Veth::new("v", 1, 3000);
         let inside = Interface::find(&veth.inside).expect("just made");
-        let error = choose_frames(&inside, Some(2048), None).expect_err("they would be lost");
-        assert!(matches!(error, NicError::Mtu { mtu: 3000, chunk_bytes: 2048, limit: 1776, .. }), "{error}");
-        let chosen = choose_frames(&inside, None, None).expect("fits");
+        let small = FrameRequest { frame_bytes: Some(2048), ..FrameRequest::default() };
+        let refusal = small.sizes(&DriverFacts::of(&inside), inside.mtu).expect_err("they would be lost");
+        assert!(refusal.why.contains("but the MTU is 3000"), "{refusal:?}");
+        let chosen = default_frames(&inside);
         assert_eq!((chosen.frame_bytes, chosen.multi_buffer), (4096, false));
         let mut rig = Rig::new(&veth);
         for (index, bytes) in [100, 2500, 2972].into_iter().enumerate() {
@@ -28,7 +32,7 @@ fn the_longest_frame_of_an_mtu_just_fits_its_chunk_with_its_timestamp() {
     netns::run(|| {
         let veth = Veth::new("v", 1, 1754);
         let inside = Interface::find(&veth.inside).expect("just made");
-        let longest = choose_frames(&inside, None, None).expect("fits").packet_bytes_max as usize;
+        let longest = default_frames(&inside).packet_bytes_max as usize;
         let mut rig = Rig::new(&veth);
         // A packet socket sends one tag more than the MTU, and a feed may have two.
         for end in [&veth.outside, &veth.inside] {

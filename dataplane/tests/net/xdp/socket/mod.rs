@@ -14,7 +14,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use sluice::internal::sys::clock;
-use sluice::internal::sys::net::interface::{FrameChoice, Interface, NicError, XdpAttached, choose_frames};
+use sluice::internal::sys::net::interface::{FrameChoice, Interface, NicError, XdpAttached};
 use sluice::internal::sys::net::multicast::Memberships;
 use sluice::internal::sys::xdp::frame::{FrameArea, FrameToken};
 use sluice::internal::sys::xdp::program::{BpfError, Destination, Reason, XdpMode, XdpProgram, XdpSettings};
@@ -23,6 +23,7 @@ use sluice::internal::units::{AreaId, NANOS_PER_SECOND};
 
 use crate::support::frames::Udp;
 use crate::support::netns;
+use crate::support::netns::default_frames;
 use crate::support::netns::{Raw, Veth, ip};
 use crate::support::wait::Deadline;
 
@@ -71,7 +72,7 @@ impl Rig {
     /// Opens every queue of the pair's inside end, inserts the sockets, attaches.
     fn with(veth: &Veth, settings: XdpSettings, change: impl Fn(XskSettings) -> XskSettings) -> Rig {
         let inside = Interface::find(&veth.inside).expect("just made");
-        let frames = choose_frames(&inside, None, None).expect("a possible MTU");
+        let frames = default_frames(&inside);
         let settings = XdpSettings { multi_buffer: frames.multi_buffer, ..settings };
         let mut program = XdpProgram::load(&inside, &settings).expect("loads as root");
         let count = inside.rx_queues().expect("readable");
@@ -93,10 +94,9 @@ impl Rig {
 
     /// What waits on all queues now, as tokens.
     fn tokens(&mut self) -> Vec<FrameToken> {
-        let offset_ns = i64::from(clock::tai_offset_seconds()) * NANOS_PER_SECOND;
         let mut tokens = Vec::new();
         for queue in &mut self.queues {
-            queue.receive(usize::MAX, offset_ns, |token| tokens.push(token));
+            queue.receive(usize::MAX, |token| tokens.push(token));
         }
         tokens
     }

@@ -133,7 +133,7 @@ fn a_stopped_process_recovers_and_counts_the_lost_packets() {
 fn child_opens() {
     let Ok(interface) = std::env::var("SLUICE_TEST_CHILD") else { return };
     let inside = Interface::find(&interface).expect("needs no privilege");
-    let frames = choose_frames(&inside, None, None).expect("1500 fits");
+    let frames = default_frames(&inside);
     let frame_count = std::env::var("SLUICE_TEST_FRAMES").expect("set").parse().expect("a number");
     let settings = XskSettings { frame_count, huge_pages: false, ..queue_settings(0, frames) };
     let opened = XdpProgram::load(&inside, program_settings()).map_err(|error| error.to_string()).and_then(|program| {

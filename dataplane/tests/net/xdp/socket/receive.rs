@@ -275,7 +275,7 @@ fn igmp_reaches_the_kernel_which_answers_for_the_held_groups() {
         let veth = Veth::new("v", 1, 1500);
         veth.address("10.9.0.2/24");
         let rig = Rig::new(&veth);
-        let mut memberships = Memberships::new();
+        let mut memberships = Memberships::default();
         memberships.join(GROUP, rig.program.interface().index, None).expect("joins");
         let router = Raw::listening(&veth.outside);
         clock::sleep(SILENCE);

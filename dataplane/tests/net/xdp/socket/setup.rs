@@ -76,11 +76,10 @@ fn a_queue_without_a_socket_or_that_is_not_there_is_refused() {
     netns::run(|| {
         let veth = Veth::new("v", 4, 1500);
         let inside = Interface::find(&veth.inside).expect("just made");
-        let frames = choose_frames(&inside, None, None).expect("1500 fits");
+        let frames = default_frames(&inside);
         let error = XskQueue::open(&inside, &queue_settings(4, frames)).expect_err("4 queues: 0 to 3");
         assert!(matches!(error, XskError::NoSuchQueue { queue: 4, queues: 4, .. }), "{error}");
         assert!(error.to_string().contains("ethtool -L vi combined 5"), "{error}");
-        assert!(matches!(inside.check_queue(4), Err(NicError::QueueCount { queue: 4, queues: 4, .. })));
         let mut program = XdpProgram::load(&inside, program_settings()).expect("loads");
         let queues: Vec<XskQueue> = [0, 1, 3]
             .map(|queue| XskQueue::open(&inside, &queue_settings(queue, frames)).expect("a free queue"))
@@ -102,7 +101,7 @@ fn missing_zero_copy_is_an_error_if_required_and_reported_if_preferred() {
     netns::run(|| {
         let veth = Veth::new("v", 1, 1500);
         let inside = Interface::find(&veth.inside).expect("just made");
-        let frames = choose_frames(&inside, None, None).expect("1500 fits");
+        let frames = default_frames(&inside);
         let with = |zero_copy| XskSettings { zero_copy, ..queue_settings(0, frames) };
         let error = XskQueue::open(&inside, &with(ZeroCopy::Require)).expect_err("veth has none");
         assert!(matches!(&error, XskError::NoZeroCopy { driver, .. } if driver == "veth"), "{error}");
@@ -118,7 +117,7 @@ fn impossible_settings_are_refused_before_the_kernel_is_asked() {
     netns::run(|| {
         let veth = Veth::new("v", 1, 1500);
         let inside = Interface::find(&veth.inside).expect("just made");
-        let good = queue_settings(0, choose_frames(&inside, None, None).expect("1500 fits"));
+        let good = queue_settings(0, default_frames(&inside));
         let frames = |frame_bytes, packet_bytes_max| FrameChoice { frame_bytes, packet_bytes_max, ..good.frames };
         for (what, settings) in [
             ("fill_ring = 1000", XskSettings { fill_ring: 1000, ..good.clone() }),
@@ -170,7 +169,7 @@ fn memberships_beyond_the_limit_of_a_socket_take_further_sockets() {
         let veth = Veth::new("v", 1, 1500);
         veth.address("10.9.0.2/24");
         let index = Interface::find(&veth.inside).expect("just made").index;
-        let mut memberships = Memberships::new();
+        let mut memberships = Memberships::default();
         let groups: Vec<Ipv4Addr> = (0..50).map(|last| Ipv4Addr::new(239, 7, 7, last)).collect();
         for group in &groups {
             memberships.join(*group, index, None).expect("joins");

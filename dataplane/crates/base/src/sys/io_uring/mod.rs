@@ -25,7 +25,7 @@ mod sockets;
 #[cfg(any(feature = "ledger", feature = "mirror"))]
 pub mod tcp;
 
-pub use choice::{Backend, backend};
+pub use choice::backend;
 pub use request::Completion;
 pub use send_batch::SharedBytes;
 
@@ -215,19 +215,9 @@ impl CoreRing {
         self.push(Request::Blocking(BlockingCall::SyncData(fd.as_raw_fd())), user_data)
     }
 
-    /// Completes each time that `fd` becomes readable, until [`Completion::more`] is false.
-    pub fn poll_readable(&mut self, fd: BorrowedFd<'_>, user_data: u64) -> io::Result<()> {
-        self.poll_raw(fd.as_raw_fd(), user_data)
-    }
-
-    /// As [`CoreRing::poll_readable`]. The caller keeps the descriptor open while the ring polls it.
-    pub fn poll_raw(&mut self, fd: RawFd, user_data: u64) -> io::Result<()> {
-        self.push(Request::Socket(fd, SocketCall::Poll { repeats: true }), user_data)
-    }
-
     /// Completes once, when `fd` is readable. The caller keeps it open while the ring polls it.
     pub fn poll_raw_once(&mut self, fd: RawFd, user_data: u64) -> io::Result<()> {
-        self.push(Request::Socket(fd, SocketCall::Poll { repeats: false }), user_data)
+        self.push(Request::Socket(fd, SocketCall::Poll), user_data)
     }
 
     fn push(&mut self, request: Request, user_data: u64) -> io::Result<()> {
@@ -251,14 +241,6 @@ impl CoreRing {
             submit(ring)?;
         }
         Ok(())
-    }
-
-    /// Queued requests that the kernel does not have yet.
-    pub fn queued(&mut self) -> usize {
-        match &mut self.kernel {
-            Kernel::Uring(ring) => ring.submission().len(),
-            Kernel::Epoll(ring) => ring.queued(),
-        }
     }
 
     /// Gives queued requests to the kernel without waiting, and lets it post completions. Makes no system call if there are
@@ -297,16 +279,6 @@ impl CoreRing {
             Kernel::Epoll(ring) => ring.next_completion()?,
         };
         Some(Completion { user_data: self.in_flight.complete(done.user_data, done.result, done.flags), ..done })
-    }
-
-    /// Calls `each(user_data, result, flags)` for every completion. Returns their number.
-    pub fn reap(&mut self, mut each: impl FnMut(u64, i32, u32)) -> usize {
-        let mut count = 0;
-        while let Some(completion) = self.next_completion() {
-            each(completion.user_data, completion.result, completion.flags);
-            count += 1;
-        }
-        count
     }
 }
 
@@ -404,12 +376,11 @@ mod tests {
             ring.submit_and_wait(Some(Duration::from_millis(5))).unwrap();
             assert!(ring.next_completion().is_none());
             let bell = nix::sys::eventfd::EventFd::new().unwrap();
-            ring.poll_readable(bell.as_fd(), 1).unwrap();
+            ring.poll_once(bell.as_fd(), 1).unwrap();
             ring.submit().unwrap();
             bell.write(3).unwrap();
             ring.submit_and_wait(Some(Duration::from_secs(10))).unwrap();
-            let mut seen = Vec::new();
-            ring.reap(|user_data, _, _| seen.push(user_data));
+            let seen = Vec::from_iter(std::iter::from_fn(|| ring.next_completion()).map(|done| done.user_data));
             assert_eq!(seen, [1]);
         }
     }

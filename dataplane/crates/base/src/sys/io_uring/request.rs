@@ -2,9 +2,9 @@
 
 use std::os::fd::RawFd;
 
+use io_uring::opcode;
 use io_uring::squeue::{Entry, Flags};
 use io_uring::types::{Fd, FsyncFlags};
-use io_uring::{cqueue, opcode};
 
 /// `FUTEX2_SIZE_U32` without `FUTEX2_PRIVATE` (linux/futex.h): a shared 32-bit word.
 const FUTEX2_SHARED_U32: u32 = 2;
@@ -24,7 +24,7 @@ pub(super) enum Request {
 /// A call that waits until its descriptor is ready.
 #[derive(Clone, Copy)]
 pub(super) enum SocketCall {
-    Poll { repeats: bool },
+    Poll,
     Accept,
     Connect { address: *const libc::sockaddr, bytes: u32 },
     Receive { to: *mut u8, bytes: u32 },
@@ -68,7 +68,7 @@ impl SocketCall {
     #[inline]
     fn entry(self, fd: Fd) -> Entry {
         match self {
-            SocketCall::Poll { repeats } => opcode::PollAdd::new(fd, libc::POLLIN as u32).multi(repeats).build(),
+            SocketCall::Poll => opcode::PollAdd::new(fd, libc::POLLIN as u32).build(),
             SocketCall::Accept => opcode::AcceptMulti::new(fd).flags(ACCEPT_FLAGS).build(),
             SocketCall::Connect { address, bytes } => opcode::Connect::new(fd, address, bytes).build(),
             SocketCall::Receive { to, bytes } => opcode::Recv::new(fd, to, bytes).build(),
@@ -113,12 +113,8 @@ pub struct Completion {
 }
 
 impl Completion {
-    /// Whether a multishot request continues. If not, submit it again.
-    pub fn more(&self) -> bool {
-        cqueue::more(self.flags)
-    }
-
     /// The result, or the errno.
+    #[cfg(test)]
     pub fn outcome(&self) -> Result<u32, i32> {
         if self.result < 0 { Err(-self.result) } else { Ok(self.result as u32) }
     }

@@ -65,31 +65,6 @@ pub enum NicError {
          use another interface, or set force = true"
     )]
     DefaultRoute { name: String },
-    /// The interface has no such queue.
-    #[error("interface {name:?}: queue {queue} does not exist, it has {queues}: use a lower number, or run \"ethtool -L {name} combined {}\"", queue + 1)]
-    QueueCount { name: String, queue: u32, queues: u32 },
-    /// Frames of this MTU do not fit.
-    #[error(
-        "interface {name:?}: MTU {mtu} + {FRAME_OVERHEAD_BYTES} does not fit a {chunk_bytes}-byte chunk \
-         (limit {limit}): {remedy}"
-    )]
-    Mtu {
-        name: String,
-        mtu: u32,
-        /// The wanted chunk size.
-        chunk_bytes: u32,
-        /// Longest frame of such a chunk.
-        limit: u32,
-        /// The next step.
-        remedy: &'static str,
-    },
-    /// A chunk size that the kernel does not support.
-    #[error("interface {name:?}: frame_bytes = {chunk_bytes}: only 2048 and 4096 are possible")]
-    ChunkBytes {
-        name: String,
-        /// The wanted chunk size.
-        chunk_bytes: u32,
-    },
 }
 
 /// How an XDP program is attached, in the kernel's numbering (`IFLA_XDP_ATTACHED`).
@@ -215,15 +190,6 @@ impl Interface {
         let Ok(queues) = std::fs::read_dir(format!("{base}/queues")) else { return self.rx_queues_max };
         let count = queues.flatten().filter(|entry| entry.file_name().to_string_lossy().starts_with("rx-")).count();
         (count as u32).max(1)
-    }
-
-    /// Refuses a queue index that the interface does not have now, with the command that would add it.
-    pub fn check_queue(&self, queue: u32) -> Result<(), NicError> {
-        let queues = self.rx_queues()?;
-        if queue < queues {
-            return Ok(());
-        }
-        Err(NicError::QueueCount { name: self.name.clone(), queue, queues })
     }
 
     /// The driver's name (`ethtool -i`), or `unknown`.
@@ -436,12 +402,6 @@ impl LinkStatistics {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_missing_queue_names_the_command() {
-        let reported = NicError::QueueCount { name: "eth1".into(), queue: 8, queues: 8 }.to_string();
-        assert!(reported.contains("\"ethtool -L eth1 combined 9\""), "{reported}");
-    }
 
     #[test]
     fn default_routes_are_found_by_interface() {

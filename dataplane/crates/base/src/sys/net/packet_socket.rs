@@ -108,11 +108,6 @@ impl PacketSender {
         Ok(PacketSender { fd, interface: interface.to_owned(), sent: 0 })
     }
 
-    /// Frames that the kernel took so far.
-    pub fn sent(&self) -> u64 {
-        self.sent
-    }
-
     /// Hands the first [`BATCH_MAX`] of `frames` to the kernel; which of them it took.
     ///
     /// # Errors
@@ -203,11 +198,6 @@ impl Frames {
             *latest = entry.stamp_ns;
         }
         self.index.sort_by_key(|entry| (entry.stamp_ns, entry.lane));
-    }
-
-    /// Moves all frames to the first lane, and keeps their order.
-    pub fn join_lanes(&mut self) {
-        self.index.iter_mut().for_each(|entry| entry.lane = 0);
     }
 
     /// Moves the frames of each lane to `targets[lane]`, and keeps their order.
@@ -406,8 +396,6 @@ mod tests {
         let mut merged = frames(&[(0, 10), (0, 30), (0, 20), (1, 5), (1, 30), (1, 31)]);
         merged.merge_lanes();
         assert_eq!(stamps(&merged), [(1, 5), (0, 10), (0, 30), (0, 30), (1, 30), (1, 31)]);
-        merged.join_lanes();
-        assert_eq!(stamps(&merged), [5, 10, 30, 30, 30, 31].map(|stamp| (0, stamp)));
     }
 
     #[test]

@@ -6,19 +6,14 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
-use std::time::Duration;
 
 use super::socket_calls::{address_bytes, get_option, read_address, set_option};
 use super::tcp::{bind, local_address, socket};
 
-/// Longest UDP payload over IPv4: 65,535 − 20 − 8.
-pub const DATAGRAM_BYTES_MAX: usize = 65_507;
 /// Bytes of one receive buffer: the longest datagram, or the longest train put together.
 const BUFFER_BYTES: usize = 65_536;
 /// Datagrams or trains that one call takes: enough for a turn of 32 datagrams in few calls, and 512 KiB.
 pub const CALL_MESSAGES: usize = 8;
-/// Most datagrams of one train (`UDP_MAX_SEGMENTS`, 64 until kernel 6.9, then 128).
-pub const TRAIN_DATAGRAMS_MAX: usize = 64;
 /// Bytes for a message's control data: one `cmsghdr` with an int, and room to spare.
 const CONTROL_BYTES: usize = 64;
 
@@ -72,14 +67,6 @@ impl UdpSocket {
         // A connected socket gets only its peer's datagrams (`compute_score` there), so all others still come to this socket.
         // A send with an address ignores the peer.
         sibling.and_then(|sibling| sibling.connect(&address).map(|()| sibling))
-    }
-
-    /// The same socket for another thread (a second descriptor of it).
-    ///
-    /// # Errors
-    /// Errors of `fcntl(F_DUPFD)`: no descriptor is free.
-    pub fn shared(&self) -> io::Result<UdpSocket> {
-        Ok(UdpSocket { fd: self.fd.try_clone()?, segments: self.segments })
     }
 
     /// Fixes the other end: datagrams go there without an address, and the kernel drops datagrams from others.
@@ -146,12 +133,6 @@ impl UdpSocket {
             set_option(self.as_fd(), libc::SOL_SOCKET, plain, &asked)?;
         }
         Ok(get_option(self.as_fd(), libc::SOL_SOCKET, plain)?.max(0) as usize)
-    }
-
-    /// Makes a read poll the device's queue for this long before it returns without data (`SO_BUSY_POLL`).
-    pub fn busy_poll(&self, time: Duration) -> io::Result<()> {
-        let microseconds = time.as_micros().min(1_000_000) as libc::c_int;
-        set_option(self.as_fd(), libc::SOL_SOCKET, libc::SO_BUSY_POLL, &microseconds)
     }
 
     /// Receives trains whole, as the kernel joins them; false if the kernel cannot do it.
@@ -436,7 +417,7 @@ mod tests {
             if taken.len() >= count {
                 break;
             }
-            crate::sys::clock::sleep(Duration::from_millis(1));
+            crate::sys::clock::sleep(std::time::Duration::from_millis(1));
         }
         taken
     }
@@ -455,7 +436,7 @@ mod tests {
             assert_eq!(*from, sender.local_address().expect("bound"));
             assert_eq!(*bytes, vec![number as u8; 1 + number]);
         }
-        assert_eq!(sender.send(Some(&to), &vec![0; DATAGRAM_BYTES_MAX + 1], None), Sent::TooLong);
+        assert_eq!(sender.send(Some(&to), &vec![0; 65_508], None), Sent::TooLong);
     }
 
     #[cfg(feature = "mirror")]

@@ -80,15 +80,6 @@ pub struct PipeReader {
     pub refused: Option<io::Error>,
 }
 
-/// Starts a command whose descriptor [`PIPE_FD`] is the writing end of a pipe. Its standard output and errors are ours. It is killed
-/// when the starting thread ends, and with it all of its group when this process does.
-///
-/// # Errors
-/// As `pipe`, `fork` and `exec`.
-pub fn start(command: &PipedCommand) -> io::Result<(Group, PipeReader)> {
-    start_with_errors(command, Stdio::inherit())
-}
-
 /// As [`start`], with another standard error.
 pub fn start_with_errors(command: &PipedCommand, errors: Stdio) -> io::Result<(Group, PipeReader)> {
     let (reader, writer) = pipe2(OFlag::O_CLOEXEC)?;
@@ -378,6 +369,10 @@ pub fn shell(command: impl AsRef<OsStr>) -> (OsString, Vec<OsString>) {
 mod tests {
     use super::*;
     use crate::test_wait::until;
+
+    fn start(command: &PipedCommand) -> io::Result<(Group, PipeReader)> {
+        start_with_errors(command, Stdio::inherit())
+    }
 
     fn command(text: &str) -> PipedCommand {
         let (program, arguments) = shell(text);

@@ -24,21 +24,11 @@ const STA_DEL: i32 = 0x0020;
 const STA_UNSYNC: i32 = 0x0040;
 const STA_NANO: i32 = 0x2000;
 
-/// The first two numbers of the kernel's version; `None` if they cannot be read.
-pub fn kernel() -> Option<(u32, u32)> {
-    numbers(&std::fs::read_to_string("/proc/sys/kernel/osrelease").ok()?)
-}
-
 /// `MemAvailable`, bytes.
 pub fn host_memory() -> Option<u64> {
     let text = std::fs::read_to_string("/proc/meminfo").ok()?;
     let line = text.lines().find_map(|line| line.strip_prefix("MemAvailable:"))?;
     Some(line.split_whitespace().next()?.parse::<u64>().ok()?.saturating_mul(1_024))
-}
-
-fn numbers(release: &str) -> Option<(u32, u32)> {
-    let mut parts = release.trim().split(|c: char| !c.is_ascii_digit());
-    Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
 }
 
 /// Whether this host has a NUMA node of this number.
@@ -199,8 +189,6 @@ mod tests {
 
     #[test]
     fn kernels_are_read_and_nodes_that_are_not_there_are_known() {
-        assert_eq!((numbers("6.18.5-amd64"), numbers("6.6\n"), numbers("x")), (Some((6, 18)), Some((6, 6)), None));
-        assert!(kernel().expect("Linux") >= (5, 0));
         assert!(!has_numa_node(70_000));
     }
 

@@ -73,11 +73,6 @@ impl Mapping {
         self.0.bytes
     }
 
-    /// Never: a mapping has bytes.
-    pub fn is_empty(&self) -> bool {
-        self.0.bytes == 0
-    }
-
     /// Address of `count` items of `size` bytes at `offset`.
     fn part(&self, offset: usize, count: usize, size: usize) -> NonNull<u8> {
         let end = count.checked_mul(size).and_then(|bytes| bytes.checked_add(offset));

@@ -24,12 +24,9 @@ use std::ptr::NonNull;
 use std::sync::Mutex;
 
 pub use self::fork::HeldLocks;
-pub use self::mapping::{
-    HalfAt, Halves, Mapping, ReadHalf, ReadHalfAt, ReadRows, ReadWord, ReadWordAt, ReadWords, Rows, WordAt, Words,
-};
+pub use self::mapping::{HalfAt, Halves, Mapping, ReadRows, ReadWord, ReadWordAt, ReadWords, Rows, WordAt, Words};
 use self::owner_lock::lock;
 pub use self::owner_lock::{process_exists, process_started, ticks_since_boot};
-pub use super::random::nonzero as random_nonzero;
 
 /// How often a creator tries again when another one replaces the file under it, or a watcher probes its lock. More than
 /// any race of two needs; each attempt waits [`RETRY_AFTER_US`] if the lock was taken.
@@ -142,8 +139,6 @@ fn hint(doing: &str, path: &Path, error: &io::Error) -> String {
     };
     hint.to_string()
 }
-
-pub use self::PathState as PathNow;
 
 /// The file at a path now, compared with the file that was opened there.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

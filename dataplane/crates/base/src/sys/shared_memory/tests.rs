@@ -143,7 +143,7 @@ fn processes_are_known_by_number_and_start() {
     assert!(process_exists(own) && !process_exists(0) && !process_exists(u32::MAX));
     let started = process_started(own).expect("there is a /proc");
     assert!(started > 0 && started <= ticks_since_boot() + 1);
-    assert_ne!(random_nonzero().expect("random"), random_nonzero().expect("random"));
+    assert_ne!(crate::sys::random::nonzero().expect("random"), crate::sys::random::nonzero().expect("random"));
 }
 
 #[test]

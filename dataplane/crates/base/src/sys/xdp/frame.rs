@@ -101,16 +101,6 @@ impl FrameArea {
         FrameArea { base, bytes, _keep: keep }
     }
 
-    /// Bytes of the region.
-    pub fn len(&self) -> usize {
-        self.bytes
-    }
-
-    /// Whether the region is empty.
-    pub fn is_empty(&self) -> bool {
-        self.bytes == 0
-    }
-
     /// The packet that `token` owns.
     ///
     /// The token must be from this area's pool, and its `offset` and `bytes` must stay within its frame. Otherwise the bytes can change
@@ -198,16 +188,13 @@ impl FramePool {
         unsafe { FrameArea::new(self.memory.0.as_ptr().cast(), self.memory.0.len(), self.memory.clone()) }
     }
 
-    pub fn frame_bytes(&self) -> usize {
-        self.frame_bytes as usize
-    }
-
     /// Free frames.
     pub fn free(&self) -> usize {
         self.free.len()
     }
 
     /// Whether every frame is free.
+    #[cfg(test)]
     pub fn all_home(&self) -> bool {
         self.free.len() == self.frames as usize
     }

@@ -11,10 +11,9 @@ pub mod reports;
 use core::net::Ipv4Addr;
 
 pub use self::handshake::{
-    ACCEPT_BYTES, ANNOUNCE_BYTES, Accept, Announce, EXT_BYTES, Ext, GEOMETRY_BYTES, GeometryError, Greeting,
-    HELLO_BYTES, Hello, PROOF_BYTES, Proof, file_bytes, same_layout,
+    Accept, Announce, Ext, GEOMETRY_BYTES, GeometryError, Greeting, Hello, PROOF_BYTES, Proof, file_bytes, same_layout,
 };
-pub use self::records::{EndReason, GAP_BYTES, Gap, NAK_BYTES, Nak, Records};
+pub use self::records::{EndReason, Gap, Nak, Records};
 
 /// Bytes of a frame's header.
 pub const HEADER_BYTES: usize = 16;

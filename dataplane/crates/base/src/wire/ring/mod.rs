@@ -7,7 +7,6 @@
 mod layout;
 mod signature;
 
-pub use self::layout::RingLayoutRequest as Shape;
 pub use self::layout::{Geometry, LayoutError, RingLayoutRequest, Stride, oldest, padded};
 pub use self::signature::{signature, signature_of};
 
@@ -28,8 +27,6 @@ pub const ARENA_HEADER_BYTES: u64 = 64;
 pub const DESCRIPTOR_BYTES: usize = 16;
 /// Bytes of the sequence word that begins each slot.
 pub const SEQUENCE_BYTES: usize = 8;
-/// A slot that is being written.
-pub const BUSY: u64 = u64::MAX;
 /// Blobs begin at multiples of this many bytes of the arena.
 pub const BLOB_ALIGN: u64 = 64;
 
@@ -52,7 +49,6 @@ pub mod offset {
     pub const CAPACITY: usize = 16;
     pub const MASK: usize = 24;
     pub const WRITE_SEQ: usize = 32;
-    pub const CLAIM_SEQ: usize = 40;
     pub const FLAGS: usize = 48;
     pub const FUTEX_WORD: usize = 52;
     pub const WAITING: usize = 56;

@@ -226,7 +226,7 @@ impl Outlet {
             return self.release(token);
         }
         if let Some(store) = self.store_with_room() {
-            store.put(StoreItem::Copies { token, messages });
+            store.put(StoreItem::Copies { token });
             self.counters.add(ArbiterCounter::Handed, u64::from(messages));
         } else {
             self.counters.add(ArbiterCounter::LostLinkFull, u64::from(messages));

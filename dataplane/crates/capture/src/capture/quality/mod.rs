@@ -26,7 +26,7 @@ pub(crate) mod restart;
 mod text;
 pub(crate) mod unplaced;
 
-pub use crate::values::day::{Day, instant, parse_instant};
+pub use crate::values::day::{Day, instant};
 
 /// The report's version: fields are added, none changes its meaning.
 pub const VERSION: u32 = 1;

@@ -4,7 +4,7 @@ use crate::units::NANOS_PER_SECOND;
 const HOUR: i64 = 3_600 * NANOS_PER_SECOND;
 
 fn at(text: &str) -> i64 {
-    parse_instant(&format!("{text}.000000000Z")).expect("a moment")
+    crate::values::time(&format!("{text}.000000000Z")).expect("a moment")
 }
 
 fn settings(started: &str, pid: u32) -> RecorderSettings {

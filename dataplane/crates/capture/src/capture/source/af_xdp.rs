@@ -59,7 +59,7 @@ impl FrameQueue for AfXdpQueue {
     #[inline]
     fn receive(&mut self, out: &mut Vec<FrameToken>, max: usize) -> usize {
         let queue = self.queue.as_mut().expect("open");
-        queue.receive(max, 0, |token| out.push(token))
+        queue.receive(max, |token| out.push(token))
     }
 
     fn count_arrived(&mut self) -> Option<usize> {

@@ -24,7 +24,6 @@ use crate::metrics::counter_table::add_json;
 use crate::metrics::health_sign::Sign;
 use crate::metrics::history::Count;
 use crate::metrics::loss::{self, DayStart};
-pub use crate::metrics::table::StoredCounts as StoreBook;
 use crate::metrics::table::{Sample, Source, join_equal};
 use crate::wire::packet::trailer::TrailerFaults;
 

@@ -67,8 +67,6 @@ impl Product {
     }
 }
 
-pub use self::SideAddresses as Carriage;
-
 /// Where one side's packets come from and go to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SideAddresses {

@@ -11,7 +11,7 @@ mod new_york;
 mod session;
 
 pub use new_york::NewYorkClock;
-pub use session::{ItchSession, ItchSessions, SESSIONS_MAX};
+pub use session::{ItchSessions, SESSIONS_MAX};
 
 /// Nanoseconds of a day: every message's time is below it.
 pub const DAY_NS: u64 = 86_400_000_000_000;

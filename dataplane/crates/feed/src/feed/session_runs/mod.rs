@@ -16,9 +16,6 @@ pub use list::{Run, RunList, RunMatch, SteadyRun};
 pub use side::RESTART_NS_MIN;
 pub(super) use side::{Contents, FIRST_MAX, NEAR, PACKET_MESSAGES};
 
-pub use self::{
-    JumpLimits as Doubt, PacketRange as Claim, RunDecision as Verdict, RunMatch as Place, UnconfirmedPacket as Suspect,
-};
 use crate::units::{SIDES_MAX, Side};
 use crate::wire::framing::marks::{Marks, Point};
 use crate::wire::framing::segment::{Framing, Segment, SegmentKind, SessionKey};

@@ -30,7 +30,6 @@ mod queue;
 mod start;
 mod xdp;
 
-pub use start::stopped;
 pub use start::with_start;
 
 /// How bad it is.
@@ -133,17 +132,9 @@ pub fn rules() -> impl Iterator<Item = &'static Rule> {
 }
 
 /// All findings, in the order of the rules.
-pub fn judge(host: &HostState, config: Option<&Config>) -> Vec<Finding> {
-    judge_of(host, config, "CONFIG")
-}
-
-/// The same with a configuration. `path` is its name in commands.
-pub fn judge_of(host: &HostState, config: Option<&Config>, path: &str) -> Vec<Finding> {
-    judge_start(host, config, path, false)
-}
-
-/// The same. `is_service`: the process of `host` is that of sluice.service.
-pub fn judge_start(host: &HostState, config: Option<&Config>, path: &str, is_service: bool) -> Vec<Finding> {
+///
+/// `path` names the configuration in remedies. `is_service`: the process of `host` is that of sluice.service.
+pub fn judge(host: &HostState, config: Option<&Config>, path: &str, is_service: bool) -> Vec<Finding> {
     let interfaces = interfaces(host, config);
     let mut report = Report { host, config, path, is_service, interfaces, findings: Vec::new() };
     start::judge(&mut report);

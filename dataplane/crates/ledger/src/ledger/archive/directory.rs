@@ -10,7 +10,7 @@ use super::aside::Marks;
 use super::damage;
 use super::index::IndexedSegment;
 use super::inventory::{self, Damaged, Inventory};
-use crate::ledger::archive::format::{self, Segment, SegmentBytes, SegmentError};
+use crate::ledger::archive::format::{self, SegmentBytes, SegmentError};
 use crate::ledger::ranges::Ranges;
 use crate::sys::{clock, file};
 
@@ -61,19 +61,6 @@ pub(super) fn at(path: &Path) -> impl FnOnce(io::Error) -> DirectoryError {
     |source| DirectoryError::Io { path, source }
 }
 
-/// A segment in a directory.
-#[derive(Debug)]
-pub struct FoundSegment {
-    /// Its file's path.
-    pub path: PathBuf,
-    /// Its file; writable with [`OpenMode::Write`].
-    pub file: File,
-    /// The file's length.
-    pub bytes: u64,
-    /// Its contents.
-    pub segment: Segment,
-}
-
 /// As [`FoundSegment`], with an index.
 struct Scanned {
     path: PathBuf,
@@ -107,8 +94,6 @@ pub struct UnreadableFile {
 /// The contents of a directory.
 #[derive(Debug, Default)]
 pub struct DirectoryContents {
-    /// Its segments, in order of their numbers.
-    pub found: Vec<FoundSegment>,
     /// Incomplete last records.
     pub torn: Vec<IncompleteRecord>,
     /// Files with a segment's name that cannot be read as one.
@@ -147,18 +132,6 @@ pub enum OpenMode {
     Write,
 }
 
-/// Opens all segments of a directory, see [`ScanMode::Opening`](super::format::ScanMode::Opening). Skips other names. Logs the progress if it takes long.
-///
-/// # Errors
-/// See [`DirectoryError`].
-pub fn open_segments(directory: &Path, mode: OpenMode) -> Result<DirectoryContents, DirectoryError> {
-    let mut found = Vec::new();
-    let contents = scan(directory, mode, |Scanned { path, file, bytes, segment }| {
-        found.push(FoundSegment { path, file, bytes, segment: segment.into_segment() });
-    })?;
-    Ok(DirectoryContents { found, ..contents })
-}
-
 /// The number of ledgers in a directory's sealed segments. Reads only their last bytes, and skips a file after an error.
 pub fn sealed_ledgers(directory: &Path) -> u64 {
     let count = |entry: fs::DirEntry| {
@@ -170,7 +143,7 @@ pub fn sealed_ledgers(directory: &Path) -> u64 {
     fs::read_dir(directory).into_iter().flatten().flatten().filter_map(count).sum()
 }
 
-/// Gives `take` one segment after the other. Returns the rest of the contents.
+/// Gives `take` one segment after the other, and returns the rest of the contents. Skips other names. Logs the progress if it takes long.
 fn scan(directory: &Path, mode: OpenMode, mut take: impl FnMut(Scanned)) -> Result<DirectoryContents, DirectoryError> {
     let mut numbers = Vec::new();
     for entry in fs::read_dir(directory).map_err(at(directory))? {

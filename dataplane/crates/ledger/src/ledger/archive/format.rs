@@ -99,11 +99,6 @@ pub trait SegmentBytes {
     /// How many there are.
     fn len(&self) -> u64;
 
-    /// Whether there are none.
-    fn is_empty(&self) -> bool {
-        self.len() == 0
-    }
-
     /// Reads all of `out` from `at`.
     ///
     /// # Errors
@@ -163,15 +158,6 @@ pub struct Segment {
     pub damage: Option<Damage>,
 }
 
-/// How much of a segment is checked when it is opened.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum ScanMode {
-    /// Only the table of a sealed segment, and every frame of an unsealed one: a crash may have damaged any of them.
-    Opening,
-    /// Every frame.
-    Full,
-}
-
 fn checksum(parts: &[&[u8]]) -> [u8; 16] {
     let mut hash = Xxh3::new();
     parts.iter().for_each(|part| hash.update(part));
@@ -202,12 +188,9 @@ impl SegmentHeader {
     ///
     /// # Panics
     /// If the source has more than [`SOURCE_BYTES_MAX`] bytes.
-    pub fn encode(&self) -> Vec<u8> {
-        self.encode_with(false)
-    }
-
+    ///
     /// `is_apart`: see [`VERSION_APART`].
-    pub(super) fn encode_with(&self, is_apart: bool) -> Vec<u8> {
+    pub fn encode(&self, is_apart: bool) -> Vec<u8> {
         let version = if is_apart { VERSION_APART } else { VERSION };
         let run = &self.run;
         assert!(run.source.len() <= SOURCE_BYTES_MAX, "a source's description is short");
@@ -463,31 +446,26 @@ pub(super) fn read_header(bytes: &(impl SegmentBytes + ?Sized)) -> Result<Segmen
     SegmentHeader::decode(&header)
 }
 
-/// Reads a segment's header, and its records up to the first damage.
+/// Reads a segment's header, and its records: from the table of a sealed segment, or else up to the first damage.
 ///
 /// # Errors
 /// See [`SegmentError`].
-pub fn open(bytes: &(impl SegmentBytes + ?Sized), depth: ScanMode) -> Result<Segment, SegmentError> {
+pub fn open(bytes: &(impl SegmentBytes + ?Sized)) -> Result<Segment, SegmentError> {
     let header = read_header(bytes)?;
     match intact_table(bytes)? {
-        Some(table) if depth == ScanMode::Opening => {
+        Some(table) => {
             let mut records = Vec::with_capacity(table.entries as usize);
             table.records(bytes, header.number, |record| records.push(record))?;
             Ok(Segment { header, records, end: table.at, sealed: true, damage: None })
         }
-        Some(table) => scan(bytes, header, table.at, true),
-        None => scan(bytes, header, bytes.len(), false),
+        None => scan(bytes, header),
     }
 }
 
-/// Reads the records up to `limit`, and checks every frame.
-fn scan(
-    bytes: &(impl SegmentBytes + ?Sized),
-    header: SegmentHeader,
-    limit: u64,
-    sealed: bool,
-) -> Result<Segment, SegmentError> {
-    let mut segment = Segment { header, records: Vec::new(), end: SEGMENT_HEADER_BYTES, sealed, damage: None };
+/// Reads the records of an unsealed segment, and checks every frame: a crash may have damaged any of them.
+fn scan(bytes: &(impl SegmentBytes + ?Sized), header: SegmentHeader) -> Result<Segment, SegmentError> {
+    let mut segment = Segment { header, records: Vec::new(), end: SEGMENT_HEADER_BYTES, sealed: false, damage: None };
+    let limit = bytes.len();
     let mut frames = Vec::new();
     while segment.end < limit {
         let at = segment.end;
@@ -565,24 +543,6 @@ pub fn run(checks: &[FrameCheck], bytes_max: u64) -> (usize, u64) {
     (frames, bytes)
 }
 
-/// The generated ledgers that can be served: the latest one, and those before it without a gap and of the same run.
-pub fn serveable<'a>(segments: impl IntoIterator<Item = &'a Segment>) -> Vec<Record> {
-    let mut kept: Vec<Record> = Vec::new();
-    let mut run: Option<&Run> = None;
-    for segment in segments {
-        for record in &segment.records {
-            let next = kept.last().and_then(|last| last.stored.sequence.checked_add(1));
-            let joins = next == Some(record.stored.sequence) && run == Some(&segment.header.run);
-            if !joins {
-                kept.clear();
-            }
-            kept.push(*record);
-            run = Some(&segment.header.run);
-        }
-    }
-    kept
-}
-
 /// How many ledgers are stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Bounds {
@@ -595,12 +555,7 @@ pub struct Bounds {
 }
 
 /// The oldest ledger within the bounds; `None` without ledgers. The latest is always within them.
-pub fn oldest_within(records: &[Record], bounds: &Bounds, now_utc_ns: i64) -> Option<u32> {
-    oldest_of(records.iter().copied(), bounds, now_utc_ns)
-}
-
-/// As [`oldest_within`], for any ascending records.
-pub(super) fn oldest_of(
+pub fn oldest_within(
     records: impl DoubleEndedIterator<Item = Record>,
     bounds: &Bounds,
     now_utc_ns: i64,

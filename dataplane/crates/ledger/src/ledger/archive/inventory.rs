@@ -7,9 +7,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Read};
 
 use self::join::Joined;
-use super::format::{
-    self, RECORD_MAGIC, Record, Run, SEGMENT_HEADER_BYTES, ScanMode, Segment, SegmentBytes, SegmentError,
-};
+use super::format::{self, RECORD_MAGIC, Record, Run, SEGMENT_HEADER_BYTES, Segment, SegmentBytes, SegmentError};
 use super::index::{Index, IndexedSegment};
 use crate::ledger::meta_stream::PREFIX_BYTES;
 use crate::ledger::meta_stream::chain::Link;
@@ -214,7 +212,7 @@ pub(super) fn index_segment(bytes: &(impl SegmentBytes + ?Sized)) -> Result<Inde
 /// # Errors
 /// See [`SegmentError`].
 pub(crate) fn open_segment(bytes: &(impl SegmentBytes + ?Sized)) -> Result<Segment, SegmentError> {
-    let mut segment = format::open(bytes, ScanMode::Opening)?;
+    let mut segment = format::open(bytes)?;
     let (mut from, mut frames) = (segment.end, Vec::new());
     while let Some(damage) = segment.damage
         && let Some(at) = find_record(bytes, from)?

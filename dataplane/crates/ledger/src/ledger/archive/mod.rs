@@ -43,11 +43,10 @@ use damage::DamageList;
 use directory::Survey;
 pub use directory::sealed_ledgers;
 pub use directory::{
-    DirectoryContents, DirectoryError, FileBytes, FoundSegment, IncompleteRecord, OpenMode, UnreadableFile,
-    directory_of, number_of, open_segments, segment_name,
+    DirectoryError, IncompleteRecord, OpenMode, UnreadableFile, directory_of, number_of, segment_name,
 };
 use disk::{Disk, DiskResult};
-pub use frames::{READ_BYTES, StoredFrames};
+pub use frames::StoredFrames;
 use history::History;
 pub use index::INDEX_BYTES_PER_LEDGER;
 use inventory::Inventory;
@@ -152,8 +151,6 @@ pub enum ArchiveStart {
 pub struct Opened {
     /// How the archive began.
     pub began: ArchiveStart,
-    /// Ledgers that can be served, for [`LedgerBuffer::new`].
-    pub stored: Vec<StoredLedger>,
     /// Complete ledgers that are not served: others are missing between them and the latest.
     pub left_out: u64,
     /// Incomplete last records, which were cut.
@@ -203,18 +200,7 @@ impl Archive {
     ///
     /// # Errors
     /// See [`ArchiveError`].
-    pub fn open(settings: &ArchiveSettings, utc_ns: i64) -> Result<(Archive, Opened), ArchiveError> {
-        let (archive, opened) = Archive::open_for(settings, Purpose::Record, utc_ns)?;
-        let stored = archive.stored().collect();
-        Ok((archive, Opened { stored, ..opened }))
-    }
-
-    /// As [`Archive::open`], for any purpose. It leaves [`Opened::stored`] empty: use [`Archive::stored`].
-    pub(crate) fn open_for(
-        settings: &ArchiveSettings,
-        purpose: Purpose,
-        utc_ns: i64,
-    ) -> Result<(Archive, Opened), ArchiveError> {
+    pub fn open(settings: &ArchiveSettings, purpose: Purpose, utc_ns: i64) -> Result<(Archive, Opened), ArchiveError> {
         let directory = settings.directory.as_path();
         if settings.source.len() > SOURCE_BYTES_MAX {
             return Err(ArchiveError::SourceBytes(settings.source.len()));
@@ -238,7 +224,7 @@ impl Archive {
         }
         let (mut latest, mut damaged) = (inventory.latest, inventory.damaged.clone());
         let (mut writer, kept) =
-            ArchiveWriter::open_with(segments, inventory, decision.run.clone(), settings.keeper, utc_ns);
+            ArchiveWriter::open(segments, inventory, decision.run.clone(), settings.keeper, utc_ns);
         writer.allow_batches();
         writer.numbers_from(next_number);
         let mut unreadable = unserved;
@@ -261,7 +247,7 @@ impl Archive {
             cfg!(feature = "check-xdr") && matches!(purpose, Purpose::Serve(Numbering::Own) | Purpose::OnlyRead);
         let sampler =
             samples.then(|| Sampler::new(if latest.is_some() { history.ranges() } else { Ranges::default() }));
-        let opened = Opened { began: decision.began, stored: Vec::new(), left_out: kept.left_out, torn, unreadable };
+        let opened = Opened { began: decision.began, left_out: kept.left_out, torn, unreadable };
         let mut archive = Archive {
             run: decision.run,
             configured: settings.reset.then(|| (settings.source.clone(), settings.network)),
@@ -283,7 +269,7 @@ impl Archive {
     }
 
     /// The places of the stored ledgers, ascending.
-    pub(crate) fn stored(&self) -> impl Iterator<Item = StoredLedger> + '_ {
+    pub fn stored(&self) -> impl Iterator<Item = StoredLedger> + '_ {
         self.writer.stored()
     }
 
@@ -497,7 +483,7 @@ impl Archive {
             // The disk had no room for the segment's table either: it can be read without one.
             self.disk.cut(segment, end);
         }
-        let records = self.writer.on_result(result, may_delete, ledgers, now, utc_ns);
+        let records = self.writer.on_done(result, may_delete, ledgers, now, utc_ns);
         if records.is_empty() {
             return;
         }
@@ -587,11 +573,6 @@ impl Archive {
         self.writer.durable()
     }
 
-    /// How many ledgers are stored, and their bytes.
-    pub fn held(&self) -> (usize, u64) {
-        self.writer.held()
-    }
-
     /// Counters of writes.
     pub fn counters(&self) -> WriterCounters {
         self.writer.counters()
@@ -624,7 +605,7 @@ pub fn delete_all(directory: &Path) -> Result<u64, String> {
         start: 0,
         reset: true,
     };
-    let (mut archive, _) = Archive::open_for(&settings, Purpose::Record, 0).map_err(|error| match error {
+    let (mut archive, _) = Archive::open(&settings, Purpose::Record, 0).map_err(|error| match error {
         ArchiveError::Locked(_) => {
             format!("{} is in use by another sluice process: stop it first", directory.display())
         }
@@ -653,7 +634,7 @@ fn survives_reset(file: &UnreadableFile, writer: &ArchiveWriter) -> bool {
 
 /// Why an archive is opened.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Purpose {
+pub enum Purpose {
     /// The caller adds ledgers itself. A reset happens at once.
     Record,
     /// A server with a source. Only a ledger of that source can reset real ledgers.
@@ -664,7 +645,7 @@ pub(crate) enum Purpose {
 
 /// Who gives a source's ledgers their sequences.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Numbering {
+pub enum Numbering {
     /// The source: its ledgers may be real.
     Own,
     /// The server: its ledgers count as generated.
@@ -732,15 +713,6 @@ fn refusal(
         }
     };
     (!fits).then_some((found, asked))
-}
-
-/// Whether [`Archive::open`] would accept a source. Changes nothing. A directory that does not exist or cannot be read is no error
-/// here.
-///
-/// # Errors
-/// One line for the user.
-pub fn would_go_on(directory: &Path, source: &str, network: &[u8; 8]) -> Result<(), String> {
-    would_accept(directory, source, network, Numbering::Own)
 }
 
 /// As [`would_go_on`], for a source that may generate its ledgers.

@@ -3,9 +3,8 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
 
-use super::directory::{DirectoryError, FileBytes, IncompleteRecord, OpenMode, SegmentFile, Survey, UnreadableFile};
+use super::directory::{DirectoryError, FileBytes, OpenMode, SegmentFile, Survey, UnreadableFile};
 use super::index::Index;
 use super::inventory::{self, Inventory};
 use crate::ledger::archive::format;
@@ -56,11 +55,8 @@ pub struct Reader {
     segments: BTreeMap<u64, SegmentFile>,
     damaged: Ranges,
     records: Index,
-    /// The same records, from the first call of [`Reader::record`] on.
-    listed: OnceLock<Vec<Record>>,
     latest: Option<Link>,
     run: Option<Run>,
-    torn: Vec<IncompleteRecord>,
     unreadable: Vec<UnreadableFile>,
     assembler: Option<Assembler>,
     frames: Vec<u8>,
@@ -81,12 +77,12 @@ impl Reader {
     }
 
     fn holding(directory: &Path, held_max: usize) -> Result<Reader, DirectoryError> {
-        let Survey { files, inventory, torn, unserved, .. } = Survey::of(directory, OpenMode::Read, held_max)?;
+        let Survey { files, inventory, unserved, .. } = Survey::of(directory, OpenMode::Read, held_max)?;
         let Inventory { mut records, run, latest, damaged, lost, .. } = inventory;
         let damaged = damaged.minus(records.ranges());
         // A read of a damaged ledger names the damage. Without its record, an export could end early and report nothing.
         lost.into_iter().rev().for_each(|record| records.insert(record));
-        Ok(Reader { damaged, run, torn, unreadable: unserved, ..Reader::new(files, records, latest) })
+        Ok(Reader { damaged, run, unreadable: unserved, ..Reader::new(files, records, latest) })
     }
 
     /// A reader of records that the directory's writer knows. Each read opens its segment.
@@ -103,10 +99,8 @@ impl Reader {
             segments,
             damaged: Ranges::default(),
             records,
-            listed: OnceLock::new(),
             latest,
             run: None,
-            torn: Vec::new(),
             unreadable: Vec::new(),
             assembler: None,
             frames: Vec::new(),
@@ -150,23 +144,12 @@ impl Reader {
         self.run.as_ref()
     }
 
-    /// Incomplete last records.
-    pub fn torn(&self) -> &[IncompleteRecord] {
-        &self.torn
-    }
-
     /// Files with a segment's name that cannot be read as one, or that contradict the other ledgers.
     pub fn unreadable(&self) -> &[UnreadableFile] {
         &self.unreadable
     }
 
     /// A ledger's record, without reading the ledger.
-    pub fn record(&self, sequence: u32) -> Option<&Record> {
-        let listed = self.listed.get_or_init(|| self.records.iter().collect());
-        listed.get(listed.binary_search_by_key(&sequence, |record| record.stored.sequence).ok()?)
-    }
-
-    /// As [`Reader::record`], without the memory for a list of all records.
     pub fn find(&self, sequence: u32) -> Option<Record> {
         self.records.get(sequence)
     }

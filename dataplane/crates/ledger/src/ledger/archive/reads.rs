@@ -337,7 +337,7 @@ mod tests {
             let directory_path = directory.path().into();
             let settings =
                 ArchiveSettings { directory: directory_path, keeper, source, network, start: 1, reset: false };
-            let (archive, _) = Archive::open(&settings, 0).expect("opens");
+            let (archive, _) = Archive::open(&settings, crate::ledger::archive::Purpose::Record, 0).expect("opens");
             let mut kit = Kit { ledgers: LedgerBuffer::default(), archive, _directory: directory };
             for sequence in 1..=count {
                 kit.ledgers.begin(&Begin { sequence, emit_start_ns: 0 });

@@ -130,8 +130,6 @@ pub struct ArchiveWriter {
 /// Result of [`ArchiveWriter::open`].
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Opened {
-    /// Ledgers that can be served, for [`LedgerBuffer::new`].
-    pub stored: Vec<StoredLedger>,
     /// Complete ledgers that are not served: others are missing between them and the latest.
     pub left_out: u64,
     /// Bytes of incomplete records, which were cut.
@@ -139,19 +137,22 @@ pub struct Opened {
 }
 
 impl ArchiveWriter {
+    /// For simulations: as [`ArchiveWriter::open`], with the latest ledgers of these segments that have no gap.
+    pub fn of_segments(
+        segments: Vec<Segment>,
+        run: Run,
+        settings: WriterSettings,
+        utc_ns: i64,
+    ) -> (ArchiveWriter, Opened) {
+        let segments: Vec<_> = segments.into_iter().map(IndexedSegment::of).collect();
+        let inventory = Inventory { records: inventory::latest_unbroken(&segments), ..Inventory::default() };
+        ArchiveWriter::open(segments, inventory, run, settings, utc_ns)
+    }
+
     /// A writer for a directory with these segments, in order of their numbers. New ledgers belong to `run`.
     ///
     /// It first seals the unsealed segments, and deletes those that are outside the limits or have no ledger to serve.
-    pub fn open(segments: Vec<Segment>, run: Run, settings: WriterSettings, utc_ns: i64) -> (ArchiveWriter, Opened) {
-        let segments: Vec<_> = segments.into_iter().map(IndexedSegment::of).collect();
-        let inventory = Inventory { records: inventory::latest_unbroken(&segments), ..Inventory::default() };
-        let (writer, opened) = ArchiveWriter::open_with(segments, inventory, run, settings, utc_ns);
-        let stored = writer.stored().collect();
-        (writer, Opened { stored, ..opened })
-    }
-
-    /// As [`ArchiveWriter::open`], for the records of an [`Inventory`]. It leaves [`Opened::stored`] empty.
-    pub(crate) fn open_with(
+    pub(crate) fn open(
         segments: Vec<IndexedSegment>,
         inventory: Inventory,
         run: Run,
@@ -218,7 +219,7 @@ impl ArchiveWriter {
         writer.delete(&expired, Reason::Retention);
         writer.open = writer.left.pop_front();
         let left_out = if latest.is_some() { 0 } else { all.saturating_sub(joined) };
-        (writer, Opened { stored: Vec::new(), left_out, torn_bytes })
+        (writer, Opened { left_out, torn_bytes })
     }
 
     /// The records of the stored ledgers.
@@ -227,7 +228,7 @@ impl ArchiveWriter {
     }
 
     /// The places of the stored ledgers, ascending.
-    pub(crate) fn stored(&self) -> impl Iterator<Item = StoredLedger> + '_ {
+    pub fn stored(&self) -> impl Iterator<Item = StoredLedger> + '_ {
         self.records.iter().map(|record| record.stored)
     }
 
@@ -337,6 +338,7 @@ impl ArchiveWriter {
     }
 
     /// How many ledgers are stored, and their bytes.
+    #[cfg(test)]
     pub fn held(&self) -> (usize, u64) {
         (self.records.len(), self.record_bytes)
     }
@@ -404,19 +406,15 @@ impl ArchiveWriter {
             let latest = self.latest();
             let follows = |known: Option<u32>| known.is_none_or(|known| known + 1 == waiting.facts.sequence);
             let is_apart = ledgers.is_real() && !(follows(latest) && follows(self.last_written));
-            let header = SegmentHeader { number: segment, run: self.run.clone() }.encode_with(is_apart);
+            let header = SegmentHeader { number: segment, run: self.run.clone() }.encode(is_apart);
             return Some(DiskOperation::Create { segment, header });
         }
         Some(self.write(ledgers))
     }
 
     /// The operation has ended.
-    pub fn on_done(&mut self, result: Result<(), DiskError>, ledgers: &mut LedgerBuffer, now: i64, utc_ns: i64) {
-        self.on_result(result, true, ledgers, now, utc_ns);
-    }
-
-    /// As [`ArchiveWriter::on_done`]. Without `may_delete`, a full disk deletes nothing. Returns the records that were written.
-    pub(super) fn on_result(
+    /// Without `may_delete`, a full disk deletes nothing. Returns the records that were written.
+    pub fn on_done(
         &mut self,
         result: Result<(), DiskError>,
         may_delete: bool,

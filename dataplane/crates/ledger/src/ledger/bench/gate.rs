@@ -43,8 +43,6 @@ pub struct LatencyLimit {
     most_ns: i64,
 }
 
-pub type Gate = LatencyLimit;
-
 impl FromStr for LatencyLimit {
     type Err = String;
 

@@ -40,7 +40,7 @@ fn a_replay_is_the_live_ledger_without_timestamps() {
 
 #[test]
 fn completed_ledgers_move_to_the_archive_and_are_deleted() {
-    let mut ledgers = LedgerBuffer::new(&[stored(3), stored(4)]);
+    let mut ledgers = LedgerBuffer::of([stored(3), stored(4)]);
     assert_eq!(ledgers.bounds(), (3, 4));
     assert!(!ledger(&mut ledgers, 5) && !ledger(&mut ledgers, 6));
     ledgers.stored(stored(5));
@@ -62,18 +62,18 @@ fn completed_ledgers_move_to_the_archive_and_are_deleted() {
 #[test]
 fn a_source_that_does_not_continue_resets_retention() {
     for next in [2, 4, 6, 100] {
-        let mut ledgers = LedgerBuffer::new(&[stored(3), stored(4)]);
+        let mut ledgers = LedgerBuffer::of([stored(3), stored(4)]);
         assert!(ledger(&mut ledgers, next), "{next}");
         assert_eq!((ledgers.bounds(), ledgers.counters().resets), ((next, next), 1));
     }
-    let mut ledgers = LedgerBuffer::new(&[stored(SEQUENCE_MAX - 1)]);
+    let mut ledgers = LedgerBuffer::of([stored(SEQUENCE_MAX - 1)]);
     assert!(!ledger(&mut ledgers, SEQUENCE_MAX));
     assert!(ledger(&mut ledgers, 1), "after the last sequence there is none to continue with");
 }
 
 #[test]
 fn the_memory_of_unwritten_ledgers_is_limited() {
-    let mut ledgers = LedgerBuffer::new(&[stored(3)]);
+    let mut ledgers = LedgerBuffer::of([stored(3)]);
     for sequence in 4..=9 {
         ledger(&mut ledgers, sequence);
     }
@@ -137,7 +137,7 @@ fn misuse_is_an_assertion() {
 
 #[test]
 fn health_begins_with_the_fields_of_remote_core_poc() {
-    let mut ledgers = LedgerBuffer::new(&[stored(3), stored(4)]);
+    let mut ledgers = LedgerBuffer::of([stored(3), stored(4)]);
     ledgers.count_raw_fallback();
     ledgers.count_abandons(2);
     assert_eq!(

@@ -143,18 +143,10 @@ impl Assembler {
         }
     }
 
-    /// Takes one message. Returns the ledger that it completes.
-    ///
-    /// # Errors
-    /// See [`StreamError`]. The stream ends then. Every ledger that was returned before is verified.
-    pub fn take(&mut self, message: &[u8]) -> Result<Option<Ledger<'_>>, StreamError> {
-        Ok(if self.push(message)? { self.verified() } else { None })
-    }
-
     /// Takes one message. Returns whether it completes a ledger; [`Assembler::verified`] returns that ledger until the next message.
     ///
     /// # Errors
-    /// As [`Assembler::take`].
+    /// See [`StreamError`]. The stream ends then. Every ledger that was returned before is verified.
     pub fn push(&mut self, message: &[u8]) -> Result<bool, StreamError> {
         self.verified = None;
         let message = decode(message).map_err(AssemblyError::from)?;
@@ -165,7 +157,7 @@ impl Assembler {
     /// so that a relay can forward it without delay. It gets END after the ledger is verified.
     ///
     /// # Errors
-    /// As [`Assembler::take`].
+    /// See [`StreamError`]. The stream ends then. Every ledger that was returned before is verified.
     pub fn push_decoded(
         &mut self,
         message: &Message<'_>,
@@ -394,7 +386,7 @@ mod tests {
     fn run(assembler: &mut Assembler, messages: &[Vec<u8>]) -> (Vec<(u32, Vec<u8>)>, Option<StreamError>) {
         let mut ledgers = Vec::new();
         for message in messages {
-            match assembler.take(message) {
+            match assembler.push(message).map(|_| assembler.verified()) {
                 Ok(ledger) => ledgers.extend(ledger.map(|ledger| (ledger.sequence, ledger.bytes.to_vec()))),
                 Err(error) => return (ledgers, Some(error)),
             }
@@ -416,10 +408,11 @@ mod tests {
         ];
         let mut assembler = assembler(7, None);
         for message in &messages[..5] {
-            assert_eq!(assembler.take(message), Ok(None));
+            assert_eq!(assembler.push(message), Ok(false));
         }
         assert_eq!(assembler.open(), Some(7));
-        let taken = assembler.take(&messages[5]).expect("verified").expect("whole");
+        assert_eq!(assembler.push(&messages[5]), Ok(true));
+        let taken = assembler.verified().expect("whole");
         assert!(taken.bytes == ledger);
         assert_eq!((taken.sequence, taken.emit_start_ns, taken.emit_end_ns, taken.chunks), (7, 5, 6, 4));
         assert!(taken.packed_bytes < 1000 && taken.is_live() && taken.discarded_partials == 0);
@@ -459,7 +452,8 @@ mod tests {
         let mut assembler = assembler(3, None);
         let mut partials = Vec::new();
         for message in &messages {
-            if let Some(ledger) = assembler.take(message).expect("legal") {
+            assembler.push(message).expect("legal");
+            if let Some(ledger) = assembler.verified() {
                 partials.push((ledger.bytes.to_vec(), ledger.discarded_partials));
             }
         }
@@ -574,7 +568,8 @@ mod tests {
         let mut assembler = assembler(1, None);
         let mut places = Vec::new();
         for message in [whole(1, &[1; 100]), whole(2, &[2; 90])].concat() {
-            places.extend(assembler.take(&message).expect("legal").map(|ledger| ledger.bytes.as_ptr()));
+            assembler.push(&message).expect("legal");
+            places.extend(assembler.verified().map(|ledger| ledger.bytes.as_ptr()));
         }
         assert_eq!(places[0], places[1]);
     }

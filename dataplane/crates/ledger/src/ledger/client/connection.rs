@@ -52,8 +52,6 @@ pub struct Connection {
     offer: Option<FlowOffer>,
 }
 
-pub type Line = Connection;
-
 impl Connection {
     /// For messages with chunks of at most `chunk_bytes_max`.
     pub(crate) fn new(chunk_bytes_max: usize) -> Connection {

@@ -51,8 +51,6 @@ pub enum MergeDecision {
     Again,
 }
 
-pub use MergeDecision as Verdict;
-
 /// The position of one connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum FlowPosition {

@@ -425,7 +425,7 @@ impl<F: FnMut(Notice<'_>)> Follower<F> {
     /// Handles the end of a connection.
     fn ended(&mut self, flow: usize) -> Result<Advanced, FollowError> {
         let is_answered = self.url.tls || self.client.is_streaming();
-        match self.client.flow_disconnected(flow) {
+        match self.client.disconnected(flow) {
             Ok(()) => Ok(Advanced::Done),
             Err(ClientError::Disconnected { inside: None }) if !is_answered => {
                 let what = "the server closed the connection without an answer: if it uses TLS, write wss://";

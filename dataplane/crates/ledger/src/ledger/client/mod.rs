@@ -42,18 +42,7 @@ pub(crate) const READY_BYTES: usize = 16 << 20;
 /// Random bytes for a connection: 16 for its key, 8 for its masks.
 pub type Nonce = [u8; 24];
 
-/// The result of [`Client::poll`].
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Polled<'a> {
-    /// A verified ledger.
-    Ledger(Ledger<'a>),
-    /// More bytes are needed.
-    Wait,
-    /// The stream is complete: send [`Client::output`] and end the connection.
-    Done,
-}
-
-/// As [`Polled`], without the ledger.
+/// The result of reading the received bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Advanced {
     /// A message that completed no ledger ([`Client::message`] only).
@@ -196,31 +185,6 @@ impl Client {
         self.merge.due()
     }
 
-    /// Bytes to send on the only connection. Report them with [`Client::sent`].
-    pub fn output(&self) -> &[u8] {
-        self.lines[0].output()
-    }
-
-    /// The first `bytes` of [`Client::output`] were sent.
-    pub fn sent(&mut self, bytes: usize) {
-        self.lines[0].sent(bytes);
-    }
-
-    /// Room to read into from the only connection, never empty.
-    pub fn space(&mut self) -> &mut [u8] {
-        self.lines[0].space()
-    }
-
-    /// The first `bytes` of [`Client::space`] were read.
-    pub fn filled(&mut self, bytes: usize) {
-        self.lines[0].filled(bytes);
-    }
-
-    /// Takes bytes that the caller has read elsewhere.
-    pub fn feed(&mut self, bytes: &[u8]) {
-        self.lines[0].feed(bytes);
-    }
-
     /// The requested range.
     pub fn range(&self) -> Range {
         self.assembler.range()
@@ -251,22 +215,10 @@ impl Client {
         self.lines[0].is_streaming()
     }
 
-    /// Returns the next ledger from the bytes that were read. Call it until it returns [`Polled::Wait`], then read more.
+    /// Reads the received bytes up to the next ledger. Call it until it returns [`Advanced::Wait`], then read more.
     ///
     /// # Errors
-    /// See [`ClientError`]. The connection has ended then: send [`Client::output`], which may hold a close, and end it.
-    pub fn poll(&mut self) -> Result<Polled<'_>, ClientError> {
-        Ok(match self.advance()? {
-            Advanced::Ledger => Polled::Ledger(self.ledger().expect("a ledger was just completed")),
-            Advanced::Message | Advanced::Wait => Polled::Wait,
-            Advanced::Done => Polled::Done,
-        })
-    }
-
-    /// As [`Client::poll`], but [`Client::ledger`] returns the ledger.
-    ///
-    /// # Errors
-    /// As [`Client::poll`].
+    /// See [`ClientError`]. The connection has ended then: send its output, which may hold a close, and end it.
     pub fn advance(&mut self) -> Result<Advanced, ClientError> {
         loop {
             match self.message(&mut |_| ())? {
@@ -279,7 +231,7 @@ impl Client {
     /// Takes at most one message, and gives it to `tap` if it is correct at this place. See [`Assembler::push_decoded`].
     ///
     /// # Errors
-    /// As [`Client::poll`].
+    /// As [`Client::advance`].
     pub fn message(&mut self, tap: &mut impl FnMut(&Message<'_>)) -> Result<Advanced, ClientError> {
         self.answered()?;
         if self.assembler.is_complete() && self.is_streaming() {
@@ -295,7 +247,7 @@ impl Client {
     /// Reads only the answers to the requests. Never returns a ledger.
     ///
     /// # Errors
-    /// As [`Client::poll`].
+    /// As [`Client::advance`].
     pub fn answered(&mut self) -> Result<Advanced, ClientError> {
         for flow in 0..self.lines.len() {
             let line = &mut self.lines[flow];
@@ -446,19 +398,11 @@ impl Client {
         self.assembler.exchange(other)
     }
 
-    /// The only connection has ended. `Ok`: the stream is complete.
-    ///
-    /// # Errors
-    /// [`ClientError::Disconnected`], or a refusal whose text ended here.
-    pub fn disconnected(&mut self) -> Result<(), ClientError> {
-        self.flow_disconnected(0)
-    }
-
     /// One of the connections has ended. `Ok`: the stream is complete. Otherwise end all of them.
     ///
     /// # Errors
-    /// As [`Client::disconnected`].
-    pub fn flow_disconnected(&mut self, flow: usize) -> Result<(), ClientError> {
+    /// [`ClientError::Disconnected`], or a refusal whose text ended here.
+    pub fn disconnected(&mut self, flow: usize) -> Result<(), ClientError> {
         let (state, refusal) = self.lines[flow].disconnected();
         self.needs_one_flow |= flow > 0 && refusal.is_some();
         let inside = self.assembler.open();

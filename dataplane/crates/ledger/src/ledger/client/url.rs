@@ -5,9 +5,6 @@ use std::fmt;
 use super::query::{Range, decode};
 use crate::wire::url_secrets::url_without_secrets;
 
-/// The default port, as in remote-core-poc.
-pub const PORT_DEFAULT: u16 = 8462;
-
 /// The parts of an address.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Url {

@@ -217,6 +217,7 @@ impl Chunker {
     }
 
     /// Bytes of the ledger so far.
+    #[cfg(test)]
     pub fn bytes(&self) -> u64 {
         self.bytes
     }

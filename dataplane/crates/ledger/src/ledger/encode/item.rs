@@ -31,8 +31,6 @@ pub enum SourceEvent {
     Finished(Outcome, Option<String>),
 }
 
-pub use SourceEvent as Item;
-
 /// How a source ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Outcome {
@@ -50,5 +48,3 @@ pub struct EncodeJob {
     /// The zstd level.
     pub level: i32,
 }
-
-pub use EncodeJob as Job;

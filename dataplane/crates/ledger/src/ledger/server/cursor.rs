@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use crate::ledger::buffer::{LedgerBuffer, LedgerLocation, Outcome, StoredLedger};
 use crate::ledger::client::query::Range;
 use crate::ledger::encode::message::Encoded;
-use crate::ledger::server::buffer::{LedgerBuffer, LedgerLocation, Outcome, StoredLedger};
 use crate::ledger::server::flows::FlowShare;
 use crate::wire::ledger::close;
 

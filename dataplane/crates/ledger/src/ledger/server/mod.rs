@@ -12,11 +12,3 @@ pub(crate) mod intake;
 pub mod limits;
 #[cfg(feature = "ledger")]
 pub mod subscriber;
-
-#[cfg(feature = "ledger-tls")]
-pub use crate::access::tls;
-pub use crate::access::tokens;
-
-// Moved modules.
-#[cfg(feature = "ledger")]
-pub use super::{buffer, encode::message};

@@ -9,9 +9,9 @@
 
 use std::sync::Arc;
 
-use super::buffer::{LedgerBuffer, StoredLedger};
 use super::flows as share;
 use super::flows::{FLOWS_FIELD, FlowOffer, FlowRequest, FlowShare};
+use crate::ledger::buffer::{LedgerBuffer, StoredLedger};
 use crate::ledger::client::query::Range;
 use crate::ledger::client::{NEXT_FIELD, RUN_FIELD, query};
 use crate::ledger::encode::message::Encoded;
@@ -101,12 +101,6 @@ pub trait AccessPolicy {
     }
 }
 
-/// Accepts every client.
-#[derive(Clone, Copy, Default, Debug)]
-pub struct AllowAll;
-
-impl AccessPolicy for AllowAll {}
-
 enum State {
     /// Waiting for the complete request.
     Request,
@@ -156,13 +150,8 @@ impl Default for TimeLimits {
 }
 
 impl Connection {
-    /// A connection that was accepted at `now` (monotonic ns).
-    pub fn new(now: i64) -> Connection {
-        Connection::with_limits(now, TimeLimits::default())
-    }
-
-    /// As [`Connection::new`], with other time limits.
-    pub fn with_limits(now: i64, limits: TimeLimits) -> Connection {
+    /// A connection that waits for its request.
+    pub fn new(now: i64, limits: TimeLimits) -> Connection {
         Connection {
             state: State::Request,
             // The reader also takes the request's head. It limits frames from the first header on.
@@ -232,12 +221,7 @@ impl Connection {
     }
 
     /// Takes received bytes, with an access policy that accepts every client. The owner may receive while it sends.
-    pub fn on_bytes(&mut self, bytes: &[u8], ledgers: &LedgerBuffer, server: Server<'_>, now: i64) {
-        self.on_bytes_at(bytes, ledgers, server, &mut AllowAll, now);
-    }
-
-    /// As [`Connection::on_bytes`], with an access policy.
-    pub fn on_bytes_at(
+    pub fn on_bytes(
         &mut self,
         bytes: &[u8],
         ledgers: &LedgerBuffer,

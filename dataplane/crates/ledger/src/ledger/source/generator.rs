@@ -111,7 +111,6 @@ pub struct Synthetic {
     last: u32,
     shape: PayloadKind,
     bytes: usize,
-    buffer: Vec<u8>,
     done: bool,
 }
 
@@ -127,16 +126,7 @@ impl Synthetic {
         let last = if count == 0 { Some(SEQUENCE_MAX) } else { start.checked_add(count - 1) };
         let last = last.filter(|&last| start >= 1 && last <= SEQUENCE_MAX && start <= last);
         let last = last.ok_or(SyntheticError::Sequences { start, count })?;
-        Ok(Synthetic { next: start, last, shape, bytes: bytes as usize, buffer: Vec::new(), done: false })
-    }
-
-    /// The next ledger: its sequence and its bytes.
-    #[allow(clippy::should_implement_trait)] // The result borrows from the generator.
-    pub fn next(&mut self) -> Option<(u32, &[u8])> {
-        let sequence = self.next_sequence()?;
-        self.buffer.resize(self.bytes, 0);
-        write(sequence, self.shape, &mut self.buffer);
-        Some((sequence, &self.buffer))
+        Ok(Synthetic { next: start, last, shape, bytes: bytes as usize, done: false })
     }
 
     /// The next ledger's sequence; [`generate`] or [`write`] makes its bytes.
@@ -195,19 +185,14 @@ mod tests {
     }
 
     #[test]
-    fn a_run_uses_one_buffer() {
+    fn a_run_has_its_sequences() {
         let mut run = Synthetic::new(5, 3, 100, PayloadKind::Noise).expect("a run");
-        let mut seen = Vec::new();
-        while let Some((sequence, bytes)) = run.next() {
-            seen.push((sequence, bytes.as_ptr()));
-        }
-        assert_eq!(seen.iter().map(|(sequence, _)| *sequence).collect::<Vec<_>>(), [5, 6, 7]);
-        assert!(seen.iter().all(|(_, buffer)| *buffer == seen[0].1), "the buffer is used again");
-        assert_eq!(run.next(), None, "and stays at its end");
+        assert_eq!(Vec::from_iter(std::iter::from_fn(|| run.next_sequence())), [5, 6, 7]);
+        assert_eq!(run.next_sequence(), None, "and stays at its end");
         let mut endless = Synthetic::new(1, 0, 8, PayloadKind::Noise).expect("a run");
-        assert!((0..1000).all(|_| endless.next().is_some()));
+        assert!((0..1000).all(|_| endless.next_sequence().is_some()));
         let mut last = Synthetic::new(SEQUENCE_MAX, 0, 8, PayloadKind::Noise).expect("a run");
-        assert!(last.next().is_some() && last.next().is_none());
+        assert!(last.next_sequence().is_some() && last.next_sequence().is_none());
     }
 
     #[test]

@@ -24,9 +24,7 @@ use std::os::fd::RawFd;
 
 use xxhash_rust::xxh64::xxh64;
 
-pub use self::start_when_ready as held;
 pub use super::archive::format::network_of;
-pub use super::meta_stream;
 use super::pool::Buffer;
 
 /// The answer of a source.
@@ -95,11 +93,6 @@ pub trait Source: Send {
     /// [`Source::poll`] returns the ledgers that the process still writes; without that call they are dropped.
     fn stop(&mut self, _now: i64) -> bool {
         true
-    }
-
-    /// For sources of other programs. The server does not call it.
-    fn capacity(&self) -> Option<usize> {
-        None
     }
 }
 

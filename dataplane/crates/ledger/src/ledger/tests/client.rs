@@ -7,24 +7,24 @@ pub(super) fn answered(range: Range, head: impl FnOnce(&str) -> Vec<u8>) -> (Cli
     let mut client = Client::new(range, Limits::default()).expect("zstd");
     let url = Url::parse("ws://h:1/x?start=5&token=t&end=6").expect("a URL");
     client.connect(&url, Some("Bearer secret"), [3; 24]);
-    let request = String::from_utf8(client.output().to_vec()).expect("text");
-    client.sent(request.len());
+    let request = String::from_utf8(client.line(0).output().to_vec()).expect("text");
+    client.line(0).sent(request.len());
     let parsed = http::parse_request(request.as_bytes()).expect("HTTP").expect("complete");
     let accept = http::judge_upgrade(&parsed).expect("an upgrade");
-    client.feed(&head(&accept));
+    client.line(0).feed(&head(&accept));
     (client, request)
 }
 
 fn streaming(range: Range) -> Client {
     let (mut client, _) = answered(range, |accept| http::upgrade_response(accept, &[]));
-    assert!(matches!(client.poll(), Ok(Polled::Wait)) && client.is_streaming());
+    assert!(matches!(client.advance(), Ok(Advanced::Wait)) && client.is_streaming());
     client
 }
 
 fn feed_close(client: &mut Client, code: u16, reason: &str) {
     let mut frame = Vec::new();
     websocket::write_close(code, reason, None, &mut frame);
-    client.feed(&frame);
+    client.line(0).feed(&frame);
 }
 
 /// The frames of a ledger with one chunk.
@@ -39,19 +39,19 @@ fn whole(sequence: u32) -> Vec<u8> {
 fn outcome(client: &mut Client) -> (Vec<u32>, Result<(), ClientError>) {
     let mut got = Vec::new();
     loop {
-        match client.poll() {
-            Ok(Polled::Ledger(ledger)) => got.push(ledger.sequence),
-            Ok(Polled::Done) => return (got, Ok(())),
-            Ok(Polled::Wait) => return (got, client.disconnected()),
+        match client.advance() {
+            Ok(Advanced::Ledger) => got.push(client.ledger().expect("verified").sequence),
+            Ok(Advanced::Done) => return (got, Ok(())),
+            Ok(Advanced::Wait | Advanced::Message) => return (got, client.disconnected(0)),
             Err(error) => return (got, Err(error)),
         }
     }
 }
 
 /// The frames that a client sends.
-fn sent_frames(client: &Client) -> Vec<String> {
+fn sent_frames(client: &mut Client) -> Vec<String> {
     let mut reader = FrameReader::new(Sender::Client, 1024);
-    reader.feed(client.output());
+    reader.feed(client.line(0).output());
     let mut frames = Vec::new();
     while let Ok(Some(event)) = reader.next() {
         frames.push(format!("{event:?}"));
@@ -71,26 +71,26 @@ fn a_request_has_the_range_and_other_parameters() {
 #[test]
 fn a_client_stops_at_the_end_of_its_range() {
     let mut client = streaming(range(4, 5));
-    client.feed(&[whole(4), whole(5), whole(6)].concat());
+    client.line(0).feed(&[whole(4), whole(5), whole(6)].concat());
     assert_eq!(outcome(&mut client), (vec![4, 5], Ok(())));
     let close = Event::Close { code: Some(1000), reason: "range complete" };
-    assert_eq!(sent_frames(&client), [format!("{close:?}")]);
+    assert_eq!(sent_frames(&mut client), [format!("{close:?}")]);
     let mut client = streaming(Range::TIP);
     client.stop();
     let close = Event::Close { code: Some(1000), reason: "consumer done" };
-    assert_eq!(sent_frames(&client), [format!("{close:?}")]);
-    assert_eq!(client.poll(), Ok(Polled::Done));
+    assert_eq!(sent_frames(&mut client), [format!("{close:?}")]);
+    assert_eq!(client.advance(), Ok(Advanced::Done));
 }
 
 #[test]
 fn after_a_normal_close_missing_ledgers_are_an_error() {
     let closed = |range, bytes: Vec<u8>, code, reason: &str| {
         let mut client = streaming(range);
-        client.feed(&bytes);
+        client.line(0).feed(&bytes);
         feed_close(&mut client, code, reason);
         let (_, ended) = outcome(&mut client);
         let echo = Event::Close { code: Some(code), reason: "" };
-        assert_eq!(sent_frames(&client), [format!("{echo:?}")], "a close is echoed");
+        assert_eq!(sent_frames(&mut client), [format!("{echo:?}")], "a close is echoed");
         ended
     };
     let partial = || Encoded::begin(&Begin { sequence: 4, emit_start_ns: 0 }).frame().to_vec();
@@ -122,7 +122,7 @@ fn after_a_normal_close_missing_ledgers_are_an_error() {
 #[test]
 fn after_a_lost_connection_the_client_can_continue() {
     let mut client = streaming(range(4, 0));
-    client.feed(&whole(4));
+    client.line(0).feed(&whole(4));
     let (got, ended) = outcome(&mut client);
     assert_eq!((got, ended), (vec![4], Err(ClientError::Disconnected { inside: None })));
     assert!(ClientError::Disconnected { inside: None }.is_retryable());
@@ -156,10 +156,10 @@ fn after_a_wrong_message_the_client_sends_a_close() {
         (junk, ClientError::Stream(StreamError::Protocol(AssemblyError::Message(kind))), 1002),
     ] {
         let mut client = streaming(range(4, 0));
-        client.feed(&[whole(4), bytes, whole(5)].concat());
+        client.line(0).feed(&[whole(4), bytes, whole(5)].concat());
         assert_eq!(outcome(&mut client), (vec![4], Err(error)));
         let close = Event::Close { code: Some(code), reason: "" };
-        assert_eq!(sent_frames(&client), [format!("{close:?}")]);
+        assert_eq!(sent_frames(&mut client), [format!("{close:?}")]);
     }
 }
 
@@ -171,23 +171,23 @@ fn a_refusal_has_the_text_of_the_server() {
     assert_eq!(outcome(&mut client), (vec![], Err(refused)));
     let unbounded = b"HTTP/1.1 503 Busy\r\n\r\nlater".to_vec();
     let (mut client, _) = answered(Range::TIP, |_| unbounded);
-    assert!(matches!(client.poll(), Ok(Polled::Wait)));
-    assert_eq!(client.disconnected(), Err(ClientError::Refused { status: 503, text: "later".into() }));
+    assert!(matches!(client.advance(), Ok(Advanced::Wait)));
+    assert_eq!(client.disconnected(0), Err(ClientError::Refused { status: 503, text: "later".into() }));
     let (mut client, _) = answered(Range::TIP, |_| http::upgrade_response("wrong", &[]));
-    assert!(matches!(client.poll(), Err(ClientError::Upgrade(http::UpgradeError::Accept))));
+    assert!(matches!(client.advance(), Err(ClientError::Upgrade(http::UpgradeError::Accept))));
     let (mut client, _) = answered(Range::TIP, |_| b"SSH-2.0-x\r\n".to_vec());
-    assert!(matches!(client.poll(), Err(ClientError::Head(_))));
+    assert!(matches!(client.advance(), Err(ClientError::Head(_))));
 }
 
 #[test]
 fn pings_are_answered_between_messages() {
     let mut client = streaming(range(4, 0));
-    client.feed(&[vec![0x89, 2, b'h', b'i'], whole(4)].concat());
-    assert!(matches!(client.poll(), Ok(Polled::Ledger(_))));
+    client.line(0).feed(&[vec![0x89, 2, b'h', b'i'], whole(4)].concat());
+    assert!(matches!(client.advance(), Ok(Advanced::Ledger)));
     let mut reader = FrameReader::new(Sender::Client, 1024);
-    reader.feed(client.output());
+    reader.feed(client.line(0).output());
     assert_eq!(reader.next(), Ok(Some(Event::Pong)));
-    assert_eq!(client.output().len(), 8, "masked");
+    assert_eq!(client.line(0).output().len(), 8, "masked");
 }
 
 #[test]

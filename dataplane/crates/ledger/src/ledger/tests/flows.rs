@@ -48,7 +48,7 @@ fn the_client_requests_as_many_connections_as_the_server_offers() {
     let (mut client, url) = offered(Range::TIP, 2, RUN, offer);
     assert!(matches!(client.advance(), Ok(Advanced::Wait)));
     assert_eq!(client.lines(), 1);
-    client.feed(Encoded::begin(&Begin { sequence: 40, emit_start_ns: 5 }).frame());
+    client.line(0).feed(Encoded::begin(&Begin { sequence: 40, emit_start_ns: 5 }).frame());
     assert!(matches!(client.advance(), Ok(Advanced::Wait)));
     assert_eq!(client.lines(), 2);
     client.connect_flow(1, &url, None, [4; 24]);
@@ -146,15 +146,15 @@ fn if_parts_do_not_fit_together_the_client_uses_one_connection() {
     assert!(matches!(error, ClientError::Mixed { sequence: 1, .. }) && error.is_retryable(), "{error}");
     // The client then uses one connection. If the parts do not fit there, the server is wrong.
     client.connect(&url, None, [5; 24]);
-    assert!(!String::from_utf8_lossy(client.output()).contains("flows="));
+    assert!(!String::from_utf8_lossy(client.line(0).output()).contains("flows="));
     answer_line(&mut client, 0, RUN, offer);
     assert!(matches!(client.advance(), Ok(Advanced::Wait)));
     assert_eq!(client.lines(), 1);
     let end = other.ledgers.flow().expect("a flow").messages().last().expect("an end");
-    [&begun[0], &begun[1], end].iter().for_each(|message| client.feed(message.frame()));
+    [&begun[0], &begun[1], end].iter().for_each(|message| client.line(0).feed(message.frame()));
     let error = client.advance().expect_err("it does not fit");
     assert!(!error.is_retryable(), "{error}");
     // It keeps to one connection until a ledger has come.
     client.connect(&url, None, [6; 24]);
-    assert!(!String::from_utf8_lossy(client.output()).contains("flows="));
+    assert!(!String::from_utf8_lossy(client.line(0).output()).contains("flows="));
 }

@@ -1,10 +1,11 @@
 //! Idle connections: pings in both directions, and the request of a client that lost its connection before the first ledger.
 
+use super::AllowAll;
 use crate::ledger::buffer::LedgerBuffer;
 use crate::ledger::client::assemble::Limits;
 use crate::ledger::client::query::Range;
 use crate::ledger::client::url::Url;
-use crate::ledger::client::{Client, ClientError, Polled};
+use crate::ledger::client::{Advanced, Client, ClientError};
 use crate::ledger::server::subscriber::{Connection, PING_NS, Server, Step};
 use crate::wire::ledger::{Begin, End};
 
@@ -18,12 +19,12 @@ fn publish(ledgers: &mut LedgerBuffer, sequence: u32) {
 /// Requests the stream. Returns the first line of the request, and the connection.
 fn ask(client: &mut Client, ledgers: &mut LedgerBuffer, server: Server<'_>) -> (String, Connection) {
     client.connect(&Url::parse("ws://h:1").expect("a URL"), None, [7; 24]);
-    let request = client.output().to_vec();
-    client.sent(request.len());
-    let mut connection = Connection::new(0);
-    connection.on_bytes(&request, ledgers, server, 0);
+    let request = client.line(0).output().to_vec();
+    client.line(0).sent(request.len());
+    let mut connection = Connection::new(0, Default::default());
+    connection.on_bytes(&request, ledgers, server, &mut AllowAll, 0);
     match connection.poll(ledgers, 0) {
-        Step::Bytes(answer) => client.feed(&answer),
+        Step::Bytes(answer) => client.line(0).feed(&answer),
         other => panic!("no answer: {other:?}"),
     }
     connection.progress(true, 0);
@@ -36,13 +37,13 @@ fn a_client_that_lost_an_empty_server_requests_its_first_ledger() {
     let (mut ledgers, mut client) =
         (LedgerBuffer::default(), Client::new(Range::TIP, Limits::default()).expect("zstd"));
     assert_eq!(ask(&mut client, &mut ledgers, SERVER).0, "GET /stream?start=0 HTTP/1.1");
-    assert_eq!(client.poll(), Ok(Polled::Wait));
-    assert!(client.disconnected().is_err());
+    assert_eq!(client.advance(), Ok(Advanced::Wait));
+    assert!(client.disconnected(0).is_err());
 
     (5..=6).for_each(|sequence| publish(&mut ledgers, sequence));
     assert_eq!(ask(&mut client, &mut ledgers, SERVER).0, "GET /stream?start=0 HTTP/1.1");
-    assert!(client.poll().is_err_and(|error| error.is_retryable()));
-    let _ = client.disconnected();
+    assert!(client.advance().is_err_and(|error| error.is_retryable()));
+    let _ = client.disconnected(0);
     assert_eq!(ask(&mut client, &mut ledgers, SERVER).0, "GET /stream?start=1 HTTP/1.1");
 }
 
@@ -53,19 +54,19 @@ fn a_client_that_lost_its_connection_requests_the_ledger_that_was_next() {
     (5..=6).for_each(|sequence| publish(&mut ledgers, sequence));
     for line in ["GET /stream?start=0 HTTP/1.1", "GET /stream?start=7 HTTP/1.1", "GET /stream?start=7 HTTP/1.1"] {
         assert_eq!(ask(&mut client, &mut ledgers, SERVER).0, line);
-        assert_eq!(client.poll(), Ok(Polled::Wait));
-        assert!(client.disconnected().is_err());
+        assert_eq!(client.advance(), Ok(Advanced::Wait));
+        assert!(client.disconnected(0).is_err());
         let next = ledgers.bounds().1 + 1;
         publish(&mut ledgers, next);
     }
     // The number belongs to the old run.
     let other = Server { run: "two", ..SERVER };
     assert_eq!(ask(&mut client, &mut ledgers, other).0, "GET /stream?start=7 HTTP/1.1");
-    let error = client.poll().expect_err("another run");
+    let error = client.advance().expect_err("another run");
     assert!(error == ClientError::FlowsApart && error.is_retryable());
-    let _ = client.disconnected();
+    let _ = client.disconnected(0);
     assert_eq!(ask(&mut client, &mut ledgers, other).0, "GET /stream?start=0 HTTP/1.1");
-    assert_eq!(client.poll(), Ok(Polled::Wait));
+    assert_eq!(client.advance(), Ok(Advanced::Wait));
 }
 
 #[test]
@@ -96,16 +97,16 @@ fn an_idle_subscriber_gets_a_ping() {
         assert_eq!(ping, [0x89, 0]);
         assert!(!connection.ping(round * PING_NS + 1), "a ping was just sent");
         connection.progress(true, round * PING_NS);
-        client.feed(&ping);
-        assert_eq!(client.poll(), Ok(Polled::Wait));
-        let pong = client.output().to_vec();
-        client.sent(pong.len());
+        client.line(0).feed(&ping);
+        assert_eq!(client.advance(), Ok(Advanced::Wait));
+        let pong = client.line(0).output().to_vec();
+        client.line(0).sent(pong.len());
         assert_eq!((pong[0], pong.len()), (0x8a, 6));
-        connection.on_bytes(&pong, &ledgers, SERVER, round * PING_NS);
+        connection.on_bytes(&pong, &ledgers, SERVER, &mut AllowAll, round * PING_NS);
         assert!(connection.is_subscriber());
     }
     // A client's ping, with a mask of zeros (RFC 6455, 5.2).
     let ping = [0x89, 0x80, 0, 0, 0, 0];
-    connection.on_bytes(&ping, &ledgers, SERVER, 4 * PING_NS);
+    connection.on_bytes(&ping, &ledgers, SERVER, &mut AllowAll, 4 * PING_NS);
     assert!(matches!(connection.poll(&mut ledgers, 4 * PING_NS), Step::Bytes(pong) if pong == [0x8a, 0]));
 }

@@ -17,7 +17,7 @@ use super::buffer::{LedgerBuffer, LedgerLocation, Outcome, StoredLedger};
 use super::client::assemble::{AssemblyError, Gap, Limits, StreamError};
 use super::client::query::Range;
 use super::client::url::Url;
-use super::client::{Advanced, Backoff, Client, ClientError, Polled, Truncated};
+use super::client::{Advanced, Backoff, Client, ClientError, Truncated};
 use super::encode::chunker::{ChunkSizes, Chunker};
 use super::encode::compress::ChunkCompressor;
 use super::encode::message::Encoded;
@@ -29,6 +29,10 @@ use super::source::generator::PayloadKind;
 use crate::wire::http;
 use crate::wire::ledger::{Begin, SEQUENCE_MAX};
 use crate::wire::websocket::{self, ControlKind, Event, FrameError, FrameReader, Sender};
+
+struct AllowAll;
+
+impl crate::ledger::server::subscriber::AccessPolicy for AllowAll {}
 
 const RUN: &str = "00112233-4455-6677-8899-aabbccddeeff";
 const MS: i64 = 1_000_000;
@@ -132,7 +136,7 @@ impl Subscriber {
     fn new(range: Range) -> Subscriber {
         let mut subscriber = Subscriber {
             client: Client::new(range, Limits::default()).expect("zstd"),
-            connection: Connection::new(0),
+            connection: Connection::new(0, Default::default()),
             url: Url::parse("ws://h:8462").expect("a URL"),
             connected: false,
             got: Vec::new(),
@@ -144,17 +148,17 @@ impl Subscriber {
 
     fn reconnect(&mut self, now: i64) {
         self.client.connect(&self.url, None, [7; 24]);
-        (self.connection, self.connected, self.ended) = (Connection::new(now), true, None);
+        (self.connection, self.connected, self.ended) = (Connection::new(now, Default::default()), true, None);
     }
 
     /// Passes bytes in both directions until no side has more. The server sends at most `most` messages.
     fn pump_some(&mut self, world: &mut World, most: usize) {
         let mut sent = 0;
         while self.connected && self.ended.is_none() {
-            let out = self.client.output().to_vec();
-            self.client.sent(out.len());
+            let out = self.client.line(0).output().to_vec();
+            self.client.line(0).sent(out.len());
             let server = Server { run: &world.run, subscribers: 1 };
-            self.connection.on_bytes(&out, &world.ledgers, server, world.now);
+            self.connection.on_bytes(&out, &world.ledgers, server, &mut AllowAll, world.now);
             if sent == most {
                 break;
             }
@@ -177,24 +181,25 @@ impl Subscriber {
                 }
             };
             self.connection.progress(true, world.now);
-            self.client.feed(&bytes);
+            self.client.line(0).feed(&bytes);
             self.read();
         }
         if !self.connected && self.ended.is_none() {
-            self.ended = Some(self.client.disconnected());
+            self.ended = Some(self.client.disconnected(0));
         }
     }
 
     fn read(&mut self) {
         loop {
-            match self.client.poll() {
-                Ok(Polled::Ledger(ledger)) => {
+            match self.client.advance() {
+                Ok(Advanced::Ledger) => {
+                    let ledger = self.client.ledger().expect("verified");
                     let live = ledger.is_live();
                     assert!(live || (ledger.emit_start_ns, ledger.emit_end_ns) == (0, 0), "both timestamps or none");
                     self.got.push((ledger.sequence, ledger.bytes.to_vec(), live, ledger.discarded_partials));
                 }
-                Ok(Polled::Wait) => return,
-                Ok(Polled::Done) => {
+                Ok(Advanced::Wait | Advanced::Message) => return,
+                Ok(Advanced::Done) => {
                     self.ended = Some(Ok(()));
                     return;
                 }

@@ -4,8 +4,8 @@ use super::*;
 
 /// The server's answer to a request, and whether it then closes the connection.
 fn answer(world: &mut World, request: &str) -> (String, bool) {
-    let mut connection = Connection::new(0);
-    connection.on_bytes(request.as_bytes(), &world.ledgers, Server { run: RUN, subscribers: 3 }, 0);
+    let mut connection = Connection::new(0, Default::default());
+    connection.on_bytes(request.as_bytes(), &world.ledgers, Server { run: RUN, subscribers: 3 }, &mut AllowAll, 0);
     let mut answer = Vec::new();
     loop {
         match connection.poll(&mut world.ledgers, 0) {
@@ -53,7 +53,7 @@ fn http_answers_are_those_of_remote_core_poc() {
 #[test]
 fn a_slow_request_is_parsed_line_by_line() {
     let mut world = World::new();
-    let mut bytewise = Connection::new(0);
+    let mut bytewise = Connection::new(0, Default::default());
     let request = upgrade("/stream?start=9").replace("Host: h", &format!("Host: h\r\nX: {}", "x".repeat(10_000)));
     for byte in request.as_bytes().chunks(1) {
         assert!(!bytewise.is_subscriber());
@@ -62,26 +62,32 @@ fn a_slow_request_is_parsed_line_by_line() {
     assert!(bytewise.is_subscriber());
     // It is parsed once for each line, not for each byte.
     assert!(bytewise.parses() <= 2 + request.lines().count() as u32, "{}", bytewise.parses());
-    let mut empty = Connection::new(0);
+    let mut empty = Connection::new(0, Default::default());
     for _ in 0..1_000 {
         send(&mut empty, &world, b"\r\n");
     }
     assert_eq!((empty.answered(), empty.parses() < 1_000), (Some(400), true), "lines without end");
-    let mut endless = Connection::new(0);
+    let mut endless = Connection::new(0, Default::default());
     send(&mut endless, &world, b"GET /");
     for _ in 0..http::HEAD_BYTES_MAX {
         send(&mut endless, &world, b"x");
     }
     assert_eq!(endless.answered(), Some(431));
-    let mut other = Connection::new(0);
+    let mut other = Connection::new(0, Default::default());
     send(&mut other, &world, &[22, 3, 1, 2, 0]);
     assert_eq!(other.answered(), Some(400), "other protocols get an answer at once");
     assert!(matches!(other.poll(&mut world.ledgers, 0), Step::Bytes(_)));
 }
 
 fn upgraded(world: &mut World, target: &str) -> Connection {
-    let mut connection = Connection::new(0);
-    connection.on_bytes(upgrade(target).as_bytes(), &world.ledgers, Server { run: RUN, subscribers: 0 }, 0);
+    let mut connection = Connection::new(0, Default::default());
+    connection.on_bytes(
+        upgrade(target).as_bytes(),
+        &world.ledgers,
+        Server { run: RUN, subscribers: 0 },
+        &mut AllowAll,
+        0,
+    );
     assert!(matches!(connection.poll(&mut world.ledgers, 0), Step::Bytes(_)));
     connection.progress(true, 0);
     assert!(connection.is_subscriber());
@@ -93,7 +99,7 @@ fn send(connection: &mut Connection, world: &World, bytes: &[u8]) {
 }
 
 fn send_at(connection: &mut Connection, world: &World, bytes: &[u8], now: i64) {
-    connection.on_bytes(bytes, &world.ledgers, Server { run: RUN, subscribers: 0 }, now);
+    connection.on_bytes(bytes, &world.ledgers, Server { run: RUN, subscribers: 0 }, &mut AllowAll, now);
 }
 
 fn control(kind: ControlKind, payload: &[u8]) -> Vec<u8> {
@@ -160,7 +166,7 @@ fn too_many_control_frames_end_the_connection() {
 #[test]
 fn an_idle_subscriber_needs_little_memory() {
     let mut world = World::new();
-    let mut connection = Connection::new(0);
+    let mut connection = Connection::new(0, Default::default());
     let request = upgrade("/stream?start=9").replace("Host: h", &format!("Host: h\r\nX: {}", "x".repeat(15_000)));
     for part in request.as_bytes().chunks(1000) {
         send(&mut connection, &world, part);
@@ -190,7 +196,7 @@ fn every_wait_for_the_client_has_a_limit() {
     let mut world = World::new();
     world.ledger(9);
     // An incomplete request.
-    let mut slow = Connection::new(5);
+    let mut slow = Connection::new(5, Default::default());
     send(&mut slow, &world, b"GET /str");
     assert_eq!(slow.waits_for(), None, "it is no subscriber yet");
     assert_eq!(slow.deadline(), Some(5 + REQUEST_NS_MAX));

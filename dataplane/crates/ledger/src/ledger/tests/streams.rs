@@ -278,7 +278,7 @@ fn after_a_reset_a_subscriber_gets_no_ledger_of_the_new_run() {
     (1..=10).for_each(|sequence| world.ledger(sequence));
     let stored: Vec<StoredLedger> =
         (1..=10).map(|sequence| StoredLedger { sequence, frames: 7, wire_bytes: 0, segment: 1, offset: 0 }).collect();
-    world.ledgers = LedgerBuffer::new(&stored);
+    world.ledgers = LedgerBuffer::of(stored.iter().copied());
     let mut subscriber = Subscriber::new(range(3, 0));
     let frames = world.store[&3].len();
     subscriber.pump_some(&mut world, frames);
@@ -304,7 +304,7 @@ fn after_a_lost_connection_the_client_continues() {
         subscriber.pump_some(&mut world, cut);
         assert_eq!(subscriber.ended, None, "{cut}");
         let inside = (cut % per_ledger != 0).then_some((cut / per_ledger) as u32 + 1);
-        assert_eq!(subscriber.client.disconnected(), Err(ClientError::Disconnected { inside }), "{cut}");
+        assert_eq!(subscriber.client.disconnected(0), Err(ClientError::Disconnected { inside }), "{cut}");
         subscriber.reconnect(0);
         subscriber.pump(&mut world);
         assert_eq!(subscriber.sequences(), [1, 2, 3, 4, 5, 6], "{cut}");

@@ -22,6 +22,3 @@ pub mod recorder;
 pub mod verify;
 #[cfg(feature = "cli")]
 pub mod verify_files;
-
-#[cfg(feature = "ledger")]
-pub use crate::disk::location;

@@ -101,14 +101,7 @@ impl Recorder {
     /// # Errors
     /// See [`RecordError`].
     pub fn open(settings: &ArchiveSettings) -> Result<(Recorder, Opened), RecordError> {
-        let (recorder, opened) = Recorder::open_unlisted(settings)?;
-        let stored = recorder.archive.stored().collect();
-        Ok((recorder, Opened { stored, ..opened }))
-    }
-
-    /// As [`Recorder::open`], but [`Opened::stored`] stays empty.
-    pub fn open_unlisted(settings: &ArchiveSettings) -> Result<(Recorder, Opened), RecordError> {
-        let (mut archive, opened) = Archive::open_for(settings, Purpose::Record, clock::utc_ns())?;
+        let (mut archive, opened) = Archive::open(settings, Purpose::Record, clock::utc_ns())?;
         archive.keep_when_full();
         let mut ledgers = LedgerBuffer::of(archive.stored());
         if archive.history().latest().is_some() {
@@ -242,15 +235,8 @@ impl Recorder {
         self.pump(WAIT)
     }
 
-    /// Writes the rest, and seals the last segment. Returns the latest durable ledger.
-    ///
-    /// # Errors
-    /// See [`RecordError`].
-    pub fn finish(self) -> Result<Option<u32>, RecordError> {
-        self.close().1
-    }
-
-    /// As [`Recorder::finish`], also after an error. Also returns the ledgers that could not be written.
+    /// Writes the remaining ledgers and seals the segment, also after an error. Returns the ledgers that could not be written, and the
+    /// last durable one or the error.
     pub fn close(mut self) -> (Unwritten, Result<Option<u32>, RecordError>) {
         let mut unwritten = Unwritten::default();
         let mut failed = self.check_disk().err();

@@ -333,11 +333,6 @@ impl LiveSender {
         !self.burst.is_empty()
     }
 
-    /// The last sequence that was sent, or would have been with a destination.
-    pub fn last_sent(&self) -> u64 {
-        self.cursor - 1
-    }
-
     /// The counters.
     pub fn counters(&self) -> &LiveCounters {
         &self.counters

@@ -315,11 +315,6 @@ impl ServeView {
         self.state.get(counter)
     }
 
-    /// One counter of the protocol.
-    pub fn machine(&self, counter: SenderCounter) -> u64 {
-        self.machine.get(counter)
-    }
-
     fn sessions(&self) -> Sessions {
         self.sessions.lock().map(|sessions| sessions.clone()).unwrap_or_default()
     }

@@ -19,8 +19,6 @@ pub enum StressResult {
     Broken,
 }
 
-pub use self::StressResult as Verdict;
-
 impl StressResult {
     fn of(counts: &Counts, delivery: &Delivery) -> StressResult {
         if delivery.lost > 0 || counts.reordered > 0 || counts.wrong > 0 {

@@ -460,6 +460,7 @@ impl TlsSession {
     ///
     /// # Errors
     /// As [`TlsSession::encrypt`].
+    #[cfg(test)]
     pub fn write_plain(&mut self, plain: &[u8]) -> Result<(), TlsError> {
         let mut cipher = std::mem::take(&mut self.cipher);
         let encrypted = self.encrypt(plain, &mut cipher);
@@ -477,6 +478,7 @@ impl TlsSession {
     }
 
     /// Whether [`TlsSession::take_cipher`] has bytes.
+    #[cfg(test)]
     pub fn wants_write(&self) -> bool {
         !self.cipher.is_empty()
     }
@@ -505,6 +507,7 @@ impl TlsSession {
     }
 
     /// Bytes of its buffers, without those of rustls (about 2 KiB, which do not grow).
+    #[cfg(test)]
     pub fn buffered_bytes(&self) -> usize {
         self.inbox.capacity() + self.plain.capacity() + self.cipher.capacity()
     }

@@ -438,7 +438,7 @@ mod tests {
     fn a_good_file_has_no_finding() {
         let config = parse(GOOD).expect("parses");
         assert_eq!(check(&config), []);
-        assert_eq!(crate::config::queue_frames_min(&config, "eth1"), Some(77_824));
+        assert_eq!(crate::config::frames_needed(&config, &config.interfaces[0]), 77_824);
     }
 
     #[test]

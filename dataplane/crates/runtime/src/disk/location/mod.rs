@@ -183,32 +183,6 @@ impl Location {
         }
     }
 
-    /// Some of the keys, from at most one partition; none if the location does not exist yet.
-    ///
-    /// # Errors
-    /// The directory's or the store's.
-    pub fn sample(&self) -> Result<Vec<String>, LocationError> {
-        match self {
-            Location::Directory(path) => {
-                let mut keys = Vec::new();
-                match walk(path, "", 1, &mut keys) {
-                    Err(LocationError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
-                        return Ok(keys);
-                    }
-                    walked => walked?,
-                }
-                let entries = fs::read_dir(path).map_err(|source| LocationError::Io { path: path.clone(), source })?;
-                let mut partitions = entries.flatten().map(|entry| entry.path()).filter(|path| path.is_dir());
-                if let Some(partition) = partitions.next() {
-                    walk(&partition, "", 1, &mut keys)?;
-                }
-                Ok(keys)
-            }
-            #[cfg(feature = "object-store")]
-            Location::Bucket(bucket) => bucket.list_partitions(1),
-        }
-    }
-
     /// The names of the objects and of the folders in one folder, unordered. The top is `""`. A missing folder is empty.
     pub fn list_folder(&self, folder: &str) -> Result<(Vec<String>, Vec<String>), LocationError> {
         match self {
@@ -254,26 +228,6 @@ impl Location {
     /// The file's or the store's.
     pub fn put(&self, key: &str, bytes: Vec<u8>) -> Result<(), LocationError> {
         self.put_beside(key, bytes, true)
-    }
-
-    /// Copies a file of any size. It has its name only when it is complete. Stops when `is_over` returns true.
-    ///
-    /// # Errors
-    /// The file's, the directory's or the store's.
-    pub fn put_file(&self, key: &str, file: &Path, is_over: &dyn Fn() -> bool) -> Result<(), LocationError> {
-        self.send_file(key, file, is_over, &|| ())
-    }
-
-    /// As [`Location::put_file`]. Calls `on_part` for each part that a bucket has accepted.
-    pub fn send_file(
-        &self,
-        key: &str,
-        file: &Path,
-        is_over: &dyn Fn() -> bool,
-        on_part: &dyn Fn(),
-    ) -> Result<(), LocationError> {
-        let opened = File::open(file).map_err(|source| LocationError::Io { path: file.into(), source })?;
-        self.send_opened(key, opened, is_over, on_part)
     }
 
     /// As [`Location::send_file`], for a file that is open at its start.

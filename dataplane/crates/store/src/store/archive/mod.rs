@@ -19,7 +19,7 @@ mod whole_day;
 
 #[cfg(feature = "cli")]
 pub use {
-    restore::{Restored, restore},
+    restore::restore,
     verdict::answer,
     whole_day::{missing_part_of_day, times_of_day},
 };

@@ -80,9 +80,6 @@ pub struct LossLog {
     ranges: Vec<LossRange>,
     /// For each range, the key of its stream; `None` if that was not registered.
     keys: Vec<Option<Arc<str>>>,
-    /// For each range, the value of `generation` at its last change.
-    changed: Vec<u64>,
-    generation: u64,
     open: Vec<u32>,
     by_stream: Vec<u64>,
     ranges_max: usize,
@@ -96,8 +93,6 @@ impl LossLog {
             counts: Default::default(),
             ranges: Vec::with_capacity(ranges_max),
             keys: Vec::with_capacity(ranges_max),
-            changed: Vec::with_capacity(ranges_max),
-            generation: 0,
             open: Vec::new(),
             by_stream: Vec::new(),
             ranges_max,
@@ -128,7 +123,6 @@ impl LossLog {
         if let Some(lost) = self.by_stream.get_mut(stream.0 as usize) {
             *lost += last - first + 1;
         }
-        self.generation += 1;
         let newest = self.ranges.len().checked_sub(1).filter(|&at| self.ranges[at].stream == stream);
         let open = match self.open.get(stream.0 as usize) {
             Some(&open) => open as usize,
@@ -140,7 +134,6 @@ impl LossLog {
             && self.keys[open].as_ref() == key
         {
             range.last = last;
-            self.changed[open] = self.generation;
             return;
         }
         if self.ranges.len() == self.ranges_max {
@@ -151,7 +144,6 @@ impl LossLog {
         self.set_open(stream, self.ranges.len() as u32);
         self.ranges.push(LossRange { cause, stream, first, last });
         self.keys.push(key.cloned());
-        self.changed.push(self.generation);
     }
 
     fn set_open(&mut self, stream: StreamId, place: u32) {
@@ -196,19 +188,6 @@ impl LossLog {
         self.keys.iter().map(Option::as_deref)
     }
 
-    /// Grows with each change of the lost data. While it stays the same, there is nothing new to publish.
-    pub fn generation(&self) -> u64 {
-        self.generation
-    }
-
-    /// The ranges that are new or have grown since `generation` (0: all), with their places in [`LossLog::ranges`]. A place never changes,
-    /// and any range can still grow.
-    pub fn changed_since(&self, generation: u64) -> impl Iterator<Item = (usize, &LossRange)> {
-        let ranges = if generation == self.generation { &[][..] } else { &self.ranges[..] };
-        let changed = ranges.iter().zip(&self.changed).enumerate();
-        changed.filter(move |(_, (_, at))| **at > generation).map(|(place, (range, _))| (place, range))
-    }
-
     /// Whether the list was full and has left out ranges. The counters are exact in any case.
     pub fn truncated(&self) -> bool {
         self.unlisted > 0
@@ -225,18 +204,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_changed_is_told_wherever_it_stands_and_what_is_unlisted_is_counted() {
+    fn an_earlier_range_grows_and_unlisted_records_are_counted() {
         let (a, b, c) = (StreamId(0), StreamId(1), StreamId(2));
         let mut log = LossLog::new(2);
         [a, b, c].iter().for_each(|&stream| log.add_stream(stream));
         log.data(LostCause::DiskSlow, a, None, 1, 3);
         log.data(LostCause::DiskSlow, b, None, 7, 7);
-        assert_eq!(log.changed_since(0).count(), 2);
-        let seen = log.generation();
-        assert_eq!(log.changed_since(seen).count(), 0);
         log.data(LostCause::DiskSlow, a, None, 4, 9);
         let grown = LossRange { cause: LostCause::DiskSlow, stream: a, first: 1, last: 9 };
-        assert_eq!(log.changed_since(seen).collect::<Vec<_>>(), [(0, &grown)]);
+        assert_eq!((log.ranges().len(), log.ranges()[0]), (2, grown));
         assert!(!log.truncated());
         log.data(LostCause::NoSpace, c, None, 1, 4);
         log.data(LostCause::NoSpace, c, None, 5, 5);

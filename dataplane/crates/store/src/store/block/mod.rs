@@ -2,4 +2,4 @@
 
 pub(crate) mod block_loss;
 pub mod block_writer;
-pub(crate) mod progress;
+pub mod progress;

@@ -10,7 +10,6 @@ pub(super) mod report;
 pub(super) mod time_range;
 pub(super) mod verdict;
 
-pub use super::block::progress::Loss;
 pub use judge::addresses;
 pub use judge::{AskedDay, Facts, HOW_TO_GIVE_HOURS, NEEDS_HOURS, NOT_OVER, Question, Rules, Run, judge};
 pub use judge::{NO_CAPTURE, NUMBERS_RESTART};
@@ -23,7 +22,7 @@ pub use manifest::notes::{FileProgress, Notes};
 #[cfg(feature = "cli")]
 pub use manifest::{maintenance::describe, stored_descriptions::stored_descriptions};
 pub use report::{CAN_DIFFER, CHECKSUM_DAMAGE, STORED_TWICE};
-pub use report::{Cause, Channel, DayRange, Report, Span, State};
+pub use report::{Cause, Channel, Report, Span, State};
 pub use time_range::ALL_TIMES;
 #[cfg(feature = "cli")]
 pub use verdict::empty_files::remove_refilled;

@@ -136,7 +136,8 @@ mod tests {
 
     use super::*;
     use crate::store::retention::shared::Share;
-    use crate::store::retention::{Retention, RetentionTask, list, segment_name};
+    use crate::store::retention::{Retention, RetentionTask, list};
+    use crate::store::segments::file_list::segment_name;
 
     /// What the file system shows, also after a deletion.
     const FREE_BYTES: u64 = 1 << 30;

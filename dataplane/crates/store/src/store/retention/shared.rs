@@ -92,7 +92,8 @@ mod tests {
     use std::time::{Duration, UNIX_EPOCH};
 
     use super::*;
-    use crate::store::retention::{Retention, RetentionTask, list, segment_name};
+    use crate::store::retention::{Retention, RetentionTask, list};
+    use crate::store::segments::file_list::segment_name;
     use crate::units::NANOS_PER_SECOND;
 
     #[test]

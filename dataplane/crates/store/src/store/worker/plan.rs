@@ -14,7 +14,7 @@ use crate::config::{Fsync, Store};
 use crate::feed::arbiter::StoredRun;
 use crate::metrics::counter::{CounterWriter, counters};
 use crate::runtime::worker::Worker;
-use crate::store::archive::delivery::{self, Deliver, Destination, Handover};
+use crate::store::archive::delivery::{self, Destination, Handover};
 use crate::store::read::snapshot::Snapshot;
 use crate::store::repair::import::Importer;
 use crate::store::retention::Retention;
@@ -28,30 +28,19 @@ use crate::store::{Codec, StampSource, StoreError, SyncPolicy, WriterSettings};
 use crate::sys::process::cpu;
 use crate::wire::framing::segment::SessionKey;
 
-/// Opens the directory, repairs it after a crash, and makes the worker. With `zstd`, a thread compresses on the CPUs of the caller.
+/// For tests and benchmarks: opens the directory, repairs it after a crash, and makes its only worker.
+/// With `zstd`, a thread compresses on the CPUs of the caller.
 ///
 /// # Errors
 /// When the directory cannot be made, locked or read.
 pub fn store_worker(parts: StoreParts) -> Result<(Box<dyn Worker>, Arc<StoreView>), StoreError> {
-    store_worker_with(parts, None)
-}
-
-/// Like [`store_worker`]; `deliver` gets each sealed segment.
-///
-/// # Errors
-/// As [`store_worker`].
-pub fn store_worker_with(
-    parts: StoreParts,
-    deliver: Option<Deliver>,
-) -> Result<(Box<dyn Worker>, Arc<StoreView>), StoreError> {
     let mut snapshot = Vec::from_iter((parts.stamp_source == StampSource::File).then(Snapshot::default));
-    let destinations = deliver.map(Destination::unnamed).into_iter().collect();
-    let opened = open(&parts.settings, Some(&parts), destinations, None, None, &mut snapshot)?;
+    let opened = open(&parts.settings, Some(&parts), Vec::new(), None, None, &mut snapshot)?;
     let (mut worker, view) = with_writer(parts, opened)?;
     worker.compare_with(snapshot.pop().and_then(Importer::new));
     worker.open_inbox()?;
     start_compressor(std::slice::from_mut(&mut worker), cpu::allowed())?;
-    Ok((Box::new(worker.finishing(view.handover.clone())), Arc::new(view)))
+    Ok((Box::new(worker), Arc::new(view)))
 }
 
 /// A locked directory with its threads. The deliveries outlive the worker: the caller ends them through the view.
@@ -94,8 +83,8 @@ fn open(
                 return Ok(None);
             }
             let late_ns = Some(settings.deliver_within.nanos()).filter(|&late| late > 0).unwrap_or(i64::MAX);
-            let rules = delivery::Settings { late_ns, from_files, is_watched: true };
-            let started = Handover::start_all(&settings.name, &settings.path, destinations, rules, lock)?;
+            let rules = delivery::Settings { late_ns, from_files };
+            let started = Handover::start(&settings.name, &settings.path, destinations, rules, lock)?;
             Ok(Some(delivery.insert(Arc::new(started)).backlog() as Arc<dyn Deliveries>))
         },
     )?;

@@ -2,7 +2,7 @@
 
 use super::*;
 
-use sluice::internal::ledger::server::tls::TlsServer;
+use sluice::internal::access::tls::TlsServer;
 
 fn certificate(directory: &std::path::Path) -> TlsServer {
     let made = rcgen::generate_simple_self_signed(vec!["localhost".into()]).expect("a certificate");

@@ -76,7 +76,7 @@ fn with_a_key_a_copied_punch_moves_nothing_and_a_forged_record_is_dropped() {
     let lie = record(99, 5, false);
     let header = Header { kind: kind::DATA, flags: session, count: 1, bytes: lie.len() as u32, sequence: 5 };
     let forged = [&header.encode()[..], &lie, &[0; 16]].concat();
-    pair.receiver.on_datagram(SOURCE_UDP, &forged, pair.now);
+    pair.receiver.on_datagrams(SOURCE_UDP, &forged, u16::MAX, pair.now);
     assert_eq!(pair.receiver.counters().forged, 1);
     ring.produce(1, 5);
     pair.settle();

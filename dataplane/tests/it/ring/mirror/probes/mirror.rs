@@ -14,12 +14,12 @@ fn spoofed_records_from_another_address_are_not_written() {
             let bytes = FIXED_PAYLOAD_BYTES as u32;
             let header = Header { kind: kind::DATA, flags: session, count: 1, bytes, sequence: next };
             let datagram = [&header.encode()[..], &lie].concat();
-            pair.receiver.on_datagram(FOREIGN, &datagram, pair.now);
+            pair.receiver.on_datagrams(FOREIGN, &datagram, u16::MAX, pair.now);
             // The right host, but another port than the one that was announced.
-            pair.receiver.on_datagram(SocketAddr::new(SOURCE.ip(), 9), &datagram, pair.now);
+            pair.receiver.on_datagrams(SocketAddr::new(SOURCE.ip(), 9), &datagram, u16::MAX, pair.now);
             if extension {
                 // The right host and port: without the session's number it is no datagram of the source.
-                pair.receiver.on_datagram(SOURCE_UDP, &datagram, pair.now);
+                pair.receiver.on_datagrams(SOURCE_UDP, &datagram, u16::MAX, pair.now);
             }
         }
         ring.produce(1, 1);
@@ -42,7 +42,7 @@ fn datagrams_far_ahead_fill_a_bounded_part_of_memory_and_poison_nothing() {
         let lie = [0xEE; FIXED_PAYLOAD_BYTES];
         let bytes = FIXED_PAYLOAD_BYTES as u32;
         let header = Header { kind: kind::DATA, flags: session, count: 1, bytes, sequence: next + ahead };
-        pair.receiver.on_datagram(SOURCE_UDP, &[&header.encode()[..], &lie].concat(), pair.now);
+        pair.receiver.on_datagrams(SOURCE_UDP, &[&header.encode()[..], &lie].concat(), u16::MAX, pair.now);
         let status = pair.receiver.status(pair.now);
         assert!(status.held_datagrams <= 64 && status.held_bytes <= 1 << 12);
     }
@@ -78,7 +78,8 @@ fn only_the_memory_limits_the_held_datagrams() {
     let datagram = datagram_maker(&mut pair);
 
     // An outage has lasted five rings.
-    (5_000..30_000).for_each(|sequence| pair.receiver.on_datagram(SOURCE_UDP, &datagram(1, sequence), pair.now));
+    (5_000..30_000)
+        .for_each(|sequence| _ = pair.receiver.on_datagrams(SOURCE_UDP, &datagram(1, sequence), u16::MAX, pair.now));
     assert_eq!(pair.receiver.status(pair.now).held_datagrams, (3 << 20) / (FIXED_PAYLOAD_BYTES + 128));
 }
 
@@ -89,7 +90,7 @@ fn stray_datagrams_with_the_right_trailer_never_reach_the_copy() {
         let mut pair = Pair::new(unicast_serve(), MirrorSettings::default(), &ring);
         let datagram = datagram_maker(&mut pair);
         for sequence in 5_000..5_000 + strays {
-            pair.receiver.on_datagram(SOURCE_UDP, &datagram(99, sequence), pair.now);
+            pair.receiver.on_datagrams(SOURCE_UDP, &datagram(99, sequence), u16::MAX, pair.now);
         }
 
         // A busy source sends no heartbeat.
@@ -117,7 +118,7 @@ fn a_poisoned_hold_back_does_not_win_over_a_busy_source() {
     let target = ring.next_sequence() + 200;
     let lie = record(99, target, false);
     let header = Header { kind: kind::DATA, flags: session, count: 1, bytes: lie.len() as u32, sequence: target };
-    pair.receiver.on_datagram(SOURCE_UDP, &[&header.encode()[..], &lie].concat(), pair.now);
+    pair.receiver.on_datagrams(SOURCE_UDP, &[&header.encode()[..], &lie].concat(), u16::MAX, pair.now);
     // Records all the time, no heartbeat that could tell.
     for _ in 0..1000 {
         ring.produce(1, 1);
@@ -164,7 +165,7 @@ fn malformed_datagrams_are_counted_and_end_nothing() {
             bad.push([&header.encode()[..], &lie].concat());
         }
         for datagram in &bad {
-            pair.receiver.on_datagram(SOURCE_UDP, datagram, pair.now);
+            pair.receiver.on_datagrams(SOURCE_UDP, datagram, u16::MAX, pair.now);
         }
         let counted = pair.receiver.counters().malformed - before;
         assert_eq!(counted, bad.len() as u64);
@@ -230,7 +231,7 @@ fn a_false_heartbeat_causes_only_a_few_naks() {
     let before = pair.receiver.counters().naks;
     for _ in 0..100 {
         let lie = Header::bare(kind::HEARTBEAT, session, 1 << 62).encode();
-        pair.receiver.on_datagram(SOURCE_UDP, &lie, pair.now);
+        pair.receiver.on_datagrams(SOURCE_UDP, &lie, u16::MAX, pair.now);
         pair.step();
     }
     assert!(pair.receiver.counters().naks - before < 20, "{} NAKs", pair.receiver.counters().naks - before);

@@ -23,6 +23,10 @@ use sluice::internal::wire::mirror::{
 use sluice::internal::wire::ring::Geometry;
 
 use crate::support::ring::memory::{FIXED_PAYLOAD_BYTES, MemoryRing, geometry, record};
+use sluice::internal::ring::mirror::sender::SendBudget;
+
+const FRAME_BUDGET: SendBudget =
+    SendBudget { bytes: sluice::internal::wire::mirror::STREAM_FRAME_BYTES, frames: usize::MAX };
 
 const MS: i64 = 1_000_000;
 const SECOND: i64 = 1_000 * MS;
@@ -105,7 +109,7 @@ fn mirroring(settings: MirrorSettings) -> Receiver<Host> {
 fn stream(sender: &mut Sender<MemoryRing>, id: SessionId, now: i64) -> (Vec<u8>, StreamPoll) {
     let mut out = Vec::new();
     loop {
-        match sender.poll_stream(id, &mut out, now) {
+        match sender.poll_stream(id, FRAME_BUDGET, &mut out, now) {
             StreamPoll::Data => {}
             end => return (out, end),
         }
@@ -187,7 +191,7 @@ impl Pair {
             let header = Header::decode(&bytes).unwrap();
             self.sent.push(header);
             if !(self.lose)(&header) {
-                self.receiver.on_datagram(SOURCE_UDP, &bytes, self.now);
+                self.receiver.on_datagrams(SOURCE_UDP, &bytes, u16::MAX, self.now);
             }
         }
         match end {

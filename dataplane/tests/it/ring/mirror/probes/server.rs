@@ -1,6 +1,6 @@
 //! The work and memory that mirrors can cost a server.
 
-use sluice::internal::ring::mirror::sender::{ANSWER_RECORD_BYTES, Refusal, SendBudget};
+use sluice::internal::ring::mirror::sender::{ANSWER_RECORD_BYTES, Refusal};
 
 use super::*;
 
@@ -40,7 +40,7 @@ fn one_nak_asks_for_a_bounded_range_and_one_poll_answers_a_bounded_part() {
     sender.on_bytes(id, &Nak { first: 1, last: u64::MAX }.encode(), 0);
     let mut records = 0;
     let mut out = Vec::new();
-    while sender.poll_stream(id, &mut out, 0) == StreamPoll::Data {
+    while sender.poll_stream(id, FRAME_BUDGET, &mut out, 0) == StreamPoll::Data {
         assert!(out.len() <= 1 << 20, "{} bytes in one poll", out.len());
         records += frames(&out).iter().map(|header| u64::from(header.count)).sum::<u64>();
         out.clear();
@@ -66,7 +66,7 @@ fn all_naks_together_have_a_rate() {
     // What all ask for is 16 times 1 MiB, a record counted as 64 bytes.
     for step in 0..1_000 {
         for &id in &mirrors {
-            sender.poll_stream(id, &mut Vec::new(), step * 3 * MS);
+            sender.poll_stream(id, FRAME_BUDGET, &mut Vec::new(), step * 3 * MS);
         }
         assert!(sender.deadline().is_none_or(|due| due > step * 3 * MS), "it may sleep until there is something again");
     }
@@ -87,7 +87,7 @@ fn a_stream_gives_as_much_as_there_is_room_for() {
     for frames_max in [1, usize::MAX].into_iter().cycle() {
         out.clear();
         let room = SendBudget { bytes: 20_000, frames: frames_max };
-        if sender.poll_stream_within(id, room, &mut out, 0) != StreamPoll::Data {
+        if sender.poll_stream(id, room, &mut out, 0) != StreamPoll::Data {
             break;
         }
         assert!(out.len() <= 20_000);

@@ -134,7 +134,7 @@ fn frames_that_take_longer_than_the_limits_of_silence_come_through() {
         }
         // And a send that is done little by little.
         let id = say_hello(&mut pair.sender, MIRROR, WANT_OLDEST, 0, pair.now);
-        assert_eq!(pair.sender.poll_stream(id, &mut Vec::new(), pair.now), StreamPoll::Data);
+        assert_eq!(pair.sender.poll_stream(id, FRAME_BUDGET, &mut Vec::new(), pair.now), StreamPoll::Data);
         for _ in 0..20 {
             pair.now += SECOND;
             pair.sender.on_sent(id, pair.now);
@@ -157,7 +157,7 @@ fn a_stream_that_answers_nothing_is_given_up_although_datagrams_come() {
         let mut wire = Wire::default();
         pair.sender.poll_datagrams(pair.now, &mut wire, 64);
         for (_, bytes) in wire.0.into_iter().filter(|(_, bytes)| !(pair.lose)(&Header::decode(bytes).unwrap())) {
-            pair.receiver.on_datagram(SOURCE_UDP, &bytes, pair.now);
+            pair.receiver.on_datagrams(SOURCE_UDP, &bytes, u16::MAX, pair.now);
         }
         let mut out = Vec::new();
         if let StreamPoll::Close(reason) = pair.receiver.poll_stream(&mut out, pair.now) {
@@ -177,7 +177,7 @@ fn a_mirror_that_does_not_read_is_closed_after_five_seconds_and_slows_no_other()
     let stuck = say_hello(&mut sender, MIRROR, WANT_OLDEST, 0, 0);
     let other = say_hello(&mut sender, FOREIGN, WANT_OLDEST, 0, 0);
     let mut out = Vec::new();
-    assert_eq!(sender.poll_stream(stuck, &mut out, 0), StreamPoll::Data);
+    assert_eq!(sender.poll_stream(stuck, FRAME_BUDGET, &mut out, 0), StreamPoll::Data);
     // Its send never ends; the other one continues.
     for step in 1..50 {
         ring.produce(1, 10);

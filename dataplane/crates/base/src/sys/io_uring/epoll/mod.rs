@@ -112,10 +112,6 @@ impl EpollRing {
         self.sleepers[free].thread.run(call, key)
     }
 
-    pub(super) fn queued(&self) -> usize {
-        self.queue.len()
-    }
-
     fn start_queued(&mut self) {
         while let Some((request, key)) = self.queue.pop_front() {
             match request {

@@ -50,7 +50,7 @@ struct Counts {
 impl Counts {
     fn of(&mut self, waiter: &Waiter) -> &mut usize {
         match waiter.call {
-            SocketCall::Poll { .. } | SocketCall::Accept => &mut self.polls,
+            SocketCall::Poll | SocketCall::Accept => &mut self.polls,
             _ => &mut self.transfers,
         }
     }
@@ -87,9 +87,7 @@ impl Waiting {
                 self.waiters[fd as usize].push(waiter);
             }
             // epoll refuses a regular file, which is always readable (epoll_ctl(2)).
-            Err(Errno::EPERM) if matches!(call, SocketCall::Poll { .. }) => {
-                done.push_back(waiter.end(Ok(libc::EPOLLIN)))
-            }
+            Err(Errno::EPERM) if matches!(call, SocketCall::Poll) => done.push_back(waiter.end(Ok(libc::EPOLLIN))),
             Err(errno) => done.push_back(waiter.end(Err(errno))),
         }
     }
@@ -187,7 +185,7 @@ struct Waiter {
 impl Waiter {
     fn events(&self) -> i32 {
         match self.call {
-            SocketCall::Poll { .. } | SocketCall::Accept | SocketCall::Receive { .. } => libc::EPOLLIN,
+            SocketCall::Poll | SocketCall::Accept | SocketCall::Receive { .. } => libc::EPOLLIN,
             SocketCall::Connect { .. } | SocketCall::Send { .. } | SocketCall::SendMessage(_) => libc::EPOLLOUT,
         }
     }
@@ -212,9 +210,9 @@ impl Waiter {
     fn try_call(&mut self, fd: RawFd, events: i32, done: &mut VecDeque<Completion>) -> nix::Result<i32> {
         const SEND_FLAGS: i32 = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
         match self.call {
-            SocketCall::Poll { .. } if events == 0 => Err(Errno::EAGAIN),
+            SocketCall::Poll if events == 0 => Err(Errno::EAGAIN),
             // A repeating poll ends too, as it may with io_uring. The caller then submits it again.
-            SocketCall::Poll { .. } => Ok(events),
+            SocketCall::Poll => Ok(events),
             SocketCall::Accept => {
                 for _ in 0..ACCEPTS_MAX {
                     // SAFETY: it is given no memory. The table of requests owns the new descriptor.

@@ -7,7 +7,7 @@ pub mod mld;
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd, RawFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use super::netlink::{self, Netlink};
 use super::socket_calls::{address_bytes, open_socket, set_option};
@@ -80,19 +80,9 @@ pub struct Joined {
     pub v6: Vec<mld::Membership>,
 }
 
-impl Joined {
-    /// How many there are.
-    pub fn count(&self) -> usize {
-        self.v4.len() + self.v6.len()
-    }
-}
+impl Joined {}
 
 impl Memberships {
-    /// Without any membership yet.
-    pub fn new() -> Memberships {
-        Memberships::default()
-    }
-
     /// Joins `group` on the interface with index `interface`, from one `source` of its family or any. Joining again does nothing.
     /// The kernel limits the memberships of one socket. When a socket is full, this opens the next one.
     pub fn join<A: Into<IpAddr>>(&mut self, group: A, interface: u32, source: Option<A>) -> Result<(), SocketError> {
@@ -215,8 +205,6 @@ fn udp_socket(family: libc::c_int) -> Result<OwnedFd, SocketError> {
         .map_err(|source| SocketError::Kernel { what: "opening a UDP socket for memberships", source })
 }
 
-pub use self::ReceiveMode as Admit;
-
 /// Frames that the NIC receives in addition to its own address and the joined groups.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ReceiveMode {
@@ -229,8 +217,6 @@ pub enum ReceiveMode {
 #[derive(Debug)]
 pub struct ReceiveFilter {
     _fd: OwnedFd,
-    /// The additional frames.
-    pub admit: ReceiveMode,
 }
 
 impl ReceiveFilter {
@@ -250,7 +236,7 @@ impl ReceiveFilter {
             mr_address: [0; 8],
         };
         set_option(fd.as_fd(), libc::SOL_PACKET, libc::PACKET_ADD_MEMBERSHIP, &request).map_err(error)?;
-        Ok(ReceiveFilter { _fd: fd, admit })
+        Ok(ReceiveFilter { _fd: fd })
     }
 }
 
@@ -282,11 +268,6 @@ impl LinkWatcher {
         let netlink = Netlink::open(LINK_GROUP, true)
             .map_err(|source| SocketError::Kernel { what: "opening a netlink socket to watch links", source })?;
         Ok(LinkWatcher { netlink, messages: Vec::new() })
-    }
-
-    /// For polling: readable when there are changes.
-    pub fn fd(&self) -> RawFd {
-        self.netlink.fd()
     }
 
     /// The next change, if there is one.
@@ -333,7 +314,7 @@ mod tests {
     #[test]
     fn a_unicast_address_is_no_group() {
         for address in ["10.0.0.1", "2001:db8::1"] {
-            let text = Memberships::new().join(address.parse::<IpAddr>().expect("an address"), 1, None);
+            let text = Memberships::default().join(address.parse::<IpAddr>().expect("an address"), 1, None);
             let text = text.expect_err("unicast").to_string();
             assert!(text.contains(&format!("{address} is not a multicast group")), "{text}");
         }

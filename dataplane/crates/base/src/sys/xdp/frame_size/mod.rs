@@ -3,7 +3,6 @@
 use sluice_bpf_common::METADATA_BYTES;
 
 use super::drivers::{ChunkUse, DriverFacts, note_of};
-use crate::sys::net::interface::{Interface, NicError};
 
 /// Bytes that a frame may have beyond the MTU: Ethernet header (14) and two VLAN tags (8).
 pub const FRAME_OVERHEAD_BYTES: u32 = 22;
@@ -56,9 +55,6 @@ pub struct FrameRequest {
 pub struct FrameRefusal {
     pub why: String,
     pub remedy: FrameRemedy,
-    chunk_bytes: u32,
-    /// The longest frame that would arrive.
-    limit: u32,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -71,8 +67,8 @@ pub enum FrameRemedy {
 const LARGER_CHUNKS: FrameRemedy = FrameRemedy::Set("set frame_bytes = 4096, or remove the setting");
 
 impl FrameRefusal {
-    fn of_mtu(why: String, chunk_bytes: u32, mtu_max: u32) -> FrameRefusal {
-        FrameRefusal { why, remedy: FrameRemedy::LowerMtu(mtu_max), chunk_bytes, limit: mtu_max + FRAME_OVERHEAD_BYTES }
+    fn of_mtu(why: String, mtu_max: u32) -> FrameRefusal {
+        FrameRefusal { why, remedy: FrameRemedy::LowerMtu(mtu_max) }
     }
 
     /// The cause and the next step.
@@ -105,28 +101,7 @@ pub(crate) fn zero_copy_refusal(driver: &DriverFacts, mtu: u32, frames: FrameCho
             Some(_) => format!("driver {name} has zero-copy only up to MTU {mtu_max}, but the MTU is {mtu}"),
             None => format!("driver {name} has no zero-copy for MTU {mtu}, where a frame needs several buffers"),
         };
-        FrameRefusal::of_mtu(why, frames.frame_bytes, mtu_max)
-    })
-}
-
-/// Chooses chunk size and multi-buffer for `interface`'s MTU and driver. `frame_bytes` and `multi_buffer` are the settings, `None` to
-/// choose. Refuses sizes that would lose large frames: the kernel would accept them.
-pub fn choose_frames(
-    interface: &Interface,
-    frame_bytes: Option<u32>,
-    multi_buffer: Option<bool>,
-) -> Result<FrameChoice, NicError> {
-    let (name, mtu) = (interface.name.clone(), interface.mtu);
-    if let Some(chunk_bytes) = frame_bytes.filter(|bytes| !CHUNK_BYTES.contains(bytes)) {
-        return Err(NicError::ChunkBytes { name, chunk_bytes });
-    }
-    let request = FrameRequest { frame_bytes, multi_buffer, ..FrameRequest::default() };
-    request.sizes(&DriverFacts::of(interface), mtu).map_err(|FrameRefusal { remedy, chunk_bytes, limit, .. }| {
-        let remedy = match remedy {
-            FrameRemedy::LowerMtu(_) => "lower the MTU",
-            FrameRemedy::Set(change) => change,
-        };
-        NicError::Mtu { name, mtu, chunk_bytes, limit, remedy }
+        FrameRefusal::of_mtu(why, mtu_max)
     })
 }
 
@@ -136,7 +111,7 @@ impl FrameRequest {
     pub fn choose(&self, driver: &DriverFacts, mtu: u32) -> Result<FrameChoice, FrameRefusal> {
         let frames = self.sizes(driver, mtu)?;
         let name = &driver.name;
-        let refuse = |why| Err(FrameRefusal::of_mtu(why, frames.frame_bytes, working_mtu(name)));
+        let refuse = |why| Err(FrameRefusal::of_mtu(why, working_mtu(name)));
         if frames.multi_buffer {
             if driver.kernel_has_multi_buffer == Some(false) {
                 return refuse(format!(
@@ -178,8 +153,7 @@ impl FrameRequest {
         };
         if mtu > mtu_max {
             let why = format!("MTU {mtu} is too large for buffers of {frame_bytes} bytes");
-            let refusal = FrameRefusal::of_mtu(why, frame_bytes, mtu_max);
-            return Err(FrameRefusal { remedy: FrameRemedy::LowerMtu(working_mtu(&driver.name)), ..refusal });
+            return Err(FrameRefusal::of_mtu(why, working_mtu(&driver.name)));
         }
         Ok(FrameChoice { frame_bytes, multi_buffer, packet_bytes_max })
     }
@@ -187,21 +161,18 @@ impl FrameRequest {
     /// Refuses chunks of 2,048 bytes if they are known to lose frames.
     fn check_small(&self, driver: &DriverFacts, mtu: u32, fits: bool) -> Result<(), FrameRefusal> {
         let chunk_bytes = CHUNK_BYTES[0];
-        let refuse = |why, limit| Err(FrameRefusal { why, remedy: LARGER_CHUNKS, chunk_bytes, limit });
+        let refuse = |why| Err(FrameRefusal { why, remedy: LARGER_CHUNKS });
         if let Some(row) = driver.row().filter(|row| row.chunk_use == ChunkUse::RoundedDown && !self.zero_copy_off) {
             let (name, function) = (row.note.name, row.function);
             let why = format!(
                 "with frame_bytes = {chunk_bytes} and zero-copy, driver {name} can lose every frame above {ROUNDED_DOWN_BYTES} bytes ({function})"
             );
-            return refuse(why, ROUNDED_DOWN_BYTES);
+            return refuse(why);
         }
         if !fits && self.multi_buffer != Some(true) {
             let limit = frame_bytes_max(chunk_bytes);
             let mtu_max = limit - FRAME_OVERHEAD_BYTES;
-            return refuse(
-                format!("frame_bytes = {chunk_bytes} is enough up to MTU {mtu_max}, but the MTU is {mtu}"),
-                limit,
-            );
+            return refuse(format!("frame_bytes = {chunk_bytes} is enough up to MTU {mtu_max}, but the MTU is {mtu}"));
         }
         Ok(())
     }

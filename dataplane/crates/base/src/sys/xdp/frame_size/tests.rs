@@ -148,10 +148,3 @@ fn the_advised_mtu_is_never_refused() {
         }
     }
 }
-
-#[test]
-fn the_kernel_has_only_two_sizes_of_chunks() {
-    let loopback = Interface::find("lo").expect("every host has it");
-    let refused = choose_frames(&loopback, Some(3000), None);
-    assert!(matches!(refused, Err(NicError::ChunkBytes { chunk_bytes: 3000, .. })), "{refused:?}");
-}

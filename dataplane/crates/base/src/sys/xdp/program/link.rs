@@ -14,9 +14,7 @@ const BPF_LINK_CREATE: libc::c_int = 28;
 const BPF_LINK_UPDATE: libc::c_int = 29;
 const BPF_LINK_GET_FD_BY_ID: libc::c_int = 30;
 const BPF_LINK_GET_NEXT_ID: libc::c_int = 31;
-pub(super) const BPF_ENABLE_STATS: libc::c_int = 32;
 const BPF_LINK_DETACH: libc::c_int = 34;
-pub(super) const BPF_STATS_RUN_TIME: u32 = 0;
 const BPF_LINK_TYPE_XDP: u32 = 6;
 /// Attach type `BPF_XDP`.
 const BPF_XDP: u32 = 37;
@@ -103,10 +101,10 @@ fn find_link(index: u32, id: u32) -> Option<OwnedFd> {
     None
 }
 
-/// bpf(2) for a command about links or statistics.
+/// bpf(2) for a command about links.
 pub(super) fn bpf(command: libc::c_int, attr: [u32; 4]) -> io::Result<(libc::c_int, [u32; 4])> {
     assert!(
-        matches!(command, BPF_LINK_CREATE..=BPF_ENABLE_STATS | BPF_LINK_DETACH),
+        matches!(command, BPF_LINK_CREATE..=BPF_LINK_GET_NEXT_ID | BPF_LINK_DETACH),
         "command {command} may take a pointer"
     );
     // SAFETY: these commands have no pointer in the first 16 bytes of `union bpf_attr` (linux/bpf.h).

@@ -18,7 +18,7 @@ mod shared;
 use std::fmt;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::os::fd::{AsFd, AsRawFd, FromRawFd, OwnedFd, RawFd};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
 
 use aya::Ebpf;
 use aya::maps::{MapData, PerCpuArray, XskMap};
@@ -31,7 +31,7 @@ pub use self::error::{BpfError, lacking_capabilities};
 use self::error::{map_error, program_error};
 pub use self::kept::keep_joins;
 pub use self::kept::{KeptLinks, is_own_program};
-use self::link::{BPF_ENABLE_STATS, BPF_STATS_RUN_TIME, bpf, driver_reason, remove_program};
+use self::link::{driver_reason, remove_program};
 use self::maps::{
     Loaded, MapSizes, Table, fill_groups, group_entries, load_maps, load_program, program_name, take, xdp,
 };
@@ -138,24 +138,6 @@ impl QueueCounters {
         counts.iter_mut().zip(earlier.counts).for_each(|(count, before)| *count = count.wrapping_sub(before));
         QueueCounters { counts }
     }
-}
-
-/// Runs of a program and their time, as the kernel measured them.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct ProgramCost {
-    /// Frames that it ran on.
-    pub runs: u64,
-    /// Their time together, in ns, the two clock readings around each included.
-    pub nanoseconds: u64,
-}
-
-/// Makes the kernel measure every BPF program of the host until the descriptor is closed. It costs each run two clock
-/// readings, so it is for measurements, not for operation.
-pub fn enable_cost() -> Result<OwnedFd, BpfError> {
-    let (fd, _) = bpf(BPF_ENABLE_STATS, [BPF_STATS_RUN_TIME, 0, 0, 0])
-        .map_err(|source| BpfError::Kernel { what: "enabling BPF statistics".into(), source })?;
-    // SAFETY: the call returned a new descriptor, and this is its only owner.
-    Ok(unsafe { OwnedFd::from_raw_fd(fd) })
 }
 
 /// The result of [`XdpProgram::test_run`] for one frame.
@@ -328,18 +310,6 @@ impl XdpProgram {
     /// The interface as it was at the last load or attach.
     pub fn interface(&self) -> &Interface {
         &self.interface
-    }
-
-    /// CPU time of the program so far. The kernel counts it only with [`enable_cost`] or `kernel.bpf_stats_enabled`.
-    pub fn cost(&mut self) -> Result<ProgramCost, BpfError> {
-        let fd = self.program_fd()?;
-        let error = |source| BpfError::Kernel { what: "reading the program's cost".into(), source };
-        let text = std::fs::read_to_string(format!("/proc/thread-self/fdinfo/{fd}")).map_err(error)?;
-        let field = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok());
-        match (field("run_cnt:"), field("run_time_ns:")) {
-            (Some(runs), Some(nanoseconds)) => Ok(ProgramCost { runs, nanoseconds }),
-            _ => Err(error(io::Error::other("no run_cnt and run_time_ns in fdinfo"))),
-        }
     }
 
     /// Counters of every receive queue that the interface can have, by queue. One system call per (queue, reason).

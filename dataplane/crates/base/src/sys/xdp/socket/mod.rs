@@ -258,12 +258,12 @@ impl XskQueue {
         Ok(queue)
     }
 
-    /// Receives up to `max` packets, gives each token to `take`, and returns their number. Timestamps are UTC, so the second argument has no effect.
+    /// Receives up to `max` packets, gives each token to `take`, and returns their number. Timestamps are UTC.
     ///
     /// Free frames go into the fill ring first, and the driver is woken if it asks for it. So the next calls
     /// also recover from an empty fill ring. Never blocks.
     #[inline]
-    pub fn receive(&mut self, max: usize, _tai_offset_ns: i64, mut take: impl FnMut(FrameToken)) -> usize {
+    pub fn receive(&mut self, max: usize, mut take: impl FnMut(FrameToken)) -> usize {
         self.keep_filled();
         self.lent = 0;
         self.staged[self.staged_from..self.staged_to].iter().take(max).for_each(|frame| self.memory.prefetch(frame));
@@ -419,11 +419,6 @@ impl XskQueue {
 
     pub fn queue(&self) -> u32 {
         self.settings.queue
-    }
-
-    /// Tokens that can be out at once: the capacity that a return link needs so that a return cannot fail.
-    pub fn tokens_max(&self) -> u32 {
-        self.settings.frame_count + if self.settings.frames.multi_buffer { self.settings.jumbo_slots } else { 0 }
     }
 
     /// Takes up to `max` descriptors from the receive ring into `staged`. Returns whether there are any.

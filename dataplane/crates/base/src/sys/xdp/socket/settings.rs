@@ -33,7 +33,7 @@ pub struct XskSettings {
     pub area: AreaId,
     /// Number of frames. At least fill ring + receive ring + the frames in the links.
     pub frame_count: u32,
-    /// Chunk size, multi-buffer and longest packet (from [`crate::sys::xdp::frame_size::choose_frames`]).
+    /// Chunk size, multi-buffer and longest packet (from [`crate::sys::xdp::frame_size::FrameRequest::sizes`]).
     pub frames: FrameChoice,
     /// Entries of the fill ring, a power of two.
     pub fill_ring: u32,

@@ -1,6 +1,8 @@
 use std::sync::Arc;
 
 use super::*;
+use crate::ledger::archive::index::IndexedSegment;
+use crate::ledger::archive::inventory::latest_unbroken;
 use crate::ledger::encode::message::{Encoded, HEADROOM, RawChunk};
 use crate::wire::ledger::{Begin, End};
 
@@ -21,7 +23,7 @@ fn frames(sequence: u32, chunks: u32) -> Vec<Arc<Encoded>> {
 
 /// A segment's bytes and records: ledgers `first` to `last`.
 fn segment(number: u64, epoch: u64, first: u32, last: u32, sealed: bool) -> (Vec<u8>, Vec<Record>) {
-    let mut bytes = SegmentHeader { number, run: run_of(epoch) }.encode();
+    let mut bytes = SegmentHeader { number, run: run_of(epoch) }.encode(false);
     let mut records = Vec::new();
     for sequence in first..=last {
         let frames = frames(sequence, sequence % 4);
@@ -43,11 +45,9 @@ fn segment(number: u64, epoch: u64, first: u32, last: u32, sealed: bool) -> (Vec
 fn a_segment_is_read_as_it_was_written() {
     for sealed in [false, true] {
         let (bytes, records) = segment(7, 1, 10, 20, sealed);
-        for depth in [ScanMode::Opening, ScanMode::Full] {
-            let found = open(&bytes[..], depth).expect("a segment");
-            assert_eq!(found.header, SegmentHeader { number: 7, run: run_of(1) });
-            assert_eq!((&found.records, found.sealed, found.damage), (&records, sealed, None));
-        }
+        let found = open(&bytes[..]).expect("a segment");
+        assert_eq!(found.header, SegmentHeader { number: 7, run: run_of(1) });
+        assert_eq!((&found.records, found.sealed, found.damage), (&records, sealed, None));
         let (record, checks) = read_record(&bytes[..], 7, records[3].stored.offset).expect("reads").expect("whole");
         assert_eq!(record, records[3]);
         let expected = frames(13, 1);
@@ -62,14 +62,14 @@ fn a_segment_is_read_as_it_was_written() {
 fn an_incomplete_last_record_is_reported() {
     let (bytes, records) = segment(7, 1, 10, 14, false);
     for cut in SEGMENT_HEADER_BYTES as usize..bytes.len() {
-        let found = open(&bytes[..cut], ScanMode::Opening).expect("a segment");
+        let found = open(&bytes[..cut]).expect("a segment");
         let whole = records.iter().filter(|r| r.stored.offset + r.bytes() <= cut as u64).count();
         assert_eq!(found.records, records[..whole], "{cut}");
         assert_eq!(found.damage.is_some(), found.end != cut as u64, "{cut}");
         assert_eq!(found.damage.map_or(0, |damage| damage.bytes), cut as u64 - found.end);
     }
     for cut in 0..SEGMENT_HEADER_BYTES as usize {
-        assert!(matches!(open(&bytes[..cut], ScanMode::Opening), Err(SegmentError::Header)), "{cut}");
+        assert!(matches!(open(&bytes[..cut]), Err(SegmentError::Header)), "{cut}");
     }
 }
 
@@ -80,13 +80,18 @@ fn a_flipped_bit_is_never_served() {
         for at in 0..bytes.len() {
             let mut bad = bytes.clone();
             bad[at] ^= 1 << (at % 8);
-            let Ok(found) = open(&bad[..], ScanMode::Full) else {
+            let Ok(found) = open(&bad[..]) else {
                 assert!(at < SEGMENT_HEADER_BYTES as usize, "{at}");
                 continue;
             };
             assert!(records.starts_with(&found.records), "{at}");
-            let hit = records.iter().any(|r| (r.stored.offset..r.stored.offset + r.bytes()).contains(&(at as u64)));
-            assert!(!hit || found.damage.is_some(), "{at}");
+            let is_hit = |r: &&Record| (r.stored.offset..r.stored.offset + r.bytes()).contains(&(at as u64));
+            let Some(hit) = records.iter().find(is_hit) else { continue };
+            // A sealed segment is opened by its table, so only the read finds the bit.
+            let frames = &bad[(hit.stored.offset + hit.frames_at()) as usize..][..hit.stored.wire_bytes as usize];
+            let read = read_record(&bad[..], 7, hit.stored.offset).expect("reads");
+            assert!(!read.is_ok_and(|(_, checks)| frames_hold(&checks, frames)), "{at}");
+            assert!(sealed || found.damage.is_some(), "{at}");
         }
     }
 }
@@ -96,7 +101,7 @@ fn a_record_in_another_place_is_damage() {
     let (mut bytes, records) = segment(7, 1, 10, 12, false);
     let (from, to) = (records[0].stored.offset as usize, records[1].stored.offset as usize);
     bytes.extend_from_within(from..to);
-    let found = open(&bytes[..], ScanMode::Opening).expect("a segment");
+    let found = open(&bytes[..]).expect("a segment");
     assert_eq!((found.records.len(), found.damage.map(|d| d.what)), (3, Some("a record of another place")));
     bytes.truncate(found.end as usize);
     assert!(read_record(&bytes[..], 8, records[0].stored.offset).expect("reads").is_err());
@@ -108,10 +113,11 @@ fn only_ledgers_without_a_gap_to_the_latest_are_served() {
         let segments: Vec<Segment> = parts
             .iter()
             .map(|&(number, epoch, first, last)| {
-                open(&segment(number, epoch, first, last, true).0[..], ScanMode::Opening).expect("a segment")
+                open(&segment(number, epoch, first, last, true).0[..]).expect("a segment")
             })
             .collect();
-        let kept = serveable(&segments);
+        let segments = Vec::from_iter(segments.into_iter().map(IndexedSegment::of));
+        let kept = Vec::from_iter(latest_unbroken(&segments).iter());
         kept.first().zip(kept.last()).map(|(first, last)| (first.stored.sequence, last.stored.sequence))
     };
     assert_eq!(open_all(&[]), None);
@@ -125,7 +131,7 @@ fn only_ledgers_without_a_gap_to_the_latest_are_served() {
 fn count_bytes_and_age_are_limited() {
     let (_, records) = segment(1, 1, 10, 19, false);
     let oldest = |ledgers_max, bytes_max, age_ns_max| {
-        oldest_within(&records, &Bounds { ledgers_max, bytes_max, age_ns_max }, 2_000)
+        oldest_within(records.iter().copied(), &Bounds { ledgers_max, bytes_max, age_ns_max }, 2_000)
     };
     assert_eq!(oldest(100, None, None), Some(10));
     assert_eq!(oldest(3, None, None), Some(17));
@@ -135,7 +141,10 @@ fn count_bytes_and_age_are_limited() {
     assert_eq!(oldest(100, Some(last_two - 1), None), Some(19));
     assert_eq!(oldest(100, Some(0), None), Some(19), "the latest stays");
     assert_eq!(oldest(100, None, Some(300)), Some(17));
-    assert_eq!(oldest_within(&[], &Bounds { ledgers_max: 1, bytes_max: None, age_ns_max: None }, 0), None);
+    assert_eq!(
+        oldest_within(std::iter::empty(), &Bounds { ledgers_max: 1, bytes_max: None, age_ns_max: None }, 0),
+        None
+    );
 }
 
 #[test]

@@ -85,7 +85,6 @@ fn append(reader: &mut Reader, number: u64, bytes: u64) -> io::Result<bool> {
             return Ok(true);
         }
         reader.records.insert(record);
-        reader.listed.take();
         latest = record;
     }
 }

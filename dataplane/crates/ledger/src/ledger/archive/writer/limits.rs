@@ -1,7 +1,7 @@
 //! Decides which ledgers the archive's writer deletes: the oldest ones, by the limits of retention or for a full disk.
 
 use super::{ArchiveWriter, Bounds, ClosedSegment, InFlight, SEGMENTS_WANTED};
-use crate::ledger::archive::format::oldest_of;
+use crate::ledger::archive::format::oldest_within;
 use crate::ledger::archive::index::Index;
 use crate::ledger::buffer::LedgerBuffer;
 use crate::ledger::ranges::Ranges;
@@ -20,7 +20,7 @@ pub(super) enum Reason {
 
 /// The oldest ledgers, as far as they are outside the bounds.
 pub(super) fn outside(records: &Index, bounds: &Bounds, utc_ns: i64) -> Ranges {
-    let last = oldest_of(records.iter(), bounds, utc_ns).and_then(|oldest| oldest.checked_sub(1));
+    let last = oldest_within(records.iter(), bounds, utc_ns).and_then(|oldest| oldest.checked_sub(1));
     last.map(|last| records.ranges().within(0, last)).unwrap_or_default()
 }
 

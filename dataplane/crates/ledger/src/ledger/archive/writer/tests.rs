@@ -24,7 +24,7 @@ struct Kit {
 
 impl Kit {
     fn new(settings: WriterSettings) -> Kit {
-        let (writer, opened) = ArchiveWriter::open(Vec::new(), run(1), settings, 0);
+        let (writer, opened) = ArchiveWriter::of_segments(Vec::new(), run(1), settings, 0);
         assert_eq!(opened, Opened::default());
         Kit { ledgers: LedgerBuffer::default(), writer, now: 0, utc_ns: 0 }
     }
@@ -40,7 +40,7 @@ impl Kit {
     fn step(&mut self, result: Result<(), DiskError>) -> Option<String> {
         let op = self.writer.poll(&self.ledgers, self.now)?;
         assert!(self.writer.poll(&self.ledgers, self.now).is_none(), "one at a time");
-        self.writer.on_done(result, &mut self.ledgers, self.now, self.utc_ns);
+        self.writer.on_done(result, true, &mut self.ledgers, self.now, self.utc_ns);
         Some(match op {
             DiskOperation::Create { segment, .. } => format!("create {segment}"),
             DiskOperation::Write { segment, offset, .. } => format!("write {segment} at {offset}"),
@@ -164,7 +164,7 @@ fn on_a_full_disk_old_segments_make_room_for_new_ledgers() {
             let fails = name == full && kit.writer.counters().deleted == deleted;
             refused += u32::from(fails);
             let result = if fails { Err(DiskError::NoSpace) } else { Ok(()) };
-            kit.writer.on_done(result, &mut kit.ledgers, kit.now, 0);
+            kit.writer.on_done(result, true, &mut kit.ledgers, kit.now, 0);
             kit.now += SETTINGS.retry_ns;
         }
         assert_eq!((refused, kit.writer.waiting()), (1, 0), "{full}");
@@ -194,7 +194,7 @@ fn dropped_ledgers_are_deleted_although_no_operation_succeeds() {
             }
             _ => Err(DiskError::Io(5)),
         };
-        kit.writer.on_done(result, &mut kit.ledgers, kit.now, 0);
+        kit.writer.on_done(result, true, &mut kit.ledgers, kit.now, 0);
         kit.now += SETTINGS.retry_ns;
     }
     assert_eq!(deleted, [1, 2, 3], "the last one waits for another");
@@ -210,7 +210,7 @@ fn a_disk_that_does_not_answer_keeps_no_deleted_ledgers_in_memory() {
     kit.ledgers.prune(39);
     assert!(kit.writer.poll(&kit.ledgers, 0).is_none(), "the write is in progress");
     assert_eq!((kit.writer.waiting(), kit.writer.counters().passed_over), (3, 33), "the one in flight, 39 and 40");
-    kit.writer.on_done(Ok(()), &mut kit.ledgers, 0, 0);
+    kit.writer.on_done(Ok(()), true, &mut kit.ledgers, 0, 0);
     kit.all();
     assert_eq!((kit.ledgers.bounds(), kit.writer.waiting(), kit.ledgers.memory_bytes()), ((39, 40), 0, 0));
 }
@@ -249,16 +249,16 @@ fn an_existing_directory_is_continued_within_the_limits() {
     let segments = || vec![found(3, 1, 4, true), found(4, 9, 12, true), found(5, 13, 14, false)];
     let bounds = Bounds { ledgers_max: 3, ..SETTINGS.bounds };
     for (bounds, oldest, left_out) in [(SETTINGS.bounds, 9, 4), (bounds, 12, 4)] {
-        let (writer, opened) = ArchiveWriter::open(segments(), run(1), WriterSettings { bounds, ..SETTINGS }, 0);
-        let mut kit = Kit { ledgers: LedgerBuffer::new(&opened.stored), writer, now: 0, utc_ns: 0 };
+        let (writer, opened) = ArchiveWriter::of_segments(segments(), run(1), WriterSettings { bounds, ..SETTINGS }, 0);
+        let mut kit = Kit { ledgers: LedgerBuffer::of(writer.stored()), writer, now: 0, utc_ns: 0 };
         assert_eq!((kit.ledgers.bounds(), opened.left_out), ((oldest, 14), left_out));
         assert_eq!(kit.all(), ["delete 3", "sync 5", "seal 5"], "what a crash left is sealed first");
         kit.ledger(15);
         assert!(kit.all().contains(&"write 6 at 512".to_string()), "a new segment");
     }
     let bounds = Bounds { ledgers_max: 2, ..SETTINGS.bounds };
-    let (writer, opened) = ArchiveWriter::open(segments(), run(1), WriterSettings { bounds, ..SETTINGS }, 0);
-    let mut kit = Kit { ledgers: LedgerBuffer::new(&opened.stored), writer, now: 0, utc_ns: 0 };
+    let (writer, _) = ArchiveWriter::of_segments(segments(), run(1), WriterSettings { bounds, ..SETTINGS }, 0);
+    let mut kit = Kit { ledgers: LedgerBuffer::of(writer.stored()), writer, now: 0, utc_ns: 0 };
     assert_eq!(kit.all()[..2], ["delete 3", "delete 4"]);
 }
 
@@ -266,8 +266,8 @@ fn an_existing_directory_is_continued_within_the_limits() {
 fn unsealed_segments_are_synced_before_later_ledgers_count_as_durable() {
     let segments = || vec![found(3, 1, 2, false), found(4, 3, 4, true), found(5, 5, 6, false), found(6, 7, 8, false)];
     let open = || {
-        let (writer, opened) = ArchiveWriter::open(segments(), run(1), SETTINGS, 0);
-        Kit { ledgers: LedgerBuffer::new(&opened.stored), writer, now: 0, utc_ns: 0 }
+        let (writer, _) = ArchiveWriter::of_segments(segments(), run(1), SETTINGS, 0);
+        Kit { ledgers: LedgerBuffer::of(writer.stored()), writer, now: 0, utc_ns: 0 }
     };
     let mut kit = open();
     kit.ledger(9);
@@ -298,7 +298,7 @@ fn a_reset_drops_all_and_begins_another_run() {
     assert!(matches!(op, Some(DiskOperation::Write { segment: 2, .. })));
     kit.writer.reset(run(2));
     kit.ledger(100);
-    kit.writer.on_done(Ok(()), &mut kit.ledgers, 0, 0);
+    kit.writer.on_done(Ok(()), true, &mut kit.ledgers, 0, 0);
     assert_eq!(kit.all(), ["delete 1", "delete 2", "create 3", "write 3 at 512", "sync 3"]);
     assert_eq!((kit.ledgers.bounds(), kit.writer.held().0, kit.writer.durable()), ((100, 100), 1, Some(100)));
 }

@@ -13,9 +13,9 @@ use peer::{ArchiveRead, Peer, Stage};
 use stalled::Stalled;
 use waiting::WaitIndex;
 
-use super::buffer::{LedgerBuffer, StoredLedger};
 use super::subscriber::{Connection, Server, TimeLimits};
 use crate::ledger::archive::{LostLedger, StoredFrames};
+use crate::ledger::buffer::{LedgerBuffer, StoredLedger};
 use crate::ledger::counters::FanoutCounters;
 use crate::ledger::server::limits::{ConnectionLimits, LimitReached, ServerPolicy};
 use crate::metrics::health::slow_clients::{SlowClients, SlowClientsView};
@@ -207,7 +207,7 @@ impl Connections {
         }
         let _ = tcp::tune_patiently(socket.as_fd(), self.settings.dead_after);
         self.counters.accepted += 1;
-        let machine = Connection::with_limits(cx.now, self.settings.time);
+        let machine = Connection::new(cx.now, self.settings.time);
         let mut peer = Peer::new(machine, socket, peer);
         if let Some(tls) = &mut self.tls {
             match tls.session() {
@@ -287,7 +287,7 @@ impl Connections {
                     counted: &mut peer.counted,
                 };
                 let asked = peer.machine.is_waiting_for_request();
-                peer.machine.on_bytes_at(bytes, cx.ledgers, server, &mut policy, cx.now);
+                peer.machine.on_bytes(bytes, cx.ledgers, server, &mut policy, cx.now);
                 // The flows of a subscriber stop together.
                 if asked && peer.counted.is_some_and(|counted| counted.first) {
                     self.slow.joined(at, (peer.address, peer.port).into());

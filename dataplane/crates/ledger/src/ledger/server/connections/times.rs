@@ -6,7 +6,7 @@ use std::os::fd::AsFd;
 use super::peer::Stage;
 use super::stalled::STALLED_NS;
 use super::{Connections, Context};
-use crate::ledger::server::buffer::LedgerBuffer;
+use crate::ledger::buffer::LedgerBuffer;
 use crate::ledger::server::subscriber::TimeLimits;
 use crate::sys::net::tcp;
 use crate::units::{NANOS_PER_MILLI, NANOS_PER_SECOND};

@@ -8,7 +8,7 @@ use rand::RngExt;
 
 use super::{Bug, Tools};
 use crate::ledger::archive::fill::FillError;
-use crate::ledger::archive::format::{self, Bounds, LedgerFacts, Run, ScanMode};
+use crate::ledger::archive::format::{self, Bounds, LedgerFacts, Run};
 use crate::ledger::archive::history::History;
 use crate::ledger::archive::index::IndexedSegment;
 use crate::ledger::archive::inventory::{self, Inventory};
@@ -67,8 +67,7 @@ impl Host {
         let mut segments: Vec<IndexedSegment> = Vec::new();
         for bytes in files.values_mut() {
             let is_cut = tools.bug == Bug::DamageCutsSegment;
-            let opened =
-                if is_cut { format::open(&bytes[..], ScanMode::Opening) } else { inventory::open_segment(&bytes[..]) };
+            let opened = if is_cut { format::open(&bytes[..]) } else { inventory::open_segment(&bytes[..]) };
             let Ok(segment) = opened else { continue };
             if segment.damage.is_some() {
                 bytes.truncate(segment.end as usize);
@@ -86,7 +85,7 @@ impl Host {
             inventory.records = inventory::latest_unbroken(&segments);
         }
         let run = Run { id: [1; 16], network: [0; 8], epoch: 1, start: 0, source: String::new() };
-        let (mut writer, _) = ArchiveWriter::open_with(segments, inventory.clone(), run, settings, 0);
+        let (mut writer, _) = ArchiveWriter::open(segments, inventory.clone(), run, settings, 0);
         writer.numbers_from(files.keys().next_back().map_or(1, |last| last + 1));
         let mut ledgers = LedgerBuffer::of(writer.stored());
         let intake = Intake::new(History::new(Path::new(""), ledgers.ranges().clone(), inventory.latest), &mut ledgers);
@@ -142,7 +141,7 @@ impl Host {
             {
                 self.owed.insert(begin.sequence);
             }
-            self.writer.on_done(result, &mut self.ledgers, 0, 0);
+            self.writer.on_done(result, true, &mut self.ledgers, 0, 0);
         }
         self.under_way = self.writer.poll(&self.ledgers, 0);
         self.intake.show(&mut self.ledgers);

@@ -120,19 +120,9 @@ pub struct UnreadRest {
 
 /// Imports a dump or a data lake from a location. `report` gets each ledger's sequence and the bytes so far. Also after an error the
 /// recorder has the ledgers before it.
+///
+/// The first ledger with a transaction must prove the passphrase.
 pub fn place(
-    recorder: &mut Recorder,
-    place: &Location,
-    settings: ImportSettings,
-    manifest: Option<&Manifest>,
-    report: impl FnMut(u32, u64),
-) -> (Imported, Result<(), ImportError>) {
-    let passphrase = manifest.map(|manifest| manifest.network_passphrase.as_str());
-    place_of_network(recorder, place, settings, manifest, passphrase, report)
-}
-
-/// As [`place`]. The first ledger with a transaction must prove the passphrase.
-pub fn place_of_network(
     recorder: &mut Recorder,
     place: &Location,
     settings: ImportSettings,
@@ -147,17 +137,9 @@ pub fn place_of_network(
 }
 
 /// Imports one file of any form (see [`LedgerFile`]); `-` is standard input.
+///
+/// The first ledger with a transaction must prove the passphrase.
 pub fn stream(
-    recorder: &mut Recorder,
-    path: &Path,
-    settings: ImportSettings,
-    report: impl FnMut(u32, u64),
-) -> (Imported, Result<(), ImportError>) {
-    stream_of_network(recorder, path, settings, None, report)
-}
-
-/// As [`stream`]. The first ledger with a transaction must prove the passphrase.
-pub fn stream_of_network(
     recorder: &mut Recorder,
     path: &Path,
     settings: ImportSettings,

@@ -198,12 +198,6 @@ impl<H: MirrorHost> Receiver<H> {
         }
     }
 
-    /// Handles one datagram. Readers see its records when this returns.
-    pub fn on_datagram(&mut self, from: SocketAddr, bytes: &[u8], now: i64) {
-        let written = self.datagram(from, bytes, now);
-        self.after_datagrams(written, now);
-    }
-
     /// Handles several datagrams that came as one (UDP GRO). Each has `segment_bytes`, the last may have fewer. Handles
     /// at most [`DATAGRAMS_PER_STEP`]; returns the number of used bytes.
     pub fn on_datagrams(&mut self, from: SocketAddr, bytes: &[u8], segment_bytes: u16, now: i64) -> usize {
@@ -349,11 +343,6 @@ impl<H: MirrorHost> Receiver<H> {
     /// The counters.
     pub fn counters(&self) -> &ReceiverCounters {
         &self.counters
-    }
-
-    /// The settings.
-    pub fn settings(&self) -> &MirrorSettings {
-        &self.settings
     }
 
     /// Also accepts datagrams from this address.

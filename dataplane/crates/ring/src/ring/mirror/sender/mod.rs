@@ -16,7 +16,7 @@ use super::head_history::HeadHistory;
 use super::{CloseReason, Datagrams, SourceRing, StreamPoll, head_of};
 use crate::units::{NANOS_PER_MILLI, NANOS_PER_SECOND};
 use crate::wire::mirror::reports::{Ended, Head, POSITION, Position, Route};
-use crate::wire::mirror::{EndReason, HEADER_BYTES, Header, Nak, STREAM_FRAME_BYTES, heartbeat_flag, kind};
+use crate::wire::mirror::{EndReason, HEADER_BYTES, Header, Nak, heartbeat_flag, kind};
 
 pub(crate) use self::old_ring::OLD_RING_NS_MAX;
 pub(crate) use self::reports::Distance;
@@ -170,11 +170,6 @@ impl<R: SourceRing> Sender<R> {
         self.ring.as_mut()
     }
 
-    /// The settings.
-    pub fn settings(&self) -> &ServeSettings {
-        &self.settings
-    }
-
     /// A connection from `peer`.
     ///
     /// # Errors
@@ -285,12 +280,8 @@ impl<R: SourceRing> Sender<R> {
 
     /// Returns the bytes to send on a session's stream. Call it whenever the session has no send in progress. Appends at most 1 MiB,
     /// unless a single record is longer.
-    pub fn poll_stream(&mut self, id: SessionId, out: &mut Vec<u8>, now: i64) -> StreamPoll {
-        self.poll_stream_within(id, SendBudget { bytes: STREAM_FRAME_BYTES, frames: usize::MAX }, out, now)
-    }
-
-    /// As [`Sender::poll_stream`], with a lower limit, so that many sessions can take turns.
-    pub fn poll_stream_within(&mut self, id: SessionId, room: SendBudget, out: &mut Vec<u8>, now: i64) -> StreamPoll {
+    /// It appends no more than the budget allows.
+    pub fn poll_stream(&mut self, id: SessionId, room: SendBudget, out: &mut Vec<u8>, now: i64) -> StreamPoll {
         let Some(at) = self.find(id) else { return StreamPoll::Idle };
         let session = self.slots[at].as_mut().expect("found");
         session.sending_ns = None;
@@ -339,7 +330,7 @@ impl<R: SourceRing> Sender<R> {
             // A mirror that reports closes the connection itself, when it has the old ring's end.
             if out.len() == before && !session.reports && session.last.is_some_and(|last| session.cursor > last) {
                 self.finish(at, CloseReason::SourceReplaced);
-                return self.poll_stream_within(id, room, out, now);
+                return self.poll_stream(id, room, out, now);
             }
         }
         let bytes = out.len() - before;

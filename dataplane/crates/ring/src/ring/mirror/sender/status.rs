@@ -19,9 +19,6 @@ pub enum Refusal {
         /// The limit.
         limit: usize,
     },
-    /// Not returned: without a ring the session ends after its HELLO, so that the mirror learns the reason.
-    #[error("there is no ring to serve yet")]
-    NoRing,
 }
 
 /// How a session gets its records.

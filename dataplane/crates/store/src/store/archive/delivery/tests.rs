@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Mutex;
 
 use super::*;
-use crate::store::retention::delivered::RECORD_NAME;
+use crate::store::retention::delivered::{LIST_NAME, RECORD_NAME};
 use crate::store::retention::waiting::{Deliveries, Urgency};
 use crate::store::segments::file_list::SEALED_SUFFIX;
 use crate::test_wait::wait;
@@ -37,38 +37,19 @@ fn each_segment_is_handed_over_once_in_order_and_at_the_stop() {
     segment(folder.path(), 2);
     segment(folder.path(), 1);
     fs::write(folder.path().join("0000000003-00000000.tri.partial"), "being written").expect("room");
-    let delivery = Handover::start("s", folder.path(), into(&got, 1)).expect("started");
+    let delivery = start(folder.path(), vec![destination("upload", "/a", into(&got, 1))]);
     wait("two lines", || lines().len() == 2);
-    segment(folder.path(), 4);
-    delivery.sealed();
+    delivery.backlog().sealed(&segment(folder.path(), 4));
     wait("three lines", || lines().len() == 3);
     segment(folder.path(), 5);
     let counts = delivery.counts();
-    drop(delivery);
+    delivery.stop_and_wait(Stop::Soon);
     assert_eq!(lines(), ["1", "2", "4", "5"]);
     let count = |value: &AtomicU64| value.load(Ordering::Relaxed);
     assert_eq!((count(&counts.segments), count(&counts.failed), count(&counts.waiting)), (4, 1, 0));
     segment(folder.path(), 6);
-    drop(Handover::start("s", folder.path(), into(&got, 0)).expect("started"));
+    start(folder.path(), vec![destination("upload", "/a", into(&got, 0))]).stop_and_wait(Stop::Soon);
     assert_eq!(lines(), ["1", "2", "4", "5", "6"]);
-}
-
-#[test]
-fn what_retention_deletes_before_is_counted() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let [first, second] = [1, 2].map(|number| segment(folder.path(), number));
-    let got = Arc::new(Mutex::new(Vec::new()));
-    let delivery = Handover::start("s", folder.path(), into(&got, 0)).expect("started");
-    wait("two segments", || got.lock().expect("no panic").len() == 2);
-    // Deleted before the thread could see it.
-    let third = first.with_file_name("0000000003-00000000.tri");
-    fs::remove_file(&first).expect("there");
-    let removed = [first, third].map(|path| Removed { path, disk_bytes: 0, bound: "bytes" });
-    delivery.removed(&removed);
-    let counts = delivery.counts();
-    drop(delivery);
-    assert_eq!(counts.missed.load(Ordering::Relaxed), 1);
-    assert!(second.exists());
 }
 
 #[test]
@@ -77,6 +58,7 @@ fn a_command_gets_the_path_and_its_failure_is_told() {
     let path = segment(folder.path(), 7);
     let copy = folder.path().join("copy");
     let words = |script: &str| ["sh", "-c", script, "sh"].map(String::from).to_vec();
+    let command = |words| command::command_within(words, None, None);
     let mut copying = command(words(&format!("cp \"$1\" '{}'", copy.display())));
     copying(&path, &Patience::default()).expect("copied");
     assert_eq!(fs::read_to_string(copy).expect("copied"), "7");
@@ -99,8 +81,8 @@ fn destination(kind: &str, target: &str, deliver: Deliver) -> Destination {
 }
 
 fn start(directory: &Path, destinations: Vec<Destination>) -> Handover {
-    let settings = Settings { late_ns: 60_000_000_000, from_files: false, is_watched: true };
-    Handover::start_all("s", directory, destinations, settings, None).expect("started")
+    let settings = Settings { late_ns: 60_000_000_000, from_files: false };
+    Handover::start("s", directory, destinations, settings, None).expect("started")
 }
 
 /// Runs these destinations until all have every segment. Returns how many segments each one got.
@@ -108,7 +90,7 @@ fn deliver_all(directory: &Path, targets: &[(&str, &str)]) -> Vec<usize> {
     let lists: Vec<_> = targets.iter().map(|_| Arc::new(Mutex::new(Vec::new()))).collect();
     let each = targets.iter().zip(&lists).map(|((kind, target), list)| destination(kind, target, into(list, 0)));
     let delivery = start(directory, each.collect());
-    delivery.finish();
+    delivery.stop_and_wait(Stop::Soon);
     assert_eq!(delivery.counts().waiting.load(Ordering::Relaxed), 0);
     lists.iter().map(|list| list.lock().expect("no panic").len()).collect()
 }
@@ -141,10 +123,10 @@ fn the_list_of_a_release_counts_for_one_destination_only() {
     {
         let folder = tempfile::tempdir().expect("a folder");
         [1, 2].into_iter().for_each(|number| drop(segment(folder.path(), number)));
-        fs::write(folder.path().join(DONE_NAME), "0000000001-00000000.tri\n").expect("room");
+        fs::write(folder.path().join(LIST_NAME), "0000000001-00000000.tri\n").expect("room");
         assert_eq!(deliver_all(folder.path(), targets), expected);
         assert_eq!(deliver_all(folder.path(), &[("upload", "/b")]), [2]);
-        assert_eq!(fs::read_to_string(folder.path().join(DONE_NAME)).expect("the list").lines().count(), 2);
+        assert_eq!(fs::read_to_string(folder.path().join(LIST_NAME)).expect("the list").lines().count(), 2);
     }
 }
 
@@ -157,8 +139,8 @@ fn a_waiting_segment_stays_until_a_live_capture_needs_its_space() {
         let old = segment(folder.path(), 1);
         fs::File::open(&old).and_then(|file| file.set_modified(std::time::UNIX_EPOCH)).expect("dated");
         let failing = vec![destination("upload", "/a", into(&Arc::default(), u32::MAX))];
-        let settings = Settings { late_ns, from_files, is_watched: true };
-        let delivery = Handover::start_all("s", folder.path(), failing, settings, None).expect("started");
+        let settings = Settings { late_ns, from_files };
+        let delivery = Handover::start("s", folder.path(), failing, settings, None).expect("started");
         assert_eq!(
             [Urgency::Limit, Urgency::FreeMin, Urgency::Room].map(|need| delivery.backlog.keeps(&old, need)),
             expected

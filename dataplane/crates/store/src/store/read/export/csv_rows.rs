@@ -33,12 +33,6 @@ impl<W: Write> CsvRows<W> {
     }
 }
 
-/// One record as a CSV line with its newline.
-pub fn line(out: &mut Vec<u8>, key: &str, found: &FoundRecord<'_>) {
-    push_line(out, &cell_of(key), found);
-    out.push(b'\n');
-}
-
 /// The cell of a stream. Keys have no control characters, but a session id can have a comma or a quote.
 #[inline(always)]
 fn cell_of(key: &str) -> Cow<'_, str> {

@@ -35,7 +35,7 @@ use crate::metrics::counter::{self, CounterReader, CounterWriter};
 use crate::runtime::lending::LendingStore;
 use crate::runtime::link::{Doorbell, LinkReceiver, LinkSender};
 use crate::runtime::worker::{Turn, Worker};
-use crate::store::archive::delivery::{Backlog, Handover};
+use crate::store::archive::delivery::Backlog;
 use crate::store::clock_flag;
 use crate::store::coverage::FileProgress;
 use crate::store::repair::inbox::Inbox;
@@ -122,8 +122,6 @@ pub struct StoreWorker {
     /// The imports that end with this run, and whether all files were read.
     imports: (Vec<crate::store::coverage::Import>, Arc<FileProgress>),
     backlog: Option<Arc<Backlog>>,
-    /// Deliveries that end with this worker.
-    delivery: Option<Arc<Handover>>,
     segments: Vec<OpenSegment>,
     counters: CounterWriter<StoreCounter>,
     streams: Arc<[StreamCounters]>,
@@ -191,7 +189,6 @@ impl StoreWorker {
             comparison: None,
             imports: Default::default(),
             backlog: None,
-            delivery: None,
             segments: Vec::new(),
             counters,
             taken: vec![0; streams.len()],
@@ -253,11 +250,6 @@ impl StoreWorker {
         StoreWorker { backlog, ..self }
     }
 
-    /// Makes [`Worker::finish`] deliver the last segments.
-    pub(super) fn finishing(self, delivery: Option<Arc<Handover>>) -> StoreWorker {
-        StoreWorker { delivery, ..self }
-    }
-
     /// Stores a batch from a feed's link, and returns its frames.
     fn take(&mut self, feed: usize, link: &mut LinkReceiver<StoreItem<FrameToken>>, now: i64) -> usize {
         let free = self.writer.free_blocks();
@@ -269,7 +261,7 @@ impl StoreWorker {
             let Some(item) = link.peek().filter(|_| !waits) else { return taken };
             self.store(feed, item, now);
             match link.pop() {
-                Some(StoreItem::Frame { token, .. } | StoreItem::Copies { token, .. }) => self.release(token),
+                Some(StoreItem::Frame { token, .. } | StoreItem::Copies { token }) => self.release(token),
                 Some(StoreItem::StreamBegin { .. } | StoreItem::StreamEnd { .. }) | None => {}
             }
         }
@@ -312,7 +304,7 @@ impl StoreWorker {
                 let stream = store_stream(feed, self.parts.streams_max, stream);
                 self.mark(RecordKind::StreamEnd, stream, (0, capture_ns), &[], now);
             }
-            StoreItem::Copies { ref token, .. } => self.copies(feed, token, now),
+            StoreItem::Copies { ref token } => self.copies(feed, token, now),
         }
     }
 
@@ -645,7 +637,5 @@ impl Worker for StoreWorker {
             }
         }
         self.publish_words();
-        // All segments have their final names now, so the last ones are uploaded too.
-        self.delivery.take().iter().for_each(|delivery| delivery.finish());
     }
 }
