@@ -269,7 +269,10 @@ fn capture(world: &World, seed: u64, layout: &str, lanes: Option<Format>) -> (Li
     let status = hand.into_status();
     let mut lines = std::mem::take(&mut *published.lock().expect("no panic"));
     let of = |text: String| text.lines().filter(|line| !line.contains("\"core\":")).map(String::from).collect();
-    lines.insert("reports".into(), of(format!("{:#?}", status.reports())));
+    let mut reports = status.reports();
+    // These times are of the host's clock, so they differ between runs.
+    reports.iter_mut().flat_map(|(_, report)| report).for_each(|report| Arc::make_mut(report).heard_ns.clear());
+    lines.insert("reports".into(), of(format!("{reports:#?}")));
     let counters = status.status().1;
     for part in ["queues", "sides", "conservation"] {
         lines.insert(format!("{part} with ports: {ports}"), of(format!("{:#}", counters[part])));

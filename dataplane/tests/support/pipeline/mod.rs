@@ -456,6 +456,7 @@ pub fn robbed_before_the_arbiter(packets: Vec<Scripted>, frames: u32, every: u64
     let feeds = vec![FeedView {
         publish: None,
         from_files: false,
+        hours: None,
         name: source("f"),
         sides: vec![source("A")],
         core: source("one"),

@@ -19,7 +19,6 @@ use self::input_links::InputLinks;
 use self::lanes::LaneState;
 use self::recent_gaps::RecentGaps;
 pub use self::report_request::ReportRequest;
-use self::report_request::StreamGroups;
 use self::reporting::Reporting;
 pub use self::sink::{COPY_FRAME_BYTES, Loss};
 use self::sink::{Packing, Staged, staged_max};
@@ -29,7 +28,7 @@ use super::received::{MissingMessages, RxItem};
 use super::stats::ArbiterCounter;
 use crate::feed::arbiter::output::StoreItem;
 use crate::feed::arbiter::publish::Publisher;
-use crate::feed::arbiter::{Arbiter, StoredRuns};
+use crate::feed::arbiter::{Arbiter, StoredRuns, StreamGroups};
 use crate::feed::bursts::Bursts;
 use crate::metrics::counter::CounterWriter;
 use crate::runtime::link::{LinkReceiver, LinkSender};
@@ -330,11 +329,11 @@ impl ArbiterWorker {
         }
         self.outlet.close_loss();
         self.show_stamps();
-        if !(self.show_findings() && self.show_groups()) {
+        if !self.show_findings() {
             return;
         }
         self.arbiter.count_groups();
-        self.reports.put_last(self.report(), self.beside_report());
+        self.reports.put_last(self.report());
         self.finished = true;
     }
 
@@ -348,13 +347,6 @@ impl ArbiterWorker {
             self.outlet.pass_on(&self.areas);
             self.outlet.store.iter_mut().for_each(|store| store.flush());
         }
-    }
-
-    /// Returns false if the control thread reads the old groups at this moment.
-    fn show_groups(&self) -> bool {
-        let streams = self.outlet.runs.iter().zip(&self.outlet.stream_groups);
-        self.reports.put_groups(streams.filter_map(|(run, groups)| Some((run.as_ref()?.0, *groups))))
-            && self.reports.put_heard(self.arbiter.last_heard())
     }
 
     fn show_stamps(&mut self) {

@@ -527,7 +527,7 @@ impl<'a> Builder<'a> {
         // The control thread reads this link when it wants to, so nothing needs to wake it.
         let nobody = Doorbell::new().map_err(|error| format!("eventfd: {error}"))?;
         let (loss_sender, losses) = link(LOSSES_CAPACITY, &nobody);
-        let desk = Arc::new(ReportRequest::default().with_hours(config.hours.clone()));
+        let desk = Arc::new(ReportRequest::default());
         self.feeds.push(FeedView {
             name: config.name.clone(),
             sides: config.sides.iter().map(|side| side.name.clone()).collect(),
@@ -535,6 +535,7 @@ impl<'a> Builder<'a> {
             store: config.store.clone(),
             publish: config.publish.clone(),
             from_files: files,
+            hours: config.hours.clone(),
             counters: reader,
             desk: desk.clone(),
             losses: Mutex::new(losses),

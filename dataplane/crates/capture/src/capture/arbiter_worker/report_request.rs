@@ -1,31 +1,17 @@
 //! The control thread asks an arbiter for its report.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::unplaced::FeedFindings;
-use crate::config::capture::hours::Hours;
 use crate::feed::arbiter::delays::Delays;
 use crate::feed::arbiter::draft::ReportDraft;
 use crate::feed::arbiter::findings::Notice;
 use crate::feed::arbiter::{ArbiterReport, SUM_OF_ENDED, SideBursts, StreamReport};
 use crate::sys::clock;
-use crate::units::SIDES_MAX;
-use crate::wire::framing::segment::{Protocol, SessionKey};
-
-/// By side, the group on which a stream arrived when it began.
-pub(super) type StreamGroups = [Option<SocketAddr>; SIDES_MAX];
-
-/// What the frozen `ArbiterReport` cannot take.
-#[derive(Clone, Default)]
-pub(super) struct BesideReport {
-    pub delays: Vec<(String, Delays)>,
-    #[cfg_attr(not(feature = "cli"), allow(dead_code, reason = "only the program has a daily report"))]
-    pub day_bursts: Vec<SideBursts>,
-}
+use crate::wire::framing::segment::Protocol;
 
 /// A request for an arbiter's report. The arbiter copies its numbers, and the reader makes the report from them.
 #[derive(Default)]
@@ -36,19 +22,13 @@ pub struct ReportRequest {
     done: AtomicBool,
     draft: Mutex<Option<ReportDraft>>,
     report: Mutex<Option<Arc<ArbiterReport>>>,
-    beside: Mutex<BesideReport>,
     /// The next report begins the bursts of a new day.
     is_new_day: AtomicBool,
     findings: Mutex<FeedFindings>,
-    /// They are here because `StreamReport` is frozen.
-    groups: Mutex<Vec<(SessionKey, StreamGroups)>>,
-    heard: Mutex<Vec<(SessionKey, i64)>>,
     /// The request of a whole feed has no arbiter of its own. It asks those of the feed's parts, and compares and joins their answers.
     parts: Vec<Arc<ReportRequest>>,
     /// When the parts are asked again without a reader, to compare their sessions and their sides.
     compare_at: AtomicI64,
-    /// The feed's trading hours. They are here because `FeedView` is frozen.
-    pub(crate) hours: Option<Hours>,
 }
 
 /// How long the control thread waits for a new report: a sleeping core wakes at least every 50 ms.
@@ -63,12 +43,7 @@ const APART_MESSAGES_MIN: u64 = 100;
 impl ReportRequest {
     /// The request for a feed with these parts.
     pub(crate) fn of_parts(parts: Vec<Arc<ReportRequest>>) -> ReportRequest {
-        let hours = parts.first().and_then(|part| part.hours.clone());
-        ReportRequest { parts, hours, ..ReportRequest::default() }
-    }
-
-    pub(crate) fn with_hours(self, hours: Option<Hours>) -> ReportRequest {
-        ReportRequest { hours, ..self }
+        ReportRequest { parts, ..ReportRequest::default() }
     }
 
     /// The requests that an arbiter answers.
@@ -76,12 +51,8 @@ impl ReportRequest {
         self.parts.iter().map(Arc::as_ref).chain(self.parts.is_empty().then_some(self))
     }
 
-    /// Asks for a report and waits for it. Returns the last report if the arbiter does not answer in time. For control threads.
-    pub fn read(&self) -> Option<Arc<ArbiterReport>> {
-        Self::read_all(std::iter::once(self)).pop().flatten()
-    }
-
-    /// [`ReportRequest::read`] for several arbiters: it asks all of them first, and waits as long as for one.
+    /// Asks all arbiters for a report, and then waits as long as for one. Returns the last report of an arbiter that does not
+    /// answer in time. For control threads.
     pub fn read_all<'a>(requests: impl Iterator<Item = &'a ReportRequest>) -> Vec<Option<Arc<ArbiterReport>>> {
         let requests: Vec<&ReportRequest> = requests.collect();
         let arbiters = requests.iter().flat_map(|request| request.arbiters());
@@ -116,14 +87,9 @@ impl ReportRequest {
         let draft = self.draft.lock().expect("another thread panicked while it held this lock").take();
         // A draft can have begun before the final report.
         if let Some(draft) = draft.filter(|_| !self.done.load(Ordering::Acquire)) {
-            *self.beside() = BesideReport { delays: draft.delays(), day_bursts: draft.day_bursts.clone() };
             *report = Some(Arc::new(draft.finish()));
         }
         report.clone()
-    }
-
-    fn beside(&self) -> std::sync::MutexGuard<'_, BesideReport> {
-        self.beside.lock().expect("another thread panicked while it held this lock")
     }
 
     /// Asks for new reports without a wait, unless that was done a few seconds ago. A report costs the core some time.
@@ -137,7 +103,9 @@ impl ReportRequest {
 
     /// By the names of the streams, as of the last report.
     pub(crate) fn delays(&self) -> BTreeMap<String, Delays> {
-        self.arbiters().flat_map(|part| part.own_report().map(|_| part.beside().delays.clone())).flatten().collect()
+        let reports = Vec::from_iter(self.arbiters().filter_map(ReportRequest::own_report));
+        let streams = reports.iter().flat_map(|report| &report.streams).filter(|stream| stream.stream != SUM_OF_ENDED);
+        streams.map(|stream| (stream.stream.clone(), stream.delays)).collect()
     }
 
     /// Those of each core since the start, as of the last report.
@@ -148,7 +116,7 @@ impl ReportRequest {
     /// The same since [`ReportRequest::begin_day`].
     #[cfg(feature = "cli")]
     pub(crate) fn day_bursts(&self) -> Vec<Vec<SideBursts>> {
-        self.arbiters().map(|part| part.beside().day_bursts.clone()).collect()
+        self.arbiters().filter_map(|part| Some(part.own_report()?.day_bursts.clone())).collect()
     }
 
     #[cfg(feature = "cli")]
@@ -156,7 +124,9 @@ impl ReportRequest {
         for part in self.arbiters() {
             part.is_new_day.store(true, Ordering::Release);
             part.ask();
-            part.beside().day_bursts.clear();
+            if let Some(report) = &mut *part.report.lock().expect("another thread panicked while it held this lock") {
+                Arc::make_mut(report).day_bursts.clear();
+            }
         }
     }
 
@@ -183,42 +153,6 @@ impl ReportRequest {
         *answer = Some(std::mem::take(draft));
         self.answered.store(request, Ordering::Release);
         true
-    }
-
-    /// Stores the groups for the next report. Never waits: returns false while a reader holds the lock.
-    pub(super) fn put_groups(&self, groups: impl Iterator<Item = (SessionKey, StreamGroups)>) -> bool {
-        let Ok(mut shown) = self.groups.try_lock() else { return false };
-        shown.clear();
-        shown.extend(groups);
-        true
-    }
-
-    /// As [`ReportRequest::put_groups`], for the time of each session's last packet.
-    pub(super) fn put_heard(&self, sessions: impl Iterator<Item = (SessionKey, i64)>) -> bool {
-        let Ok(mut shown) = self.heard.try_lock() else { return false };
-        shown.clear();
-        shown.extend(sessions);
-        true
-    }
-
-    /// The time of each session's last packet, as of the last report.
-    pub(crate) fn heard(&self) -> BTreeMap<SessionKey, i64> {
-        let own = |request: &ReportRequest| {
-            request.heard.lock().expect("another thread panicked while it held this lock").clone()
-        };
-        self.arbiters().flat_map(own).collect()
-    }
-
-    /// The groups of each session, as of the last report.
-    pub(crate) fn groups(&self) -> BTreeMap<SessionKey, StreamGroups> {
-        let mut all = BTreeMap::<_, StreamGroups>::new();
-        for request in self.arbiters() {
-            let shown = request.groups.lock().expect("another thread panicked while it held this lock").clone();
-            for (session, groups) in shown {
-                all.entry(session).or_default().iter_mut().zip(groups).for_each(|(known, new)| *known = known.or(new));
-            }
-        }
-        all
     }
 
     /// The newest findings. The arbiter gives them without a request.
@@ -265,10 +199,9 @@ impl ReportRequest {
     }
 
     /// Stores the final report of a run.
-    pub(super) fn put_last(&self, report: ArbiterReport, beside: BesideReport) {
+    pub(super) fn put_last(&self, report: ArbiterReport) {
         let mut last = self.report.lock().expect("another thread panicked while it held this lock");
         *last = Some(Arc::new(report));
-        *self.beside() = beside;
         self.done.store(true, Ordering::Release);
     }
 }

@@ -1,6 +1,5 @@
 //! Answers a request for a report, one short step in each turn.
 
-use super::report_request::BesideReport;
 use super::{ArbiterWorker, TimeSource};
 use crate::feed::arbiter::draft::ReportDraft;
 use crate::feed::arbiter::{ArbiterReport, SideBursts, settled};
@@ -56,19 +55,17 @@ impl ArbiterWorker {
                 Step::CopyStream
             }
             Step::CopyStream => self.arbiter.continue_draft().map_or(Step::CopyStream, Step::CountGroups),
-            Step::CountGroups(mut draft) => {
+            Step::CountGroups(draft) => {
                 self.arbiter.count_groups();
                 if self.reports.take_new_day() {
                     self.reporting.earlier_bursts = self.bursts();
                     self.outlet.bursts.iter_mut().for_each(Bursts::clear);
                 }
-                draft.bursts = self.bursts();
-                draft.day_bursts = self.day_bursts();
                 Step::Answer(draft)
             }
             Step::Answer(mut draft) => {
-                if !(self.show_findings() && self.show_groups() && self.reports.put(self.reporting.request, &mut draft))
-                {
+                self.complete(&mut draft.report);
+                if !(self.show_findings() && self.reports.put(self.reporting.request, &mut draft)) {
                     self.reporting.step = Step::Answer(draft);
                 }
                 return 0;
@@ -79,11 +76,19 @@ impl ArbiterWorker {
 
     /// The report in one step, for the end of a run.
     pub(super) fn report(&self) -> ArbiterReport {
-        ArbiterReport { bursts: self.bursts(), ..self.arbiter.report() }
+        let mut report = self.arbiter.report();
+        self.complete(&mut report);
+        report
     }
 
-    pub(super) fn beside_report(&self) -> BesideReport {
-        BesideReport { delays: self.arbiter.delays(), day_bursts: self.day_bursts() }
+    /// Adds the parts of a report that the arbiter leaves empty.
+    fn complete(&self, report: &mut ArbiterReport) {
+        report.bursts = self.bursts();
+        report.day_bursts = self.day_bursts();
+
+        let streams = self.outlet.runs.iter().zip(&self.outlet.stream_groups);
+        report.groups = streams.filter_map(|(run, groups)| Some((run.as_ref()?.0, *groups))).collect();
+        report.heard_ns = self.arbiter.last_heard().collect();
     }
 
     #[inline(never)]

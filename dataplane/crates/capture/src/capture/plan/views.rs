@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::Losses;
 use crate::capture::arbiter_worker::ReportRequest;
 use crate::capture::stats::{ArbiterCounter, QueueCounter, SideCounter};
+use crate::config::capture::hours::Hours;
 use crate::metrics::counter::CounterReader;
 use crate::units::Side;
 
@@ -49,6 +50,8 @@ pub struct FeedView {
     pub publish: Option<PathBuf>,
     /// It reads files, so the end of a side is no silence.
     pub from_files: bool,
+    /// Its trading hours.
+    pub hours: Option<Hours>,
     /// The arbiter's counters.
     pub counters: CounterReader<ArbiterCounter>,
     /// Requests for a report.
@@ -62,6 +65,6 @@ pub struct FeedView {
 impl FeedView {
     /// The time from which silence counts, UTC ns. `None` outside the trading hours; `i64::MIN` for a feed without any.
     pub fn open_since(&self, utc_ns: i64) -> Option<i64> {
-        self.desk.hours.as_ref().map_or(Some(i64::MIN), |hours| hours.open_since(utc_ns))
+        self.hours.as_ref().map_or(Some(i64::MIN), |hours| hours.open_since(utc_ns))
     }
 }

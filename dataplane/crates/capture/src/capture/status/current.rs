@@ -3,13 +3,23 @@
 use std::collections::BTreeMap;
 
 use crate::capture::plan::FeedView;
-use crate::feed::arbiter::{SUM_OF_ENDED, StreamReport};
+use crate::feed::arbiter::{ArbiterReport, SUM_OF_ENDED, StreamGroups, StreamReport};
+use crate::wire::framing::segment::SessionKey;
+
+/// The groups of each session. For each side, the first stream that has a group counts.
+pub(super) fn groups(report: &ArbiterReport) -> BTreeMap<SessionKey, StreamGroups> {
+    let mut all = BTreeMap::<_, StreamGroups>::new();
+    for &(session, groups) in &report.groups {
+        all.entry(session).or_default().iter_mut().zip(groups).for_each(|(known, new)| *known = known.or(new));
+    }
+    all
+}
 
 /// For each stream, whether it is current. Files have no present time, so all their streams are.
-pub(super) fn of(feed: &FeedView, streams: &[StreamReport]) -> Vec<bool> {
-    let groups = feed.desk.groups();
+pub(super) fn of(feed: &FeedView, report: &ArbiterReport) -> Vec<bool> {
+    let (streams, groups) = (&report.streams, groups(report));
     let groups_of = |session| groups.get(&session).copied().unwrap_or_default().into_iter().flatten();
-    let heard = feed.desk.heard();
+    let heard = BTreeMap::from_iter(report.heard_ns.iter().copied());
     let mut newest_ns = BTreeMap::new();
     for (&session, &heard_ns) in &heard {
         for group in groups_of(session) {

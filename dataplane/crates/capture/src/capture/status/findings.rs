@@ -57,10 +57,11 @@ pub(super) fn add_json(feed: &FeedView, report: Option<&ArbiterReport>, json: &m
     (json["last_gaps"], json["first_gap_ns"]) = (gaps.collect(), json!(findings.gaps.first_ns));
     let Restart { not_running, streams, .. } = Restart::of(feed, report);
     json["not_running"] = json!((not_running.messages > 0).then_some(not_running));
-    let groups = feed.desk.groups();
+
+    let Some(report) = report else { return };
+    let groups = super::current::groups(report);
     let listed = json.pointer_mut("/report/streams").and_then(Value::as_array_mut).into_iter().flatten();
-    let reported = report.map_or(&[][..], |report| &report.streams);
-    for ((stream, of), is_current) in listed.zip(reported).zip(super::current::of(feed, reported)) {
+    for ((stream, of), is_current) in listed.zip(&report.streams).zip(super::current::of(feed, report)) {
         stream["current"] = is_current.into();
         let own = groups.get(&of.key).filter(|_| of.stream != SUM_OF_ENDED);
         stream["groups"] = (0..feed.sides.len()).map(|side| json!(own.and_then(|own| *own.get(side)?))).collect();

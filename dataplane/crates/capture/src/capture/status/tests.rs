@@ -23,6 +23,7 @@ fn capture() -> CaptureStatus {
         store: None,
         publish: None,
         from_files: false,
+        hours: None,
         counters: counters().1,
         desk: Arc::default(),
         losses: Mutex::new(link(1, &doorbell).1),

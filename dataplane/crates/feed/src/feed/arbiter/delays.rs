@@ -1,6 +1,5 @@
 //! The exact sums of a stream's delays. Two of them give the mean of the time between, which a report's rounded means cannot.
 
-use super::Arbiter;
 use crate::measure::histogram::Histogram;
 use crate::units::{NANOS_PER_MILLI, SIDES_MAX};
 
@@ -40,13 +39,4 @@ pub struct Delays {
     pub late: [u64; 2],
     /// Capture time minus send time, by side.
     pub latency: [Total; SIDES_MAX],
-}
-
-impl Arbiter {
-    /// By the names of the streams. Not for the hot path.
-    #[doc(hidden)]
-    pub fn delays(&self) -> Vec<(String, Delays)> {
-        let runs = self.sessions.iter().flat_map(|live| live.session.runs.as_slice());
-        runs.map(|run| self.streams[run.handle as usize].draft(0, self.settings.recovers).named_delays()).collect()
-    }
 }

@@ -4,8 +4,7 @@
 //! The numbers of one stream are of one moment. Another thread can finish the draft.
 
 use super::Arbiter;
-use super::delays::Delays;
-use super::report::{ArbiterReport, SideBursts, StreamDraft, StreamReport, Unattributed};
+use super::report::{ArbiterReport, StreamDraft};
 
 /// A stream of the draft.
 struct Entry {
@@ -20,29 +19,19 @@ struct Entry {
 /// A report that is not finished.
 #[derive(Default)]
 pub struct ReportDraft {
-    /// The streams that had lost their slot at the beginning.
-    former: Vec<StreamReport>,
+    /// The report without the entries: its streams are those that had lost their slot at the beginning.
+    pub report: ArbiterReport,
     entries: Vec<Entry>,
     /// All entries before this one are copied.
     next: usize,
-    unattributed: Unattributed,
-    /// The arbiter does not count these: its owner adds them.
-    pub bursts: Vec<SideBursts>,
-    /// Those of the day of the daily report.
-    pub day_bursts: Vec<SideBursts>,
 }
 
 impl ReportDraft {
-    /// By the names of the streams that still have their slot.
-    pub fn delays(&self) -> Vec<(String, Delays)> {
-        self.entries.iter().flat_map(|entry| &entry.copy).map(|copy| copy.named_delays()).collect()
-    }
-
     /// Takes time in proportion to the gaps.
-    pub fn finish(self) -> ArbiterReport {
+    pub fn finish(mut self) -> ArbiterReport {
         let finish = |entry: Entry| entry.copy.expect("only a complete draft leaves the arbiter").finish();
-        let streams = self.former.into_iter().chain(self.entries.into_iter().map(finish)).collect();
-        ArbiterReport { streams, unattributed: self.unattributed, bursts: self.bursts }
+        self.report.streams.extend(self.entries.into_iter().map(finish));
+        self.report
     }
 }
 
@@ -55,8 +44,9 @@ impl Arbiter {
             let runs = (live.first_rank()..).zip(live.session.runs.as_slice());
             entries.extend(runs.map(|(rank, run)| Entry { session, stream: run.handle, rank, copy: None }));
         }
-        let former = self.stream_slots.sum.iter().chain(&self.stream_slots.reports).cloned().collect();
-        self.draft = ReportDraft { former, entries, unattributed: self.unattributed, ..ReportDraft::default() };
+        let streams = self.stream_slots.sum.iter().chain(&self.stream_slots.reports).cloned().collect();
+        let report = ArbiterReport { streams, unattributed: self.unattributed, ..ArbiterReport::default() };
+        self.draft = ReportDraft { report, entries, next: 0 };
     }
 
     /// Copies one stream into the draft. Returns the draft when it has all.

@@ -39,7 +39,7 @@ use core::net::SocketAddr;
 
 pub use self::memory::ArbiterMemory;
 pub use self::report::SUM_OF_ENDED;
-pub use self::report::{ArbiterReport, Residue, SideBursts, SideReport, StreamReport, Unattributed};
+pub use self::report::{ArbiterReport, Residue, SideBursts, SideReport, StreamGroups, StreamReport, Unattributed};
 pub use self::settings::InjectedBug as Fault;
 pub use self::settings::{
     ArbiterSettings, HOLD_NS_LIVE, InjectedBug, RUNS_MAX_DEFAULT, SIDE_TIMEOUT_NS_LIVE, STREAMS_MAX_DEFAULT,

@@ -1,5 +1,7 @@
 //! Reports of an arbiter, and the check of its message balance. Not for the hot path.
 
+use std::net::SocketAddr;
+
 use super::delays::{Delays, LATE_NS, Total};
 use super::stream::StreamCounts;
 use super::{Arbiter, Stream};
@@ -98,10 +100,14 @@ pub struct StreamReport {
     pub lead_buckets: Vec<(i64, u64)>,
     /// Send time − message time of the first message of each new segment; may be negative.
     pub send_minus_message: Summary,
+    /// All 0 in the sum of the ended streams.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub delays: Delays,
 }
 
 /// Everything about an arbiter.
-#[derive(Clone, Debug, serde::Serialize)]
+#[derive(Clone, Debug, Default, serde::Serialize)]
 pub struct ArbiterReport {
     /// The streams, by session and run. The first one may be `ended`: the sums of streams that have lost their slot.
     pub streams: Vec<StreamReport>,
@@ -110,7 +116,22 @@ pub struct ArbiterReport {
     /// The busiest moments of each side, A first, where its packets were counted.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub bursts: Vec<SideBursts>,
+    /// As `bursts`, for the day of the daily report. The arbiter's worker adds this and the next two.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub day_bursts: Vec<SideBursts>,
+    /// The session and the groups of each stream.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub groups: Vec<(SessionKey, StreamGroups)>,
+    /// The time of each session's last packet.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub heard_ns: Vec<(SessionKey, i64)>,
 }
+
+/// By side, the group on which a stream arrived when it began.
+pub type StreamGroups = [Option<SocketAddr>; SIDES_MAX];
 
 /// The busiest moments of one side.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, serde::Serialize)]
@@ -128,14 +149,9 @@ pub(super) struct StreamDraft {
     spans: [[u64; 3]; SIDES_MAX],
     /// The last side answers requests.
     recovers: bool,
-    delays: Delays,
 }
 
 impl StreamDraft {
-    pub fn named_delays(&self) -> (String, Delays) {
-        (self.report.stream.clone(), self.delays)
-    }
-
     pub fn finish(self) -> StreamReport {
         let mut report = self.report;
         let StreamCounts { next, frontier, gap, .. } = report.counts;
@@ -165,7 +181,7 @@ impl Arbiter {
         let runs = self.sessions.iter().flat_map(|live| (live.first_rank()..).zip(live.session.runs.as_slice()));
         let former = self.stream_slots.sum.iter().chain(&self.stream_slots.reports).cloned();
         let streams = former.chain(runs.map(|(rank, run)| self.stream_report(run.handle, rank))).collect();
-        ArbiterReport { streams, unattributed: self.unattributed, bursts: Vec::new() }
+        ArbiterReport { streams, unattributed: self.unattributed, ..ArbiterReport::default() }
     }
 
     /// The leads of each channel, if [reports are kept](Arbiter::keep_reports).
@@ -191,15 +207,17 @@ impl Arbiter {
 }
 
 impl ArbiterReport {
-    /// One report from those of a feed's parts. A burst is that of the busiest part.
+    /// One report from those of a feed's parts. A burst is that of the busiest part. Only the parts have `day_bursts`.
     #[doc(hidden)]
     pub fn joined<'a>(parts: impl Iterator<Item = &'a ArbiterReport>) -> ArbiterReport {
-        let mut all = ArbiterReport { streams: Vec::new(), unattributed: Unattributed::default(), bursts: Vec::new() };
+        let mut all = ArbiterReport::default();
         let mut ended = None;
         for part in parts {
             let (sums, streams): (Vec<_>, Vec<_>) = part.streams.iter().partition(|each| each.stream == SUM_OF_ENDED);
             sums.into_iter().for_each(|sum| sum.add_to(&mut ended));
             all.streams.extend(streams.into_iter().cloned());
+            all.groups.extend(&part.groups);
+            all.heard_ns.extend(&part.heard_ns);
             let (sum, more) = (&mut all.unattributed, part.unattributed);
             sum.segments += more.segments;
             sum.offered += more.offered;
@@ -244,6 +262,7 @@ impl StreamReport {
             lead_a_over_b: Summary::default(),
             lead_buckets: Vec::new(),
             send_minus_message: Summary::default(),
+            delays: Delays::default(),
         });
         macro_rules! add {
             ($to:expr, $from:expr, $($field:ident),*) => { $($to.$field = $to.$field.wrapping_add($from.$field);)* };
@@ -305,7 +324,7 @@ impl Stream {
         let sides = (0..self.sides.len()).map(|side| Side(side as u8));
         let mut spans = [[0; 3]; SIDES_MAX];
         sides.clone().for_each(|side| spans[side.index()] = self.side_span(side));
-        let report = StreamReport {
+        let mut report = StreamReport {
             key: self.key,
             stream: format!("{}/r{}", self.key, self.run_id),
             run,
@@ -318,8 +337,10 @@ impl Stream {
             lead_a_over_b: self.lead.summary(),
             lead_buckets: self.lead.buckets().collect(),
             send_minus_message: self.send_minus_message.summary(),
+            delays: Delays::default(),
         };
-        StreamDraft { delays: Delays::of(self, &report), report, spans, recovers }
+        report.delays = Delays::of(self, &report);
+        StreamDraft { report, spans, recovers }
     }
 
     /// The first sequence that a side should have, its own first one, and its next one.
