@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use criterion::{Criterion, Throughput};
 use nix::time::{ClockId, clock_gettime};
-use sluice::internal::capture::plan::{CapturePlan, PlannedQueue, plan};
+use sluice::internal::capture::plan::{CapturePlan, PlannedQueue, channels, plan};
 use sluice::internal::capture::queue_worker::FrameQueue;
 use sluice::internal::capture::stats::{ArbiterCounter, QueueCounter};
 use sluice::internal::config::{self, Config, Idle};
@@ -187,7 +187,9 @@ impl Rig {
                 as Box<dyn FrameQueue>)
         };
         let counts = [("memory".to_string(), layout.cores as u32)].into();
-        let mut planned = plan(&config, &counts, &bells, open, |_| None).expect("a plan");
+        let mut channels = channels::of_config(&config).expect("known protocols");
+        let mut planned =
+            plan(&config, &counts, &bells, &Default::default(), &mut channels, open, |_| None).expect("a plan");
         let (mut workers, mut stores) = (std::mem::take(&mut planned.workers), Vec::new());
         // The threads that a store starts get these CPUs.
         let (everywhere, own) = (cpu::allowed(), config.cores.iter().map(|core| core.cpu).collect::<Vec<_>>());

@@ -11,7 +11,7 @@ use crate::appliance::import_inputs::ImportInputs;
 use crate::appliance::interface::HostInterface;
 use crate::appliance::interface::open::open_queue;
 use crate::capture::plan::channels::AllChannels;
-use crate::capture::plan::{CapturePlan, FullPlan, QueueCounts, plan_with_faults};
+use crate::capture::plan::{CapturePlan, QueueCounts, plan};
 use crate::config::{self, Config, Record, SourceKind};
 use crate::feed::arbiter::StoredRuns;
 use crate::ledger::metrics::LedgerStatus;
@@ -34,7 +34,7 @@ use crate::{ledger, needs, ring};
 /// The workers of all jobs, each with the name of its core, and what reports on them.
 pub struct Jobs {
     pub workers: Vec<(String, Box<dyn Worker>)>,
-    pub capture: FullPlan,
+    pub capture: CapturePlan,
     pub stores: Vec<Arc<StoreView>>,
     pub channels: ChannelWatch,
     pub rings: RingStatus,
@@ -80,7 +80,7 @@ impl Jobs {
                 None => publisher_with_runs(feed, first),
             }
         };
-        let (mut capture, faults, servers) = plan_with_faults(
+        let mut capture = plan(
             &sized(config, interfaces).with_filling_cores(),
             counts,
             doorbells,
@@ -110,15 +110,7 @@ impl Jobs {
             workers.extend(planned.workers);
             (planned.status, planned.reload)
         });
-        Ok(Jobs {
-            workers,
-            capture: (capture, faults, servers),
-            stores,
-            channels,
-            rings: rings.status,
-            ledger,
-            files_read,
-        })
+        Ok(Jobs { workers, capture, stores, channels, rings: rings.status, ledger, files_read })
     }
 }
 

@@ -11,8 +11,7 @@ use crate::appliance::log;
 use crate::capture::host_loss::HostLoss;
 use crate::capture::link_state::Links;
 use crate::capture::nic_clocks::{NicClocks, Reading};
-use crate::capture::plan::FullPlan;
-use crate::capture::recover_worker::server_status::RequestServers;
+use crate::capture::plan::CapturePlan;
 use crate::capture::stats::{InterfaceMode, XdpQueue, XdpReader};
 use crate::capture::status::CaptureStatus;
 use crate::config::Config;
@@ -134,7 +133,7 @@ fn xdp_reader(interfaces: &[HostInterface]) -> XdpReader {
 
 /// The status of the capture, the stores and the rings.
 pub fn status(
-    (planned, faults, servers): FullPlan,
+    planned: CapturePlan,
     interfaces: &[HostInterface],
     modes: Vec<InterfaceMode>,
     stores: &[Arc<StoreView>],
@@ -150,7 +149,7 @@ pub fn status(
         modes,
         Box::new(move || store_books(&views)),
     );
-    let capture = Arc::new(capture.with_faults(faults));
+    let capture = Arc::new(capture);
     let mut sources = Sources::default();
     sources.add(capture.clone());
     sources.add(Arc::new(Stores(stores.to_vec())));
@@ -158,7 +157,7 @@ pub fn status(
         sources.add(Arc::new(RingsWithReaders::new(rings)));
     }
     if !planned.requests.0.is_empty() {
-        sources.add(Arc::new(RequestServers(planned.requests, servers)));
+        sources.add(Arc::new(planned.requests));
     }
     (capture, sources)
 }

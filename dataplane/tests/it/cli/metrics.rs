@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use sluice::internal::capture::link_state::Links;
-use sluice::internal::capture::recover_worker::RecoverCounts;
+use sluice::internal::capture::recover_worker::server_status::{RequestServers, ServerView};
 use sluice::internal::capture::stats::{InterfaceMode, XdpQueue};
 use sluice::internal::capture::status::CaptureStatus;
 use sluice::internal::feed::generate::{Product, Settings};
@@ -119,7 +119,9 @@ fn interface_samples(scrape: &mut Scrape) {
     let links = Links::new([("eth1".to_string(), true)]);
     links.set_lost([("eth1".to_string(), false)].into(), Vec::new());
     sources.add(Arc::new(links));
-    sources.add(Arc::new(RecoverCounts(vec![("itch".into(), counters().1)])));
+    let server =
+        ServerView { feed: "itch".into(), requests: counters().1, server: String::new(), counters: counters().1 };
+    sources.add(Arc::new(RequestServers(vec![server])));
     scrape.take_sources(&sources);
 }
 
@@ -142,7 +144,6 @@ fn the_metrics_endpoint_matches_the_table() {
         }
         // Only a live capture has these. The tests on virtual networks check them.
         let live = [
-            "sluice_capture_recover_server_",
             "sluice_capture_group_",
             "sluice_capture_side_weak",
             "sluice_capture_nic_clock_",

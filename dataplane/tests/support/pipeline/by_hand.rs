@@ -42,7 +42,9 @@ impl ByHand {
             Ok(Box::new(queue) as Box<dyn FrameQueue>)
         };
         let filling = config.with_filling_cores();
-        let mut capture = plan(&filling, &counts, &bells, open, publisher).expect("a good plan");
+        let mut channels = channels::of_config(&filling).expect("known protocols");
+        let mut capture =
+            plan(&filling, &counts, &bells, &BTreeMap::new(), &mut channels, open, publisher).expect("a good plan");
         let mut workers = std::mem::take(&mut capture.workers);
         let end = capture.stores.remove(0);
         let settings = &filling.stores[0];

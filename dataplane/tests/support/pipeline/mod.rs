@@ -13,7 +13,7 @@ use std::time::Duration;
 use serde_json::Value;
 use sluice::internal::capture::arbiter_worker::{ArbiterParts, ArbiterWorker, ReportRequest, TimeSource};
 use sluice::internal::capture::conservation::residue;
-use sluice::internal::capture::plan::{CapturePlan, FeedView, QueueCounts, QueueView, SideView, plan};
+use sluice::internal::capture::plan::{CapturePlan, FeedView, QueueCounts, QueueView, SideView, channels, plan};
 use sluice::internal::capture::queue_worker::{Destination, FeedPort, FrameQueue, QueueWorker};
 use sluice::internal::capture::received::RxItem;
 use sluice::internal::capture::stats::{XdpQueue, XdpReader};
@@ -244,6 +244,8 @@ pub fn start(config: &Config, mut queues: BTreeMap<&str, Vec<MemoryQueue>>, tamp
         config,
         &counts,
         &bells,
+        &BTreeMap::new(),
+        &mut channels::of_config(config).expect("known protocols"),
         |wanted| {
             let mut queue = queues.get_mut(wanted.interface.name.as_str()).and_then(Vec::pop).expect("a planned queue");
             queue.set_area(wanted.area);
@@ -450,8 +452,14 @@ pub fn robbed_before_the_arbiter(packets: Vec<Scripted>, frames: u32, every: u64
         losses,
     });
     let source = |name: &str| name.to_string();
-    let queues =
-        vec![QueueView { source: source("a"), queue: 0, core: source("one"), frames, counters: queue_counters }];
+    let queues = vec![QueueView {
+        source: source("a"),
+        queue: 0,
+        core: source("one"),
+        frames,
+        counters: queue_counters,
+        faults: Arc::default(),
+    }];
     let sides = vec![SideView { feed: source("f"), side: Side::A, queue: 0, counters: side_counters }];
     let feeds = vec![FeedView {
         publish: None,

@@ -14,13 +14,12 @@ use self::teams::{Team, teams};
 pub use self::views::{FeedView, QueueView, SideView};
 use super::arbiter_worker::{ArbiterParts, ArbiterWorker, Loss, ReportRequest, TimeSource};
 use super::file_worker::{FileSide, FileWorker};
-use super::queue_worker::faults::FrameFaults;
 use super::queue_worker::gate::Gate;
 use super::queue_worker::heard::Heard;
 use super::queue_worker::{Destination, FeedPort, FrameQueue, Intake, QueueWorker};
 use super::received::{MissingMessages, RxItem};
-use super::recover_worker::server_status::ServerView;
-use super::recover_worker::{RecoverCounts, RecoverParts, RecoverWorker};
+use super::recover_worker::server_status::RequestServers;
+use super::recover_worker::{RecoverParts, RecoverWorker};
 use super::source::file::FileSource;
 use crate::config::{self, Config, Feed, Finding, Interface, Record, SourceKind, Span, Stamp, StartAt, Trailer};
 use crate::feed::arbiter::output::StoreItem;
@@ -81,7 +80,7 @@ pub struct CapturePlan {
     /// Damage found in files.
     pub damage: Arc<Mutex<Vec<String>>>,
     /// Requests for lost messages.
-    pub requests: RecoverCounts,
+    pub requests: RequestServers,
 }
 
 /// The name of a feed's files as a source.
@@ -124,7 +123,7 @@ enum SourceSpec {
 }
 
 /// Plans the capture job. `open` makes the socket of a queue, but does not open it. `publisher` makes the publisher of a feed, if it has
-/// one.
+/// one. The feeds in `stored` continue runs, and store their groups.
 ///
 /// # Errors
 /// A message for the user.
@@ -132,32 +131,15 @@ pub fn plan(
     config: &Config,
     queue_counts: &QueueCounts,
     doorbells: &BTreeMap<String, Arc<Doorbell>>,
-    open: impl FnMut(&PlannedQueue) -> Result<Box<dyn FrameQueue>, String>,
-    publisher: impl FnMut(&Feed) -> Option<Box<dyn Publisher>>,
-) -> Result<CapturePlan, String> {
-    let channels = &mut channels::of_config(config)?;
-    plan_with_faults(config, queue_counts, doorbells, &BTreeMap::new(), channels, open, publisher)
-        .map(|(plan, ..)| plan)
-}
-
-/// A plan, the second table of counters of each receive queue (the first items of [`CapturePlan::queues`]), and the request servers.
-pub type FullPlan = (CapturePlan, Vec<Arc<FrameFaults>>, Vec<ServerView>);
-
-/// As [`plan`], with the counters that [`CapturePlan`] does not have. The feeds in `stored` continue runs, and store their groups.
-pub fn plan_with_faults(
-    config: &Config,
-    queue_counts: &QueueCounts,
-    doorbells: &BTreeMap<String, Arc<Doorbell>>,
     stored: &BTreeMap<String, StoredRuns>,
     channels: &mut AllChannels,
     mut open: impl FnMut(&PlannedQueue) -> Result<Box<dyn FrameQueue>, String>,
     mut publisher: impl FnMut(&Feed) -> Option<Box<dyn Publisher>>,
-) -> Result<FullPlan, String> {
+) -> Result<CapturePlan, String> {
     let (whole, config) = (config, &config.in_parts());
     let sources = sources(whole, queue_counts)?;
     let areas = Areas::new(sources.len() + config.feeds.len());
     let mut builder = Builder::new(config, doorbells, channels, areas.clone(), sources.len());
-    let mut servers = Vec::new();
     let queues =
         sources.iter().filter_map(|source| if let SourceSpec::Queue(planned) = source { Some(planned) } else { None });
     let teams = teams(config, queues.clone());
@@ -178,7 +160,7 @@ pub fn plan_with_faults(
         match source {
             SourceSpec::Queue(_) => {}
             SourceSpec::Files(feed) => builder.files(index, *feed)?,
-            SourceSpec::Recover(feed) => servers.push(builder.recover(index, *feed)?),
+            SourceSpec::Recover(feed) => builder.recover(index, *feed)?,
         }
     }
     builder.channels.values().flat_map(|feed| &feed.listed).for_each(|channel| channel.link_copies());
@@ -189,8 +171,7 @@ pub fn plan_with_faults(
         let feed = whole.feeds.iter().find(|feed| feed.name == view.name).expect("a part has its feed's name");
         (view.store, view.publish) = (feed.store.clone(), feed.publish.clone());
     }
-    let faults = std::mem::take(&mut builder.faults);
-    Ok((builder.finish(), faults, servers))
+    Ok(builder.finish())
 }
 
 fn sources(config: &Config, queue_counts: &QueueCounts) -> Result<Vec<SourceSpec>, String> {
@@ -241,11 +222,10 @@ struct Builder<'a> {
     store_links: BTreeMap<String, StoreLink>,
     workers: Vec<(String, Box<dyn Worker>)>,
     queues: Vec<QueueView>,
-    faults: Vec<Arc<FrameFaults>>,
     sides: Vec<SideView>,
     feeds: Vec<FeedView>,
     damage: Arc<Mutex<Vec<String>>>,
-    requests: RecoverCounts,
+    requests: RequestServers,
 }
 
 impl<'a> Builder<'a> {
@@ -270,11 +250,10 @@ impl<'a> Builder<'a> {
             links: config.feeds.iter().map(|_| FeedLinks::default()).collect(),
             workers: Vec::new(),
             queues: Vec::new(),
-            faults: Vec::new(),
             sides: Vec::new(),
             feeds: Vec::new(),
             damage: Arc::default(),
-            requests: RecoverCounts::default(),
+            requests: RequestServers::default(),
         }
     }
 
@@ -350,18 +329,18 @@ impl<'a> Builder<'a> {
             ports.push(self.feed_port(feed, team.queues.iter().filter(|queue| queue.serves(&feeds[feed])).count())?);
         }
         let (writer, reader) = counters();
+        let name = format!("rx {} queue {}", interface.name, planned.queue);
+        let worker = QueueWorker::new(name, id, queue, self.areas.clone(), destinations, ports, returns, writer);
+        let worker = worker.with_trailer(interface.trailer.map(Trailer::format));
+        let worker = worker.with_nic_time(interface.stamp == Stamp::Hardware).with_intakes(intakes);
         self.queues.push(QueueView {
             source: interface.name.clone(),
             queue: planned.queue,
             core: core.into(),
             frames: tokens_max,
             counters: reader,
+            faults: worker.faults(),
         });
-        let name = format!("rx {} queue {}", interface.name, planned.queue);
-        let worker = QueueWorker::new(name, id, queue, self.areas.clone(), destinations, ports, returns, writer);
-        let worker = worker.with_trailer(interface.trailer.map(Trailer::format));
-        let worker = worker.with_nic_time(interface.stamp == Stamp::Hardware).with_intakes(intakes);
-        self.faults.push(worker.faults());
         Ok(worker.with_shares(team.feeds.iter().map(|feed| feeds[*feed].queue_link() as usize)))
     }
 
@@ -432,6 +411,7 @@ impl<'a> Builder<'a> {
             core: core.clone(),
             frames: FileWorker::FRAMES as u32,
             counters: reader,
+            faults: Arc::default(),
         });
         let worker = FileWorker::new(
             format!("files {}", config.name),
@@ -454,7 +434,7 @@ impl<'a> Builder<'a> {
     }
 
     /// The worker that requests lost messages: one more source, and the last side of the feed.
-    fn recover(&mut self, index: usize, feed: usize) -> Result<ServerView, String> {
+    fn recover(&mut self, index: usize, feed: usize) -> Result<(), String> {
         let config = &self.config.feeds[feed];
         let server = config.recover.as_ref().expect("the plan has it from there").server.clone();
         let area = AreaId(index as u16);
@@ -463,8 +443,7 @@ impl<'a> Builder<'a> {
         let port = self.feed_port(feed, 1)?;
         let (sender, missing) = link(config.link as usize, self.doorbell(&core)?);
         self.links[feed].missing = Some(sender);
-        let ((received, queue), (side, of_side), (own, counts)) = (counters(), counters(), counters());
-        self.requests.0.push((config.name.clone(), counts));
+        let ((received, queue), (side, of_side)) = (counters(), counters());
         self.sides.push(SideView {
             feed: config.name.clone(),
             side: Side(config.sides.len() as u8),
@@ -477,6 +456,7 @@ impl<'a> Builder<'a> {
             core: core.clone(),
             frames: RecoverWorker::FRAMES as u32,
             counters: queue,
+            faults: Arc::default(),
         });
         let worker = RecoverWorker::new(RecoverParts {
             name: format!("recover {}", config.name),
@@ -488,11 +468,11 @@ impl<'a> Builder<'a> {
             returns,
             received,
             side,
-            counters: own,
+            counters: counters().0,
         });
-        let view = worker.view();
+        self.requests.0.push(worker.view(config.name.clone()));
         self.workers.push((core, Box::new(worker)));
-        Ok(view)
+        Ok(())
     }
 
     fn arbiter(

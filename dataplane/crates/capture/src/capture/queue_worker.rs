@@ -200,7 +200,7 @@ impl QueueWorker {
         self
     }
 
-    /// Its second table of counters.
+    /// The spoilt frames of its first queue.
     pub(super) fn faults(&self) -> Arc<FrameFaults> {
         self.queues[0].faults.clone()
     }

@@ -16,16 +16,13 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::fd::RawFd;
 
-use serde_json::Value;
-
 use self::requests::{Requests, Verdict, count_of, messages};
 use self::server_status::{ServerCounter, ServerView};
 use self::trouble::{Cause, Trouble};
 use super::received::{MissingMessages, RxItem};
 use super::stats::{QueueCounter, SideCounter};
-use crate::metrics::counter::{self, CounterReader, CounterWriter};
-use crate::metrics::counter_table::{counters, samples, to_json};
-use crate::metrics::table::{Sample, Source};
+use crate::metrics::counter::{self, CounterWriter};
+use crate::metrics::counter_table::counters;
 use crate::runtime::link::{LinkReceiver, LinkSender};
 use crate::runtime::worker::{Turn, Worker};
 use crate::sys::clock;
@@ -54,27 +51,6 @@ counters! {
         counter messages as Messages("Messages that the request server sent. Some may also have arrived from a side meanwhile", "sluice_capture_recover_messages");
         counter unanswered as Unanswered("Messages lost on every side that the request server did not send", "sluice_capture_recover_unanswered_messages");
         counter not_asked as NotAsked("Messages lost on every side that were not requested, because too many ranges were missing", "sluice_capture_recover_not_asked_messages");
-    }
-}
-
-/// The requests of each feed with a request server, for the metrics and the status.
-#[derive(Clone, Default)]
-pub struct RecoverCounts(pub Vec<(String, CounterReader<RecoverCounter>)>);
-
-impl Source for RecoverCounts {
-    fn samples(&self, out: &mut Vec<Sample>) {
-        for (feed, counters) in &self.0 {
-            samples(RecoverCounter::FIELDS, counters, &[feed], out);
-        }
-    }
-
-    fn status(&self) -> (&'static str, Value) {
-        let feed = |(feed, counters): &(String, CounterReader<RecoverCounter>)| {
-            let mut json = to_json(RecoverCounter::FIELDS, counters);
-            json["feed"] = feed.as_str().into();
-            json
-        };
-        ("recover", self.0.iter().map(feed).collect())
     }
 }
 
@@ -150,8 +126,13 @@ impl RecoverWorker {
     }
 
     /// The status of its server.
-    pub(crate) fn view(&self) -> ServerView {
-        ServerView { server: self.parts.server.clone(), counters: self.server.reader() }
+    pub(crate) fn view(&self, feed: String) -> ServerView {
+        ServerView {
+            feed,
+            requests: self.parts.counters.reader(),
+            server: self.parts.server.clone(),
+            counters: self.server.reader(),
+        }
     }
 
     fn take_returned(&mut self) -> usize {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::Losses;
 use crate::capture::arbiter_worker::ReportRequest;
+use crate::capture::queue_worker::faults::FrameFaults;
 use crate::capture::stats::{ArbiterCounter, QueueCounter, SideCounter};
 use crate::config::capture::hours::Hours;
 use crate::metrics::counter::CounterReader;
@@ -22,6 +23,8 @@ pub struct QueueView {
     pub frames: u32,
     /// Its counters.
     pub counters: CounterReader<QueueCounter>,
+    /// The frames that this host has spoilt. Only a receive queue has any.
+    pub faults: Arc<FrameFaults>,
 }
 
 /// The status of a side on one queue.

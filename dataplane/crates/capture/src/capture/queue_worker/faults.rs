@@ -13,7 +13,10 @@ use crate::wire::packet::{LinkType, PacketReason};
 /// No frame came on another VLAN.
 const NO_VLAN: u32 = u32::MAX;
 
-/// The second table of a queue's counters. Each of these frames is also in `raw_only`.
+/// The spoilt frames of one queue. Each of them is also in `raw_only`.
+///
+/// A table of counters has one writer, and orders none of its cells. Here the control thread writes too, and a reader that sees
+/// a cut frame must see its lengths.
 #[derive(Default)]
 pub struct FrameFaults {
     cut: AtomicU64,

@@ -2,10 +2,10 @@
 
 use serde_json::Value;
 
-use super::RecoverCounts;
+use super::RecoverCounter;
 use super::trouble::explained;
 use crate::metrics::counter::CounterReader;
-use crate::metrics::counter_table::{self, add_json, counters, samples};
+use crate::metrics::counter_table::{self, add_json, counters, samples, to_json};
 use crate::metrics::health_sign::{HealthReason, Sign, SignRule};
 use crate::metrics::table::{Metric, Sample, Source};
 use crate::sys::clock;
@@ -41,8 +41,10 @@ pub(crate) fn metrics() -> Vec<Metric> {
 
 /// The request server of one feed.
 pub struct ServerView {
-    pub(super) server: String,
-    pub(super) counters: CounterReader<ServerCounter>,
+    pub feed: String,
+    pub requests: CounterReader<RecoverCounter>,
+    pub server: String,
+    pub counters: CounterReader<ServerCounter>,
 }
 
 impl ServerView {
@@ -54,38 +56,37 @@ impl ServerView {
     }
 }
 
-/// The requests and the server of each feed that has one. Both lists have the same order.
-pub struct RequestServers(pub RecoverCounts, pub Vec<ServerView>);
-
-impl RequestServers {
-    fn feeds(&self) -> impl Iterator<Item = (&str, &ServerView)> {
-        self.0.0.iter().map(|(feed, _)| feed.as_str()).zip(&self.1)
-    }
-}
+/// The request server of each feed that has one.
+#[derive(Default)]
+pub struct RequestServers(pub Vec<ServerView>);
 
 impl Source for RequestServers {
     fn samples(&self, out: &mut Vec<Sample>) {
-        self.0.samples(out);
-        for (feed, view) in self.feeds() {
+        for view in &self.0 {
+            let feed = view.feed.as_str();
+            samples(RecoverCounter::FIELDS, &view.requests, &[feed], out);
             samples(ServerCounter::FIELDS, &view.counters, &[feed], out);
             out.push(FAILING.sample(&[feed], f64::from(u8::from(view.failure(clock::monotonic_ns()).is_some()))));
         }
     }
 
     fn status(&self) -> (&'static str, Value) {
-        let (key, mut feeds) = self.0.status();
-        for (json, view) in feeds.as_array_mut().into_iter().flatten().zip(&self.1) {
-            add_json(ServerCounter::FIELDS, &view.counters, json);
+        let of_feed = |view: &ServerView| {
+            let mut json = to_json(RecoverCounter::FIELDS, &view.requests);
+            json["feed"] = view.feed.as_str().into();
+            add_json(ServerCounter::FIELDS, &view.counters, &mut json);
             let round_trip_ns = Some(view.counters.get(ServerCounter::RoundTripNs)).filter(|ns| *ns != u64::MAX);
             json["server"] = view.server.as_str().into();
             json["round_trip_ns"] = round_trip_ns.into();
             json["failure"] = view.failure(clock::monotonic_ns()).map(|(label, _)| label).into();
-        }
-        (key, feeds)
+            json
+        };
+        ("recover", self.0.iter().map(of_feed).collect())
     }
 
     fn health(&self, now: i64, out: &mut Vec<Sign>) {
-        for (feed, view) in self.feeds() {
+        for view in &self.0 {
+            let feed = view.feed.as_str();
             let Some((_, cause)) = view.failure(now) else { continue };
             let what = format!("feed \"{feed}\": request server {} does not help: {cause}", view.server);
             out.push(Sign::new(HealthReason::RecoverFails, SignRule::Holds, feed, what));

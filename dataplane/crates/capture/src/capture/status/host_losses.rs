@@ -1,30 +1,23 @@
 //! Collects the losses of this host from the NICs, the XDP programs, the sockets and the queue workers.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use super::CaptureStatus;
 use crate::capture::host_loss::{HostLoss, LOST_FRAMES, LossFacts, LossReason};
 use crate::capture::plan::{FeedView, QueueView, SideView};
-use crate::capture::queue_worker::faults::FrameFaults;
 use crate::capture::stats::{QueueCounter, SideCounter};
 use crate::metrics::table::Sample;
 
 #[cfg(feature = "cli")]
 impl CaptureStatus {
-    /// Adds the second table of each queue's counters, by the queue's place in the plan.
-    pub fn with_faults(self, faults: Vec<Arc<FrameFaults>>) -> CaptureStatus {
-        CaptureStatus { faults, ..self }
-    }
-
     /// Sets the sides whose frames a NIC's filter is expected to drop, once.
     pub fn set_filtered(&self, filtered: Vec<HostLoss>) {
         let _ = self.filtered.set(filtered);
     }
 
     pub fn set_nic_removes_tags(&self, interface: &str, removes: bool) {
-        let queues = self.queues.iter().zip(&self.faults).filter(|(queue, _)| queue.source == interface);
-        queues.for_each(|(_, faults)| faults.set_nic_removes_tags(removes));
+        let queues = self.queues.iter().filter(|queue| queue.source == interface);
+        queues.for_each(|queue| queue.faults.set_nic_removes_tags(removes));
     }
 }
 
@@ -54,9 +47,8 @@ impl CaptureStatus {
             let counts = [LossReason::Fragment, LossReason::NoSocket].map(count);
             add(&LossFacts { source: &program.interface, ..LossFacts::default() }, Some(program.queue), &counts);
         }
-        let none = FrameFaults::default();
-        for (at, queue) in self.queues.iter().enumerate() {
-            let (facts, counts) = self.of_queue(queue, self.faults.get(at).map_or(&none, Arc::as_ref));
+        for queue in &self.queues {
+            let (facts, counts) = self.of_queue(queue);
             add(&facts, Some(queue.queue), &counts);
         }
         for feed in &self.feeds {
@@ -65,16 +57,16 @@ impl CaptureStatus {
         losses
     }
 
-    fn of_queue<'a>(&self, queue: &'a QueueView, faults: &FrameFaults) -> (LossFacts<'a>, [(LossReason, u64); 6]) {
+    fn of_queue<'a>(&self, queue: &'a QueueView) -> (LossFacts<'a>, [(LossReason, u64); 6]) {
         let get = |counter| queue.counters.get(counter);
         let mode = self.modes.iter().find(|mode| mode.interface == queue.source);
-        let (cut_frames, cut) = faults.cut();
+        let (cut_frames, cut) = queue.faults.cut();
         let counts = [
-            (LossReason::Fragment, faults.fragments()),
+            (LossReason::Fragment, queue.faults.fragments()),
             (LossReason::RxDropped, get(QueueCounter::RxDropped)),
             (LossReason::RxRingFull, get(QueueCounter::RxRingFull)),
             (LossReason::Cut, cut_frames),
-            (LossReason::VlanRemoved, faults.vlan_removed()),
+            (LossReason::VlanRemoved, queue.faults.vlan_removed()),
             (LossReason::LinkFull, get(QueueCounter::LinkFull) + get(QueueCounter::RawLinkFull)),
         ];
         let (chunk_bytes, had_buffers) =
@@ -107,9 +99,7 @@ impl CaptureStatus {
         let live = self.live_sides(feed);
         let (live, silent): (Vec<usize>, Vec<usize>) = (0..feed.sides.len()).partition(|side| live >> side & 1 == 1);
         for (view, destination) in live.into_iter().flat_map(|side| self.views(feed, side)) {
-            if let Some(faults) = self.faults.get(view.queue) {
-                faults.forget_other_vlan(destination);
-            }
+            self.queues[view.queue].faults.forget_other_vlan(destination);
         }
         silent.into_iter().filter_map(|side| self.other_vlan(feed, side)).collect()
     }
@@ -124,7 +114,7 @@ impl CaptureStatus {
 
     fn other_vlan(&self, feed: &FeedView, side: usize) -> Option<HostLoss> {
         let (queue, vlan) = self.views(feed, side).find_map(|(view, destination)| {
-            Some((view.queue, self.faults.get(view.queue)?.other_vlan(destination)?))
+            Some((view.queue, self.queues[view.queue].faults.other_vlan(destination)?))
         })?;
         let tag = if vlan == 0 { "without a VLAN tag".into() } else { format!("on VLAN {vlan}") };
         Some(HostLoss {

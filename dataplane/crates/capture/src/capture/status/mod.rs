@@ -15,7 +15,6 @@ use super::link_state::Links;
 use super::metrics;
 use super::plan::{FeedView, QueueView, SideView, files_of};
 use super::quality::{self, FeedCounters, SideTerms};
-use super::queue_worker::faults::FrameFaults;
 use super::recover_worker::server_status::{RECOVER_SIDE, name_recover_side};
 use super::stats::{ArbiterCounter, QueueCounter, RejectReason, SideCounter};
 use super::stats::{InterfaceMode, StoreBooks, XdpReader};
@@ -63,8 +62,6 @@ pub struct CaptureStatus {
     report_at: AtomicI64,
     links: OnceLock<Arc<Links>>,
     groups: OnceLock<Vec<Arc<GroupWatch>>>,
-    /// For each receive queue. They are the first items of `queues`.
-    faults: Vec<Arc<FrameFaults>>,
     /// Sides whose frames a NIC's filter is expected to drop.
     filtered: OnceLock<Vec<HostLoss>>,
 }
@@ -97,7 +94,6 @@ impl CaptureStatus {
             report_at: AtomicI64::new(i64::MIN),
             links: OnceLock::new(),
             groups: OnceLock::new(),
-            faults: Vec::new(),
             filtered: OnceLock::new(),
         }
     }

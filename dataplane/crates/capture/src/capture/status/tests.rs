@@ -13,6 +13,7 @@ fn capture() -> CaptureStatus {
         core: "rx".into(),
         frames: 0,
         counters: counters().1,
+        faults: Arc::default(),
     };
     let side = |(side, queue)| SideView { feed: "deep".into(), side, queue, counters: counters().1 };
     let doorbell = Doorbell::new().expect("an eventfd");
