@@ -18,8 +18,10 @@ use crate::appliance::report_verdicts::LiveStores;
 use crate::appliance::time_limit::TimeLimit;
 use crate::capture::nic_clocks::NicClocks;
 use crate::capture::quality::clock_errors::ClockErrors;
-use crate::capture::quality::lost_here::{DayCoverage, FullReport, LossRecorder};
-use crate::capture::quality::{ClockTerms, Day, PartEnd, QualityCounters, Recorder, RecorderSettings};
+use crate::capture::quality::lost_here::LossRecorder;
+use crate::capture::quality::{
+    ClockTerms, Day, DayCoverage, DayReport, PartEnd, QualityCounters, Recorder, RecorderSettings,
+};
 use crate::capture::status::CaptureStatus;
 use crate::config::{Config, Feed, Stamp};
 use crate::metrics::process::ProcessMetrics;
@@ -226,7 +228,7 @@ impl Shared {
         self.losses.lock().expect("another thread panicked while it held this lock")
     }
 
-    fn report(&self, end: PartEnd, coverage: impl FnOnce(Day) -> Vec<DayCoverage>) -> FullReport {
+    fn report(&self, end: PartEnd, coverage: impl FnOnce(Day) -> Vec<DayCoverage>) -> DayReport {
         // Under the same lock. Otherwise, counters from before midnight could miss messages with which the next day began.
         let mut recorder = self.recorder.lock().expect("another thread panicked while it held this lock");
         let (counts, restarts) = (self.counts(), self.capture.restarts());
@@ -240,8 +242,7 @@ impl Shared {
         let clock_errors = self.note_clock_errors();
         let lines = self.losses().lines_of_day(self.capture.lines_of_day());
         drop(recorder);
-        FullReport {
-            day,
+        DayReport {
             lines,
             clock_errors,
             lost_here,
@@ -250,6 +251,7 @@ impl Shared {
             groups,
             losses,
             coverage: coverage(today),
+            ..day
         }
     }
 
@@ -269,16 +271,16 @@ impl Shared {
         let clock_errors = self.note_clock_errors();
         let lines = self.losses().lines_of_day(self.capture.lines_of_day());
         self.capture.begin_day();
-        let report = FullReport {
+        let day = recorder.report(&counts, now, PartEnd::DayOver);
+        let report = DayReport {
             lines,
             clock_errors,
-            day: recorder.report(&counts, now, PartEnd::DayOver),
             lost_here,
             not_running,
             unplaced: self.losses().unplaced_of_day(unplaced.clone()),
             groups,
             losses: list_of_day,
-            coverage: Vec::new(),
+            ..day
         };
         recorder.begin(counts, now);
         self.losses().begin(losses, unplaced, restarts, totals, list);
@@ -286,7 +288,7 @@ impl Shared {
         drop(recorder);
         self.take_up();
         if self.archive.is_some() {
-            self.put(&FullReport { coverage: self.stores.coverage(old), ..report });
+            self.put(&DayReport { coverage: self.stores.coverage(old), ..report });
         }
     }
 
@@ -297,7 +299,7 @@ impl Shared {
         let day = Day(today.0 - 1);
 
         let Ok(bytes) = std::fs::read(file_of(&archive.directory, day, "json")) else { return };
-        let Ok(mut report) = serde_json::from_slice::<FullReport>(&bytes) else { return };
+        let Ok(mut report) = serde_json::from_slice::<DayReport>(&bytes) else { return };
         if self.stores.revise(day, &mut report.coverage) {
             self.put(&report);
         }
@@ -310,7 +312,7 @@ impl Shared {
         let recorder = || self.recorder.lock().expect("another thread panicked while it held this lock");
         let path = file_of(&archive.directory, recorder().day(), "json");
         let Ok(bytes) = std::fs::read(&path) else { return };
-        let taken = recorder().take_up(&bytes).map(|_| self.losses().take_up(&bytes));
+        let taken = recorder().take_up(&bytes).map(|earlier| self.losses().take_up(earlier));
         if let Err(error) = taken {
             let aside = path.with_extension("json.bad");
             let kept = std::fs::rename(&path, &aside);
@@ -327,7 +329,7 @@ impl Shared {
     }
 
     /// Writes a day's files. Logs the first of several failures, and the next success.
-    fn put(&self, report: &FullReport) {
+    fn put(&self, report: &DayReport) {
         let Some(archive) = &self.archive else { return };
         let result = archive.put(report);
         let mut written = self.written_ns.lock().expect("another thread panicked while it held this lock");
@@ -401,8 +403,8 @@ impl ReportArchive {
     }
 
     /// Writes both files of a day, then deletes the oldest days. After an error, the old files stay.
-    fn put(&self, report: &FullReport) -> Result<(), String> {
-        let day: Day = report.day.day.parse()?;
+    fn put(&self, report: &DayReport) -> Result<(), String> {
+        let day: Day = report.day.parse()?;
         for (extension, text) in [("json", report.json()), ("txt", report.text())] {
             let path = file_of(&self.directory, day, extension);
             replace(&path, text.as_bytes()).map_err(|error| format!("{}: {error}", path.display()))?;
@@ -464,24 +466,12 @@ mod test_wait;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::capture::quality::DayReport;
 
-    fn report(day: &str) -> FullReport {
+    fn report(day: &str) -> DayReport {
         let started = format!("{day}T12:00:00.000000000Z");
         let started_ns = crate::capture::quality::parse_instant(&started).expect("a moment");
         let settings = RecorderSettings { day_begins_s: 0, stamps: Vec::new(), pid: 1, started_ns };
-        let day = Recorder::new(settings).report(&QualityCounters::default(), started_ns + 5, PartEnd::Running);
-        FullReport {
-            day,
-            clock_errors: ClockErrors::default(),
-            lost_here: Vec::new(),
-            not_running: Vec::new(),
-            unplaced: Default::default(),
-            groups: Vec::new(),
-            lines: Vec::new(),
-            losses: Vec::new(),
-            coverage: Vec::new(),
-        }
+        Recorder::new(settings).report(&QualityCounters::default(), started_ns + 5, PartEnd::Running)
     }
 
     #[test]

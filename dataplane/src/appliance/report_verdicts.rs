@@ -3,8 +3,7 @@
 use std::path::PathBuf;
 
 use super::coverage_summary::Summary;
-use crate::capture::quality::Day;
-use crate::capture::quality::lost_here::DayCoverage;
+use crate::capture::quality::{Day, DayCoverage};
 use crate::config::Config;
 use crate::store::StoreError;
 use crate::store::coverage::{self, AskedDay, Question, Report};

@@ -7,8 +7,7 @@ use std::path::{Path, PathBuf};
 use super::{Exit, Failure, Outcome};
 use crate::appliance::daily_report;
 use crate::appliance::report_verdicts::LiveStores;
-use crate::capture::quality::Day;
-use crate::capture::quality::lost_here::FullReport;
+use crate::capture::quality::{Day, DayReport};
 use crate::config;
 use crate::metrics::server::NO_REPORT;
 use crate::values;
@@ -48,7 +47,7 @@ pub fn run(args: Args) -> Outcome {
             of_appliance(args.control.unwrap_or(listen))?
         }
     };
-    let mut report: FullReport =
+    let mut report: DayReport =
         serde_json::from_str(&text).map_err(|error| Failure::usage(format!("{from}: not a report: {error}")))?;
 
     match (args.day, &config) {

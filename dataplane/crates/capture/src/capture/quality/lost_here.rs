@@ -1,70 +1,14 @@
-//! The losses of this host on a day. They are beside the [`DayReport`], in the same JSON object.
+//! The parts of a [`DayReport`] that are not counters of a feed: losses, restarts, groups and lines.
 
-use serde::{Deserialize, Serialize};
-
+use super::DayReport;
 use super::clock_errors::ClockErrors;
 use super::groups::{self, GroupDay};
 use super::lines::{self, LineDay};
 use super::losses::{self, DayLoss};
 use super::restart::{NotRunning, Restart};
 use super::unplaced::UnplacedPackets;
-use super::{DayReport, text};
 use crate::capture::host_loss::HostLoss;
 use crate::metrics::loss::Loss;
-
-/// The complete report of a day.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct FullReport {
-    #[serde(flatten)]
-    pub day: DayReport,
-    #[serde(default)]
-    pub clock_errors: ClockErrors,
-    /// Summed over the queues and the processes. A report of an earlier release has none.
-    #[serde(default)]
-    pub lost_here: Vec<HostLoss>,
-    /// One for each feed and restart that has missed messages.
-    #[serde(default)]
-    pub not_running: Vec<NotRunning>,
-    #[serde(default)]
-    pub unplaced: UnplacedPackets,
-    /// Of the live feeds.
-    #[serde(default)]
-    pub groups: Vec<GroupDay>,
-    #[serde(default)]
-    pub lines: Vec<LineDay>,
-    /// The losses of all jobs, as the verdict has named them.
-    #[serde(default)]
-    pub losses: Vec<DayLoss>,
-    /// For each store of a live feed.
-    #[serde(default)]
-    pub coverage: Vec<DayCoverage>,
-}
-
-/// The answer of `store coverage` for the day.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct DayCoverage {
-    pub store: String,
-    pub complete: bool,
-    pub lines: Vec<String>,
-}
-
-impl FullReport {
-    pub fn json(&self) -> String {
-        serde_json::to_string_pretty(self).expect("plain numbers and text") + "\n"
-    }
-
-    pub fn text(&self) -> String {
-        let mut text = text::render(&self.day, &self.lost_here, &self.not_running, &self.unplaced);
-        self.clock_errors.render(&mut text);
-        self.day.feeds.iter().for_each(|feed| lines::render(&feed.feed, &self.lines, &mut text));
-        self.day.feeds.iter().for_each(|feed| groups::render(&feed.feed, &self.groups, &mut text));
-        losses::render(&self.losses, &mut text);
-        for DayCoverage { store, lines, .. } in &self.coverage {
-            text += &format!("\nstore {store}\n  {}\n", lines.join("\n  "));
-        }
-        text
-    }
-}
 
 /// Makes the day's losses from those of one process.
 #[derive(Default)]
@@ -110,9 +54,8 @@ impl LossRecorder {
         };
     }
 
-    /// Adds the losses in the day's file.
-    pub fn take_up(&mut self, file: &[u8]) {
-        let Ok(report) = serde_json::from_slice::<FullReport>(file) else { return };
+    /// Adds the losses of the day's earlier processes.
+    pub fn take_up(&mut self, report: DayReport) {
         self.earlier = report.lost_here;
         self.earlier_unplaced = report.unplaced;
         self.earlier_stops = report.not_running;
@@ -198,24 +141,17 @@ mod tests {
         assert_eq!(frames(&recorder.of_day(&[cut(0, 5), cut(1, 3), cut(2, 10)])), [Some(11)]);
 
         let settings = RecorderSettings { day_begins_s: 0, stamps: Vec::new(), pid: 1, started_ns: 0 };
-        let day = Recorder::new(settings).report(&QualityCounters::default(), 1, PartEnd::Stopped);
+        let mut recorder = Recorder::new(settings);
+        let day = recorder.report(&QualityCounters::default(), 1, PartEnd::Stopped);
+        let mut old = serde_json::to_value(&day).expect("a report");
+        let first_keys = ["version", "day", "day_begins", "feeds", "clock", "parts"];
+        old.as_object_mut().expect("an object").retain(|key, _| first_keys.contains(&key.as_str()));
         let mut next = LossRecorder::default();
-        next.take_up(day.json().as_bytes());
-        assert_eq!(next.of_day(&[]), [], "the file of an earlier release");
-        let file = FullReport {
-            day: day.clone(),
-            clock_errors: ClockErrors::default(),
-            lost_here,
-            not_running: Vec::new(),
-            unplaced: UnplacedPackets::default(),
-            groups: Vec::new(),
-            lines: Vec::new(),
-            losses: Vec::new(),
-            coverage: Vec::new(),
-        }
-        .json();
-        assert_eq!(serde_json::from_str::<DayReport>(&file).expect("an earlier release reads it"), day);
-        next.take_up(file.as_bytes());
+        next.take_up(recorder.take_up(old.to_string().as_bytes()).expect("the file of an earlier release"));
+        assert_eq!(next.of_day(&[]), []);
+
+        let file = DayReport { lost_here, ..day }.json();
+        next.take_up(recorder.take_up(file.as_bytes()).expect("a report of this day"));
         assert_eq!(frames(&next.of_day(&[cut(0, 1)])), [Some(8)]);
     }
 }

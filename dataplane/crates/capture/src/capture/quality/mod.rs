@@ -5,7 +5,13 @@
 
 use serde::{Deserialize, Serialize};
 
-use self::restart::Restart;
+use self::clock_errors::ClockErrors;
+use self::groups::GroupDay;
+use self::lines::LineDay;
+use self::losses::DayLoss;
+use self::restart::{NotRunning, Restart};
+use self::unplaced::UnplacedPackets;
+use super::host_loss::HostLoss;
 use super::plan::{FeedView, SideView};
 use super::stats::{ArbiterCounter, SideCounter};
 use crate::feed::arbiter::{ArbiterReport, SUM_OF_ENDED};
@@ -13,14 +19,10 @@ use crate::metrics::table::StoredCounts;
 use crate::units::Side;
 
 pub(crate) mod bursts;
-#[cfg(feature = "cli")]
 pub mod clock_errors;
 pub(crate) mod groups;
-#[cfg(feature = "cli")]
 pub mod lines;
-#[cfg(feature = "cli")]
 mod losses;
-#[cfg(feature = "cli")]
 pub mod lost_here;
 pub(crate) mod restart;
 mod text;
@@ -320,8 +322,8 @@ pub struct Part {
     pub clock: ClockDay,
 }
 
-/// A day: its parts, and their sum.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+/// A day: its parts, and their sum. A file of an earlier release can lack the fields after `parts`.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct DayReport {
     /// [`VERSION`].
     pub version: u32,
@@ -335,6 +337,38 @@ pub struct DayReport {
     pub clock: ClockDay,
     /// The parts, oldest first.
     pub parts: Vec<Part>,
+    /// The largest errors of the clocks.
+    #[serde(default)]
+    pub clock_errors: ClockErrors,
+    /// The frames that this host has lost, summed over the queues and the processes.
+    #[serde(default)]
+    pub lost_here: Vec<HostLoss>,
+    /// One for each feed and restart that has missed messages.
+    #[serde(default)]
+    pub not_running: Vec<NotRunning>,
+    /// The packets that belong to no stream.
+    #[serde(default)]
+    pub unplaced: UnplacedPackets,
+    /// The groups of the live feeds.
+    #[serde(default)]
+    pub groups: Vec<GroupDay>,
+    /// The delays and bursts of each side.
+    #[serde(default)]
+    pub lines: Vec<LineDay>,
+    /// The losses of all jobs, as the verdict has named them.
+    #[serde(default)]
+    pub losses: Vec<DayLoss>,
+    /// For each store of a live feed.
+    #[serde(default)]
+    pub coverage: Vec<DayCoverage>,
+}
+
+/// The answer of `store coverage` for the day.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct DayCoverage {
+    pub store: String,
+    pub complete: bool,
+    pub lines: Vec<String>,
 }
 
 impl DayReport {
@@ -343,9 +377,8 @@ impl DayReport {
             version: VERSION,
             day: day.to_string(),
             day_begins: begins.to_string(),
-            feeds: Vec::new(),
-            clock: ClockDay::default(),
             parts,
+            ..DayReport::default()
         };
         for part in &report.parts {
             part.feeds.iter().for_each(|feed| add_feed(&mut report.feeds, feed));
@@ -364,7 +397,15 @@ impl DayReport {
 
     /// As text.
     pub fn text(&self) -> String {
-        text::render(self, &[], &[], &unplaced::UnplacedPackets::default())
+        let mut text = text::render(self);
+        self.clock_errors.render(&mut text);
+        self.feeds.iter().for_each(|feed| lines::render(&feed.feed, &self.lines, &mut text));
+        self.feeds.iter().for_each(|feed| groups::render(&feed.feed, &self.groups, &mut text));
+        losses::render(&self.losses, &mut text);
+        for DayCoverage { store, lines, .. } in &self.coverage {
+            text += &format!("\nstore {store}\n  {}\n", lines.join("\n  "));
+        }
+        text
     }
 }
 
@@ -441,12 +482,12 @@ impl Recorder {
         Day::at(utc_ns, self.settings.day_begins_s)
     }
 
-    /// Adds the parts of earlier processes from the day's file.
+    /// Adds the parts of earlier processes from the day's file, and returns the rest of that report.
     ///
     /// # Errors
     /// The file is not a report of this day. Then the recorder does not change.
-    pub fn take_up(&mut self, file: &[u8]) -> Result<(), String> {
-        let report: DayReport = serde_json::from_slice(file).map_err(|error| error.to_string())?;
+    pub fn take_up(&mut self, file: &[u8]) -> Result<DayReport, String> {
+        let mut report: DayReport = serde_json::from_slice(file).map_err(|error| error.to_string())?;
         if report.version != VERSION || report.day != self.day.to_string() {
             return Err(format!(
                 "it has version {} for the day {}, not version {VERSION} for {}",
@@ -460,8 +501,8 @@ impl Recorder {
             }
             part
         };
-        self.earlier = report.parts.into_iter().map(ended).collect();
-        Ok(())
+        self.earlier = report.parts.drain(..).map(ended).collect();
+        Ok(report)
     }
 
     /// Notes each feed's first timestamp of the day. Call it each second.
@@ -482,7 +523,7 @@ impl Recorder {
         self.restarts = restarts.to_vec();
     }
 
-    /// The day's report as of now.
+    /// The day's report as of now, without the fields after `parts`.
     pub fn report(&mut self, counters: &QualityCounters, utc_ns: i64, end: PartEnd) -> DayReport {
         self.look(counters.feeds.iter().map(|feed| feed.stamps_ns));
         let part = self.part(counters, utc_ns, end);

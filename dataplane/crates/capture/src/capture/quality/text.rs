@@ -3,12 +3,11 @@
 use std::fmt::Write;
 
 use super::restart::NotRunning;
-use super::unplaced::UnplacedPackets;
 use super::{ClockDay, DayReport, FeedDay, PartEnd, instant};
 use crate::capture::host_loss::HostLoss;
 
-/// Writes the report of a day.
-pub fn render(report: &DayReport, lost_here: &[HostLoss], stops: &[NotRunning], unplaced: &UnplacedPackets) -> String {
+/// Writes the parts, the feeds and the clock of a day.
+pub fn render(report: &DayReport) -> String {
     let mut text = format!("data quality of {}, from {} UTC on\n", report.day, report.day_begins);
     for part in &report.parts {
         let end = match part.end {
@@ -20,10 +19,10 @@ pub fn render(report: &DayReport, lost_here: &[HostLoss], stops: &[NotRunning], 
         let _ = writeln!(text, "  {} to {}  process {}, {end}", part.from, part.to, part.pid);
     }
     for feed in &report.feeds {
-        let own: Vec<&HostLoss> = lost_here.iter().filter(|loss| loss.feeds.contains(&feed.feed)).collect();
-        let stops: Vec<&NotRunning> = stops.iter().filter(|stop| stop.feed == feed.feed).collect();
+        let own: Vec<&HostLoss> = report.lost_here.iter().filter(|loss| loss.feeds.contains(&feed.feed)).collect();
+        let stops: Vec<&NotRunning> = report.not_running.iter().filter(|stop| stop.feed == feed.feed).collect();
         self::feed(feed, &own, &stops, &mut text);
-        if let Some((packets, reasons)) = unplaced.of(&feed.feed) {
+        if let Some((packets, reasons)) = report.unplaced.of(&feed.feed) {
             let _ = writeln!(text, "  {:<12} {packets:>15}  packets: {reasons}", "unplaced");
         }
     }

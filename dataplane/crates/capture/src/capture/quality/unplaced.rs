@@ -12,7 +12,6 @@ impl UnplacedPackets {
     /// The reason under which packets count that the store did not get. They also count under their own.
     pub const NOT_STORED: &str = "not_stored";
 
-    #[cfg(feature = "cli")]
     pub fn add(&mut self, feed: &str, reason: &str, packets: i64) {
         let reasons = self.0.entry(feed.into()).or_default();
         *reasons.entry(reason.into()).or_default() += packets;
@@ -21,7 +20,6 @@ impl UnplacedPackets {
     }
 
     /// Adds all of `other`, multiplied by `sign`.
-    #[cfg(feature = "cli")]
     pub fn plus(mut self, other: &UnplacedPackets, sign: i64) -> UnplacedPackets {
         for (feed, reasons) in &other.0 {
             reasons.iter().for_each(|(reason, packets)| self.add(feed, reason, sign * packets));
