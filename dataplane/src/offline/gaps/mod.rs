@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use self::load::GroupBursts;
 use self::scan::Scan;
-use self::sessions::{Copies, Repairs, Session, Stream};
+use self::sessions::{Copies, Repairs, Session};
 use self::verdict::{Reading, Verdict};
 use super::arbitrate::for_gaps;
 use super::arbitrate::settings::Settings as MergeSettings;
@@ -34,6 +34,7 @@ use crate::feed::bursts::Peak;
 use crate::feed::channels::Named;
 use crate::feed::copies::Joined;
 use crate::feed::gap::GapScanner;
+use crate::feed::gap::StreamGaps;
 use crate::metrics::fields::counted;
 use crate::store::coverage::{self, Question};
 use crate::sys::process::stop;
@@ -75,7 +76,7 @@ pub struct Judged {
 /// The counts. Their names are keys of `feed gaps --json`.
 #[derive(Default, Serialize)]
 pub struct Report {
-    pub streams: Vec<Stream>,
+    pub streams: Vec<StreamGaps>,
     /// Sessions with several copies in the input.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub copies: Vec<Copies>,
@@ -189,7 +190,7 @@ pub fn judge(mut scan: Scan<'_>, mut read: Inputs, list_gaps: Option<ListGaps<'_
     }
     // The loss on all copies is counted from their lists.
     let needs_lists = list_gaps.is_some() || !report.copies.is_empty();
-    if needs_lists && report.streams.iter().any(|stream| stream.gaps.truncated) {
+    if needs_lists && report.streams.iter().any(|stream| stream.truncated) {
         let text = format!("a stream has more than {RANGES_MAX} gaps: the list has only its last ones");
         findings.push(Finding::fault(text));
     }

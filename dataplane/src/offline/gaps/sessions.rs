@@ -29,26 +29,6 @@ use crate::wire::packet::VLAN_NONE;
 /// A slow side brings the end mark of a run at most so long after the next run has begun.
 const SIDE_LAG_NS: i64 = NANOS_PER_SECOND;
 
-/// One stream, or one copy of it.
-#[derive(Serialize)]
-pub struct Stream {
-    #[serde(flatten)]
-    pub gaps: StreamGaps,
-    /// The path of this copy.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub copy: Option<String>,
-    pub groups: Vec<SocketAddr>,
-    /// The capture times of its first and its last packet.
-    first_capture_ns: Option<i64>,
-    last_capture_ns: Option<i64>,
-}
-
-impl Stream {
-    pub fn times(&self) -> Option<(i64, i64)> {
-        self.first_capture_ns.zip(self.last_capture_ns)
-    }
-}
-
 /// A session with several copies.
 #[derive(Serialize)]
 pub struct Copies {
@@ -351,7 +331,7 @@ impl Session<'_> {
     }
 
     /// Adds one entry for each stream or copy, and one for a session with copies.
-    pub fn report(self, streams: &mut Vec<Stream>, several: &mut Vec<Copies>) {
+    pub fn report(self, streams: &mut Vec<StreamGaps>, several: &mut Vec<Copies>) {
         let session = self.full_name();
         let Session { joined: Joined { gaps, groups, paths, .. }, place, labels, lost, .. } = self;
         let edges = |at: usize| paths.get(at).map_or(Vec::new(), |path| path.1.edges());
@@ -379,11 +359,11 @@ fn times(runs: &[&Edges]) -> Option<(i64, i64)> {
 }
 
 /// The rows of one copy. They have no times if a merge has found other runs than the first reading.
-fn rows(runs: Vec<StreamGaps>, edges: &[&Edges], copy: Option<String>, groups: Vec<SocketAddr>) -> Vec<Stream> {
+fn rows(runs: Vec<StreamGaps>, edges: &[&Edges], copy: Option<String>, groups: Vec<SocketAddr>) -> Vec<StreamGaps> {
     let are_same = runs.len() == edges.len();
     let row = |(at, gaps)| {
         let (first_capture_ns, last_capture_ns) = are_same.then(|| times(&edges[at..=at])).flatten().unzip();
-        Stream { gaps, copy: copy.clone(), groups: groups.clone(), first_capture_ns, last_capture_ns }
+        StreamGaps { copy: copy.clone(), groups: groups.clone(), first_capture_ns, last_capture_ns, ..gaps }
     };
     runs.into_iter().enumerate().map(row).collect()
 }

@@ -28,7 +28,7 @@ pub(super) fn print(settings: &Settings, judged: &Judged) {
     // `arbitrate` and `init` take two files as two sides.
     let is_one = arguments.len() == 1;
     let are_sides = is_one || (settings.files.len(), read.parallel_files) == (2, 2);
-    let has_trades = report.streams.iter().all(|stream| iextp::known_messages(stream.gaps.protocol_id));
+    let has_trades = report.streams.iter().all(|stream| iextp::known_messages(stream.protocol_id));
     let (command, purpose) = match () {
         () if are_sides && !report.copies.is_empty() => {
             (format!("feed arbitrate {input} --out merged"), "merge the sides into a store")

@@ -9,7 +9,6 @@ use crate::metrics::text;
 use crate::offline::gap_rows::ranges;
 use crate::offline::gaps::Report;
 use crate::offline::gaps::load::GROUPS_MAX;
-use crate::offline::gaps::sessions::Stream;
 use crate::offline::gaps::verdict::Verdict;
 use crate::offline::segments::print_rows;
 use crate::offline::sides::listed;
@@ -22,15 +21,15 @@ const STREAMS_SHOWN: usize = 20;
 pub(super) fn print(verdict: &Verdict, report: &Report) {
     verdict.lines.iter().chain(&verdict.closed_time).for_each(|line| println!("{line}"));
     println!();
-    let mut lossy: Vec<&Stream> = report.streams.iter().filter(|stream| !stream.gaps.gaps.is_empty()).collect();
+    let mut lossy: Vec<&StreamGaps> = report.streams.iter().filter(|stream| !stream.gaps.is_empty()).collect();
     if report.streams.len() > STREAMS_SHOWN {
         print_sums(&report.streams);
-        lossy.sort_by_key(|stream| std::cmp::Reverse(stream.gaps.lost()));
+        lossy.sort_by_key(|stream| std::cmp::Reverse(stream.lost()));
     } else {
         print_streams(&report.streams);
     }
     for stream in lossy.iter().take(STREAMS_SHOWN) {
-        let (StreamGaps { name, run, gaps, truncated, .. }, count) = (&stream.gaps, stream.gaps.gap_count());
+        let (StreamGaps { name, run, gaps, truncated, .. }, count) = (stream, stream.gap_count());
         let at = stream.copy.as_ref().map_or(String::new(), |copy| format!(" at {copy}"));
         println!("{name} run {run}{at}: lost {}", ranges(gaps, count, *truncated));
     }
@@ -78,14 +77,14 @@ fn print_feed_bursts(verdict: &Verdict, report: &Report) {
     }
 }
 
-fn name(stream: &Stream) -> String {
-    stream.copy.as_ref().map_or(stream.gaps.name.clone(), |copy| format!("{} at {copy}", stream.gaps.name))
+fn name(stream: &StreamGaps) -> String {
+    stream.copy.as_ref().map_or(stream.name.clone(), |copy| format!("{} at {copy}", stream.name))
 }
 
 /// A column of numbers.
 struct Column {
     head: &'static str,
-    value: fn(&Stream) -> u64,
+    value: fn(&StreamGaps) -> u64,
     /// Combines the values of two streams for the row of their group. `None`: such rows do not have the column.
     combine: Option<fn(u64, u64) -> u64>,
 }
@@ -93,22 +92,22 @@ struct Column {
 const SUM: Option<fn(u64, u64) -> u64> = Some(u64::saturating_add);
 
 const COLUMNS: &[Column] = &[
-    Column { head: "run", value: |stream| stream.gaps.run as u64, combine: None },
-    Column { head: "packets", value: |stream| stream.gaps.segments, combine: SUM },
-    Column { head: "heartbeats", value: |stream| stream.gaps.heartbeats, combine: SUM },
-    Column { head: "messages", value: |stream| stream.gaps.messages, combine: SUM },
-    Column { head: "first", value: |stream| stream.gaps.first_sequence, combine: None },
-    Column { head: "last", value: |stream| stream.gaps.last_sequence, combine: None },
-    Column { head: "gaps", value: |stream| stream.gaps.gap_count(), combine: SUM },
-    Column { head: "lost", value: |stream| stream.gaps.lost(), combine: SUM },
-    Column { head: "duplicates", value: |stream| stream.gaps.duplicates, combine: SUM },
-    Column { head: "reordered", value: |stream| stream.gaps.reordered, combine: SUM },
-    Column { head: "unconfirmed", value: |stream| stream.gaps.unconfirmed, combine: SUM },
-    Column { head: "bytes lost", value: |stream| stream.gaps.bytes_lost, combine: SUM },
+    Column { head: "run", value: |stream| stream.run as u64, combine: None },
+    Column { head: "packets", value: |stream| stream.segments, combine: SUM },
+    Column { head: "heartbeats", value: |stream| stream.heartbeats, combine: SUM },
+    Column { head: "messages", value: |stream| stream.messages, combine: SUM },
+    Column { head: "first", value: |stream| stream.first_sequence, combine: None },
+    Column { head: "last", value: |stream| stream.last_sequence, combine: None },
+    Column { head: "gaps", value: |stream| stream.gap_count(), combine: SUM },
+    Column { head: "lost", value: |stream| stream.lost(), combine: SUM },
+    Column { head: "duplicates", value: |stream| stream.duplicates, combine: SUM },
+    Column { head: "reordered", value: |stream| stream.reordered, combine: SUM },
+    Column { head: "unconfirmed", value: |stream| stream.unconfirmed, combine: SUM },
+    Column { head: "bytes lost", value: |stream| stream.bytes_lost, combine: SUM },
 ];
 
 /// The columns to print. A terminal is narrow, so it does not get rare counts that are 0. A script may count the columns.
-fn columns(streams: &[Stream]) -> Vec<&'static Column> {
+fn columns(streams: &[StreamGaps]) -> Vec<&'static Column> {
     const RARE: [&str; 4] = ["duplicates", "reordered", "unconfirmed", "bytes lost"];
 
     let is_terminal = std::io::stdout().is_terminal();
@@ -116,7 +115,7 @@ fn columns(streams: &[Stream]) -> Vec<&'static Column> {
     COLUMNS.iter().filter(|column| !(is_terminal && RARE.contains(&column.head) && is_zero(column))).collect()
 }
 
-fn print_streams(streams: &[Stream]) {
+fn print_streams(streams: &[StreamGaps]) {
     let columns = columns(streams);
     // A name with a path has the group already.
     let groups = streams.iter().any(|stream| stream.copy.is_none());
@@ -124,8 +123,9 @@ fn print_streams(streams: &[Stream]) {
     let mut rows: Vec<Vec<String>> = vec![heads.chain(groups.then_some("groups")).map(String::from).collect()];
     for stream in streams {
         let numbers = columns.iter().map(|column| (column.value)(stream).to_string());
-        let cells =
-            std::iter::once(name(stream)).chain(numbers).chain([stream.times().map_or(String::new(), clock_times)]);
+        let cells = std::iter::once(name(stream))
+            .chain(numbers)
+            .chain([stream.first_capture_ns.zip(stream.last_capture_ns).map_or(String::new(), clock_times)]);
         rows.push(cells.chain(groups.then(|| listed(&stream.groups))).collect());
     }
     if !streams.is_empty() {
@@ -143,11 +143,11 @@ fn clock_times((first_ns, last_ns): (i64, i64)) -> String {
 }
 
 /// A row for each group or copy, and a line for all.
-fn print_sums(streams: &[Stream]) {
-    let (mut groups, mut indexes) = (Vec::<(String, Vec<&Stream>)>::new(), HashMap::new());
+fn print_sums(streams: &[StreamGaps]) {
+    let (mut groups, mut indexes) = (Vec::<(String, Vec<&StreamGaps>)>::new(), HashMap::new());
     for stream in streams {
         let path = stream.copy.clone().unwrap_or_else(|| listed(&stream.groups));
-        let name = format!("{} at {path}", stream.gaps.protocol);
+        let name = format!("{} at {path}", stream.protocol);
         let index = *indexes.entry(name.clone()).or_insert(groups.len());
         if index == groups.len() {
             groups.push((name, Vec::new()));
@@ -164,11 +164,11 @@ fn print_sums(streams: &[Stream]) {
     }
     print_rows(&rows);
     let is_quiet = |gaps: &StreamGaps| [gaps.lost(), gaps.duplicates, gaps.reordered, gaps.unconfirmed] == [0; 4];
-    let (all, quiet) = (streams.len(), streams.iter().filter(|stream| is_quiet(&stream.gaps)).count());
+    let (all, quiet) = (streams.len(), streams.iter().filter(|stream| is_quiet(stream)).count());
     if quiet == all {
         return println!("{all} streams: no message lost or repeated (--json lists all)");
     }
-    let lost = counted(streams.iter().fold(0, |sum, stream| stream.gaps.lost().saturating_add(sum)), "message");
+    let lost = counted(streams.iter().fold(0, |sum, stream| stream.lost().saturating_add(sum)), "message");
     let quiet = counted(quiet as u64, "stream");
     println!("{all} streams: {lost} lost; {quiet} lost and repeated nothing (--json lists all)");
 }

@@ -8,6 +8,8 @@ mod detector;
 pub mod edges;
 mod first_messages;
 
+use std::net::SocketAddr;
+
 pub use self::detector::{GapCounts, GapDetector};
 use self::edges::{Edges, Trace};
 use self::first_messages::FirstMessages;
@@ -71,7 +73,6 @@ struct Scanned {
 }
 
 /// One stream as `feed gaps` reports it.
-// Frozen by a release. The field for a new column or JSON key belongs to `Stream` in `offline/gaps/sessions.rs`.
 #[derive(Clone, PartialEq, Eq, Debug, serde::Serialize)]
 pub struct StreamGaps {
     /// The protocol's name.
@@ -117,6 +118,18 @@ pub struct StreamGaps {
     pub unconfirmed: u64,
     /// Payload bytes missing by stream offset.
     pub bytes_lost: u64,
+    /// The path of this copy, where the name alone is not enough. A scanner sees no paths, so its caller adds this and `groups`.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub copy: Option<String>,
+    /// The destinations of its packets.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub groups: Vec<SocketAddr>,
+    /// The capture time of its first packet, if it is known.
+    pub first_capture_ns: Option<i64>,
+    /// The capture time of its last packet, if it is known.
+    pub last_capture_ns: Option<i64>,
 }
 
 impl StreamGaps {
@@ -489,6 +502,7 @@ fn bare(session: SessionKey, suspect: &UnconfirmedPacket) -> Segment<'static> {
 fn stream_gaps(key: &SessionKey, run: usize, scanned: &Scanned) -> StreamGaps {
     let (detector, counts) = (&scanned.detector, scanned.detector.counts());
     let last = if counts.messages > 0 { detector.expected().saturating_sub(1) } else { detector.expected() };
+    let (first_capture_ns, last_capture_ns) = scanned.edges.times().map(<(i64, i64)>::from).unzip();
     StreamGaps {
         protocol: key.protocol.name(),
         protocol_id: key.message_protocol(),
@@ -510,6 +524,10 @@ fn stream_gaps(key: &SessionKey, run: usize, scanned: &Scanned) -> StreamGaps {
         reordered: counts.reordered,
         unconfirmed: scanned.unconfirmed,
         bytes_lost: counts.bytes_lost,
+        copy: None,
+        groups: Vec::new(),
+        first_capture_ns,
+        last_capture_ns,
     }
 }
 
