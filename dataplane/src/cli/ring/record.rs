@@ -84,7 +84,7 @@ pub fn run(args: Args) -> Outcome {
     recorder.open_inbox().map_err(failure)?;
     let mut faults = 0;
     let unread = record(&args, &mut recorder, &signals, &mut faults).map_err(failure)?;
-    let (taken, short) = (recorder.taken(), recorder.shortfall());
+    let taken = recorder.taken();
     let what = if recorder.is_feed() { "message" } else { "record" };
     let closed = recorder.close().map_err(failure)?;
     match args.json {
@@ -94,8 +94,8 @@ pub fn run(args: Args) -> Outcome {
     for damage in &closed.damage {
         eprintln!("damage: {damage}");
     }
-    if short.unnamed > 0 {
-        let count = counted(short.unnamed, what);
+    if taken.unnamed > 0 {
+        let count = counted(taken.unnamed, what);
         eprintln!(
             "sluice: ring record: {count} stored under \"unnamed/\": the ring no longer had the name of their stream"
         );
@@ -105,13 +105,13 @@ pub fn run(args: Args) -> Outcome {
         (taken.too_long, what, "not stored: a store takes records of at most 16 MiB"),
         (taken.missed, what, overwritten),
         // No later message of their streams showed the loss.
-        (if taken.missed == 0 { short.lapped } else { 0 }, "record", overwritten),
+        (if taken.missed == 0 { taken.lapped } else { 0 }, "record", overwritten),
         (
-            if taken.missed > 0 && short.lapped > taken.missed { short.lapped } else { 0 },
+            if taken.missed > 0 && taken.lapped > taken.missed { taken.lapped } else { 0 },
             "record",
             "of the ring missed in all, so the end of a run can lack more messages",
         ),
-        (short.unknown, "record", "not stored, because this version does not know their kind"),
+        (taken.unknown, "record", "not stored, because this version does not know their kind"),
         (faults, "fault", "of the feed's parts, named above"),
         (unread, "record", "of the ring not read before the signal ended the recording"),
     ];
@@ -176,10 +176,10 @@ fn step(
 
 /// Reads the records that the ring has now, until `end_ns`. Returns the number of the others.
 fn read_rest(args: &Args, recorder: &mut RingRecorder, end_ns: i64, faults: &mut u64) -> Result<u64, HistoryError> {
-    let mut unread = recorder.shortfall().unread;
+    let mut unread = recorder.unread();
     while unread > 0 && clock::monotonic_ns() < end_ns {
         let is_record = matches!(step(args, recorder, Duration::ZERO, faults)?, Received::Record { .. });
-        unread = (unread - u64::from(is_record)).min(recorder.shortfall().unread);
+        unread = (unread - u64::from(is_record)).min(recorder.unread());
     }
     Ok(unread)
 }

@@ -115,6 +115,12 @@ pub struct Taken {
     pub missed: u64,
     /// Records that are too long for a store.
     pub too_long: u64,
+    /// Records of the ring that were gone before they were read. Of a feed, not all of them are messages of a known stream.
+    pub lapped: u64,
+    /// Records of a kind that this version does not know.
+    pub unknown: u64,
+    /// Messages that are stored without the key of their stream.
+    pub unnamed: u64,
 }
 
 /// The name of a stream in a published ring, from its key in the store; `None` for raw frames.

@@ -38,26 +38,11 @@ pub struct RingRecorder {
     taken: Taken,
     /// The reader's lapped and skipped records after the last step.
     losses: (u64, u64),
-    lapped: u64,
     /// It has stored a message, or has waited for one. Records that were gone before are the ring's past, and no loss.
     has_begun: bool,
     /// It has read no record of this ring yet.
     is_new_ring: bool,
     lap: Option<Lap>,
-}
-
-/// The counters of a recorder that [`Taken`] does not have.
-#[cfg(feature = "cli")]
-#[derive(Clone, Copy, Debug)]
-pub struct Shortfall {
-    /// Records of the ring that were gone before they were read. Of a feed, not all of them are messages of a known stream.
-    pub lapped: u64,
-    /// Published records that are not read yet.
-    pub unread: u64,
-    /// Records of a kind that this version does not know.
-    pub unknown: u64,
-    /// Messages that are stored without the key of their stream.
-    pub unnamed: u64,
 }
 
 enum Source {
@@ -93,8 +78,6 @@ struct FeedRecords {
     /// For each number in the store, the stream that has it now.
     named: Vec<Option<usize>>,
     clock: (StampSource, u8),
-    unknown: u64,
-    unnamed: u64,
     /// The capture time of the last stored message.
     message_ns: Option<i64>,
 }
@@ -129,8 +112,6 @@ impl RingRecorder {
                 streams: Streams::default(),
                 named: vec![None; STREAM_IDS as usize],
                 clock: (settings.stamp_source, 0),
-                unknown: 0,
-                unnamed: 0,
                 message_ns: None,
             })),
             false => Source::Records(Box::new(RingRecords::open(ring, attach)?)),
@@ -161,7 +142,6 @@ impl RingRecorder {
             store,
             taken: Taken::default(),
             losses: (0, 0),
-            lapped: 0,
             has_begun: false,
             is_new_ring: true,
             lap: None,
@@ -173,8 +153,8 @@ impl RingRecorder {
         match &mut self.source {
             Source::Records(records) => records.count_from_first(),
             Source::Feed(feed) => {
-                self.lapped = feed.ring.records_before();
-                self.lap = (self.lapped > 0).then_some(Lap { after_ns: None });
+                self.taken.lapped = feed.ring.records_before();
+                self.lap = (self.taken.lapped > 0).then_some(Lap { after_ns: None });
                 self.losses = self.source.losses();
                 self.has_begun = true;
             }
@@ -217,7 +197,7 @@ impl RingRecorder {
         // A mirror's ring begins where its source was: the sequences before its first record are no loss.
         let never_there = if self.is_new_ring { skipped - was_skipped } else { 0 };
         let missed = if self.has_begun { lapped - was_lapped - never_there } else { 0 };
-        self.lapped += missed;
+        self.taken.lapped += missed;
         if missed > 0 {
             self.lap.get_or_insert(Lap { after_ns });
         }
@@ -243,14 +223,9 @@ impl RingRecorder {
         }
     }
 
-    /// The counters that show whether the store is complete.
-    #[cfg(feature = "cli")]
-    pub fn shortfall(&self) -> Shortfall {
-        let (unknown, unnamed) = match &self.source {
-            Source::Feed(feed) => (feed.unknown, feed.unnamed),
-            Source::Records(_) => (0, 0),
-        };
-        Shortfall { lapped: self.lapped, unread: self.source.lag(), unknown, unnamed }
+    /// Published records that are not read yet.
+    pub fn unread(&self) -> u64 {
+        self.source.lag()
     }
 
     /// Writes all records to the file, and waits for this.
@@ -295,7 +270,7 @@ impl FeedRecords {
         };
         let done = Received::Record { sequence: record.ring_sequence, record: () };
         let Some(kind) = record.record else {
-            self.unknown += 1;
+            taken.unknown += 1;
             return Ok(done);
         };
         let unnamed;
@@ -370,7 +345,7 @@ impl FeedRecords {
             FeedRecord::Gap if record.ring_sequence == 0 => taken.missed += last - sequence + 1,
             _ => {}
         }
-        self.unnamed += u64::from(kind == FeedRecord::Message && record.stream.is_none());
+        taken.unnamed += u64::from(kind == FeedRecord::Message && record.stream.is_none());
         Ok(done)
     }
 }
