@@ -154,12 +154,12 @@ fn ledger_workers(config: &Config, core: &str) -> Vec<String> {
     let mut lines = Vec::new();
     let Some(serve) = &config.ledger.serve else { return lines };
     if serve.source_core() == core {
-        lines.push(match (serve.source, &serve.upstream) {
+        lines.push(match serve.source {
             _ if config.serves_only_stored_ledgers() => "ledger source: none, only stored ledgers are served".into(),
-            (LedgerSource::Follow, Some(url)) => {
-                format!("ledger relay: {}, sends chunks on as they arrive", url_without_secrets(url))
+            LedgerSource::Follow => {
+                format!("ledger relay: {}, sends chunks on as they arrive", url_without_secrets(&serve.upstream_list()))
             }
-            (source, _) => {
+            source => {
                 format!("ledger source: {source}, chunks of {}, the last of {}", serve.chunk_size, serve.tail_size())
             }
         });

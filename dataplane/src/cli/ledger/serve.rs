@@ -36,10 +36,6 @@ const NAMES: KeyNames = KeyNames::Flags(&[
 #[derive(clap::Args, Debug)]
 #[command(allow_negative_numbers = true)]
 pub struct Args {
-    /// Each `--upstream`. The frozen `serve` defines this flag, but has room for one value only.
-    // `from_global` defines no flag. It takes the values, so it must come before `serve`.
-    #[arg(from_global)]
-    pub upstream: Vec<String>,
     /// The keys of `[ledger.serve]`.
     #[command(flatten)]
     pub serve: LedgerServe,
@@ -115,9 +111,6 @@ impl Args {
             }
         };
         let mut serve = self.serve.clone();
-        if !self.upstream.is_empty() {
-            serve.upstream = Some(self.upstream.join(","));
-        }
         serve.core = add("fan-out", self.core.unwrap_or(0));
         let (source, encoders) = match (self.core, cpus) {
             (Some(_), _) => (self.source_core, &self.encoder_cores[..]),
@@ -156,8 +149,11 @@ fn leave_out_empty(serve: &mut LedgerServe) {
     for path in inputs.into_iter().chain(secrets).chain(upstream) {
         path.take_if(|path| path.as_os_str().is_empty());
     }
-    for text in [&mut serve.network_passphrase, &mut serve.pipe_cmd, &mut serve.upstream] {
+    for text in [&mut serve.network_passphrase, &mut serve.pipe_cmd] {
         text.take_if(|text| text.is_empty());
+    }
+    if serve.upstream == [""] {
+        serve.upstream.clear();
     }
     let urls = serve.history_archive_urls.iter().map(|url| url.trim()).filter(|url| !url.is_empty());
     serve.history_archive_urls = urls.map(String::from).collect();
@@ -328,7 +324,7 @@ mod tests {
             backlog_bytes: Bytes(8 << 20),
             reset: true,
             renumber: Some(false),
-            upstream: Some("ws://u".into()),
+            upstream: vec!["ws://u".into()],
             upstream_token_file: Some("t".into()),
             upstream_ca: Some("a".into()),
             upstream_flows: 4,
@@ -399,7 +395,7 @@ mod tests {
     #[test]
     fn each_upstream_joins_the_list() {
         let serve = serve(&["--upstream", "ws://a,ws://b", "--upstream", "ws://c"]);
-        assert_eq!(serve.upstream.as_deref(), Some("ws://a,ws://b,ws://c"));
+        assert_eq!(serve.upstream_list(), "ws://a,ws://b,ws://c");
     }
 
     #[test]

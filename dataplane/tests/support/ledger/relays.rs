@@ -17,7 +17,6 @@ use sluice::internal::runtime::link::{Doorbell, LinkReceiver, link};
 use sluice::internal::runtime::worker::{TAG_BITS, Turn, Worker};
 use sluice::internal::sys::clock;
 use sluice::internal::sys::io_uring::CoreRing;
-use sluice::internal::sys::net::dns::Resolver;
 
 use crate::support::ledger::server::LedgerServer;
 use crate::support::wait::{BOUND, wait};
@@ -51,8 +50,9 @@ impl Relay {
         let (writer, reader) = counters();
         let parts = RelayParts {
             name: "relay".into(),
-            resolver: Resolver::new(&format!("{}:{}", url.host, url.port)).expect("a resolver"),
-            url,
+            urls: vec![url],
+            fill: None,
+            reset: false,
             tls: told.tls.clone(),
             authorization: told.authorization.clone(),
             limits: Limits::default(),

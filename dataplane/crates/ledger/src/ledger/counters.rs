@@ -3,13 +3,11 @@
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, OnceLock};
 
-use self::upstream::UpstreamCounter;
+use super::client::upstreams::Trouble;
 use super::node::NodeHealth;
 use crate::metrics::counter::{CounterReader, CounterWriter, counters};
 use crate::metrics::counter_table::counters;
 use crate::metrics::health::slow_clients::SlowClientsView;
-
-pub(crate) mod upstream;
 
 counters! {
     /// Counters of a source worker.
@@ -40,7 +38,7 @@ counters! {
 
 counters! {
     /// Counters of a relay.
-    pub enum RelayCounter [] of struct RelayCounters {
+    pub enum RelayCounter [] {
         counter connections as Connections("Connections to the upstream server", "sluice_ledger_relay_connections");
         counter disconnects as Disconnects("Connections that were lost", "sluice_ledger_relay_disconnects");
         counter ledgers as Ledgers("Ledgers checked and passed on", "sluice_ledger_relay_ledgers");
@@ -52,6 +50,29 @@ counters! {
         gauge flows as Flows("Connections that share the chunks of each ledger", "sluice_ledger_relay_flows");
         gauge connected as Connected("Whether the upstream server is connected", "sluice_ledger_relay_connected");
         gauge latest as Latest("Last ledger that was passed on completely", "sluice_ledger_relay_latest_sequence");
+        gauge upstream as Upstream("Position of the connected upstream server in the list, from 1; 0: none", "sluice_ledger_relay_upstream");
+        counter changes_lost as ChangesLost("Changes to another upstream server, by the reason for leaving the one before", "sluice_ledger_relay_upstream_changes" reason "lost");
+        counter changes_silent as ChangesSilent("Changes to another upstream server, by the reason for leaving the one before", "sluice_ledger_relay_upstream_changes" reason "silent");
+        counter changes_behind as ChangesBehind("Changes to another upstream server, by the reason for leaving the one before", "sluice_ledger_relay_upstream_changes" reason "behind");
+        counter changes_ended as ChangesEnded("Changes to another upstream server, by the reason for leaving the one before", "sluice_ledger_relay_upstream_changes" reason "ended");
+        counter changes_lacks_ledger as ChangesLacks("Changes to another upstream server, by the reason for leaving the one before", "sluice_ledger_relay_upstream_changes" reason "lacks_ledger");
+        counter changes_other_history as ChangesOtherHistory("Changes to another upstream server, by the reason for leaving the one before", "sluice_ledger_relay_upstream_changes" reason "other_history");
+        counter changes_failed as ChangesFailed("Changes to another upstream server, by the reason for leaving the one before", "sluice_ledger_relay_upstream_changes" reason "failed");
+    }
+}
+
+impl RelayCounter {
+    /// The counter of changes of the upstream for this reason.
+    pub(crate) fn of_change(trouble: Trouble) -> RelayCounter {
+        match trouble {
+            Trouble::Lost => RelayCounter::ChangesLost,
+            Trouble::Silent => RelayCounter::ChangesSilent,
+            Trouble::Behind => RelayCounter::ChangesBehind,
+            Trouble::Ended => RelayCounter::ChangesEnded,
+            Trouble::Lacks(_) => RelayCounter::ChangesLacks,
+            Trouble::OtherRun | Trouble::OtherHistory => RelayCounter::ChangesOtherHistory,
+            Trouble::Failed => RelayCounter::ChangesFailed,
+        }
     }
 }
 
@@ -162,8 +183,8 @@ pub struct FanoutView {
     pub(super) slow: SlowClientsView,
     /// The process is not ready while the latest ledger closed longer ago, ns; 0: no limit.
     pub(super) ready_age_ns: i64,
-    /// A relay's choice among its upstreams, and their addresses without secrets.
-    pub(super) upstreams: Option<(CounterReader<UpstreamCounter>, Vec<String>)>,
+    /// The addresses of a relay's upstreams, without secrets.
+    pub(super) upstreams: Vec<String>,
     /// The server has no source.
     pub(super) only_stored: bool,
     /// Where the ledgers are stored.
@@ -202,7 +223,7 @@ pub fn fanout_metrics(core: String, source: String) -> (FanoutMetricsWriter, Fan
             history,
             slow,
             ready_age_ns: 0,
-            upstreams: None,
+            upstreams: Vec::new(),
             only_stored: false,
             data_dir: None,
             node: None,

@@ -4,7 +4,6 @@ use serde_json::{Value, json};
 
 use super::archive::format::Bounds;
 use super::archive::history::History;
-use super::counters::upstream::UpstreamCounter;
 use super::counters::*;
 use super::node::log_parser::{Cause, Failure};
 use super::ranges::Ranges;
@@ -84,7 +83,6 @@ pub fn metrics() -> Vec<Metric> {
         vec![RATIO, GAPS, MISSING, UNSERVED, CLOSE_TIME, NODE_FAILED, CERTIFICATE_EXPIRY],
         counter_table::metrics(SourceCounter::FIELDS),
         counter_table::metrics(RelayCounter::FIELDS),
-        counter_table::metrics(UpstreamCounter::FIELDS),
         counter_table::metrics(EncodeCounter::FIELDS),
         #[cfg(feature = "appliance")]
         counter_table::metrics(super::json_rpc::Counters::FIELDS),
@@ -112,9 +110,6 @@ impl Source for LedgerStatus {
         }
         if let Some(counters) = &self.relay {
             samples(RelayCounter::FIELDS, counters, &[], out);
-        }
-        if let Some((counters, _)) = &self.fanout.upstreams {
-            samples(UpstreamCounter::FIELDS, counters, &[], out);
         }
         for (index, counters) in self.encoders.iter().enumerate() {
             samples(EncodeCounter::FIELDS, counters, &[&index.to_string()], out);
@@ -150,10 +145,7 @@ impl Source for LedgerStatus {
         }
         if let Some(counters) = &self.relay {
             status["relay"] = to_json(RelayCounter::FIELDS, counters);
-        }
-        if let Some((counters, urls)) = &view.upstreams {
-            add_json(UpstreamCounter::FIELDS, counters, &mut status["relay"]);
-            status["relay"]["upstreams"] = json!(urls);
+            status["relay"]["upstreams"] = json!(view.upstreams);
         }
         status["encoders"] = self.encoders.iter().map(|counters| to_json(EncodeCounter::FIELDS, counters)).collect();
         if let Some(rpc) = &view.rpc {

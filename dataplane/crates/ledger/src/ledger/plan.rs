@@ -37,7 +37,7 @@ use super::source::common_disk::CommonDisk;
 use super::source::file::{self, FileSettings};
 use super::source::generator::PayloadKind;
 use super::source::pipe::{self, PipeSettings};
-use super::source::relay_worker::{FillParts, RelayExtras, RelayParts, RelayWorker};
+use super::source::relay_worker::{FillParts, RelayParts, RelayWorker};
 use super::source::source_worker::{
     EncoderEnd, Gated, Restarter, SourceParts, SourceWorker, Supervisor, encoder_queue, order_items,
 };
@@ -49,7 +49,6 @@ use crate::metrics::counter::counters;
 use crate::runtime::link::{Doorbell, LinkReceiver, LinkSender, link};
 use crate::runtime::worker::Worker;
 use crate::sys::clock;
-use crate::sys::net::dns::Resolver;
 use crate::wire::ledger::SEQUENCE_MAX;
 use crate::wire::url_list;
 
@@ -460,11 +459,7 @@ fn shape(serve: &LedgerServe) -> PayloadKind {
 }
 
 fn upstream_shown(serve: &LedgerServe) -> String {
-    upstreams::parse(upstream_name(serve)).map_or_else(|_| "an upstream".into(), |urls| urls[0].to_string())
-}
-
-fn upstream_name(serve: &LedgerServe) -> &str {
-    serve.upstream.as_deref().unwrap_or_default()
+    upstreams::parse(&serve.upstream_list()).map_or_else(|_| "an upstream".into(), |urls| urls[0].to_string())
 }
 
 fn relay(
@@ -475,25 +470,22 @@ fn relay(
     order: LinkSender<SourceEvent>,
     status: &mut LedgerStatus,
 ) -> Result<RelayWorker, String> {
-    let mut urls = upstreams::parse(upstream_name(serve)).map_err(|error| format!("upstream: {error}"))?;
+    let urls = upstreams::parse(&serve.upstream_list()).map_err(|error| format!("upstream: {error}"))?;
     let tls = urls.iter().any(|url| url.tls).then(|| ClientTls::new(serve.upstream_ca.as_deref())).transpose();
-    let (upstream_writer, upstream_reader) = counters();
-    status.fanout.upstreams = Some((upstream_reader, urls.iter().map(ToString::to_string).collect()));
-    let url = urls.remove(0);
+    status.fanout.upstreams = urls.iter().map(ToString::to_string).collect();
     let token = serve.upstream_token_file.as_deref().map(bearer::read).transpose();
     let (writer, reader) = counters();
     status.relay = Some(reader);
     let authorization = token.map_err(|error| format!("upstream_token_file: {error}"))?;
     let fill = FillParts {
         history: archive.history().clone(),
-        upstreams: url_list::split(upstream_name(serve)).into_iter().map(String::from).collect(),
+        upstreams: url_list::split(&serve.upstream_list()).into_iter().map(String::from).collect(),
         authorization: authorization.clone(),
         token_file: serve.upstream_token_file.clone(),
         authorities: serve.upstream_ca.clone(),
         start: serve.start_ledger,
         bounds: archive.bounds(),
     };
-    let extras = RelayExtras { more: urls, fill: Some(fill), reset: serve.reset, counters: upstream_writer };
     let parts = RelayParts {
         name: "ledger.serve relay".into(),
         tls: tls.map_err(|error| format!("upstream: {error}"))?,
@@ -506,13 +498,14 @@ fn relay(
         dial_timeout: DIAL_TIMEOUT,
         dead_after: serve.dead_after.0,
         spin: serve.spin == LedgerSpin::Open,
-        resolver: Resolver::new(&url.host_and_port())?,
-        url,
+        urls,
+        fill: Some(fill),
+        reset: serve.reset,
         order,
         pool,
         counters: writer,
     };
-    RelayWorker::with_extras(parts, extras)
+    RelayWorker::new(parts)
 }
 
 /// Opens the archive, and logs what is stored.

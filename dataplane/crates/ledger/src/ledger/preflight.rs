@@ -207,7 +207,8 @@ fn check_upstream(serve: &LedgerServe, findings: &mut Vec<Finding>) {
             findings.push(finding("upstream_token_file", error.to_string()));
         }
     }
-    let urls = serve.upstream.as_deref().map(crate::wire::url_list::split).unwrap_or_default();
+    let list = serve.upstream_list();
+    let urls = crate::wire::url_list::split(&list);
     let urls = urls.into_iter().filter(|url| url.contains("://")).map(Url::parse).collect::<Result<Vec<_>, _>>();
     let url = match urls.map(|urls| urls.into_iter().max_by_key(|url| url.tls)).transpose() {
         // Another check finds a missing or invalid URL.
@@ -334,7 +335,7 @@ mod tests {
         );
         let follow = LedgerServe {
             source: LedgerSource::Follow,
-            upstream: Some("wss://core.example.net".into()),
+            upstream: vec!["wss://core.example.net".into()],
             upstream_token_file: Some(folder.path().into()),
             upstream_ca: Some(at("file")),
             ..LedgerServe::new("c")
@@ -345,7 +346,7 @@ mod tests {
             ["config ledger.serve: upstream_token_file: is \"DIR\": is not a regular file: name the correct file", ca]
         );
         let follow =
-            LedgerServe { upstream: Some("wss://a:b@c".into()), upstream_token_file: Some(at("file")), ..follow };
+            LedgerServe { upstream: vec!["wss://a:b@c".into()], upstream_token_file: Some(at("file")), ..follow };
         assert_eq!(
             findings(follow, folder.path()),
             [

@@ -19,18 +19,26 @@ pub(super) fn some_path<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Pat
     path(from).map(Some)
 }
 
-/// A text with commas, or an array of its parts.
-pub(super) fn some_list<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
-    #[derive(Deserialize)]
-    #[serde(untagged, expecting = "write a text in quotes, or an array of such texts")]
-    enum List {
-        Text(String),
-        Parts(Vec<String>),
+/// A list that is written as one text with commas, or as an array of such texts.
+pub(super) mod list {
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
+        #[derive(Deserialize)]
+        #[serde(untagged, expecting = "write a text in quotes, or an array of such texts")]
+        enum List {
+            Text(String),
+            Parts(Vec<String>),
+        }
+        Ok(match List::deserialize(from)? {
+            List::Text(text) => vec![text],
+            List::Parts(parts) => parts,
+        })
     }
-    Ok(Some(match List::deserialize(from)? {
-        List::Text(text) => text,
-        List::Parts(parts) => parts.join(","),
-    }))
+
+    pub fn serialize<S: Serializer>(parts: &[String], to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_str(&parts.join(","))
+    }
 }
 
 pub(super) fn listen<'de, D: Deserializer<'de>>(from: D) -> Result<SocketAddr, D::Error> {

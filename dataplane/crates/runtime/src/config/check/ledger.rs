@@ -232,13 +232,13 @@ fn check_pipe(serve: &LedgerServe, findings: &mut Findings) {
 }
 
 fn check_follow(serve: &LedgerServe, findings: &mut Findings) {
-    match serve.upstream.as_deref() {
-        None | Some("") => {
+    match serve.upstream_list().as_str() {
+        "" => {
             let source = findings.names.with("source", "follow");
             let what = "needs it: write the server's URL, for example \"wss://core.example.net:8462\"";
             findings.add(key("upstream"), format!("is missing, but {source} {what}"));
         }
-        Some(list) => {
+        list => {
             let urls = url_list::split(list);
             if urls.len() > url_list::URLS_MAX {
                 let (count, most) = (urls.len(), url_list::URLS_MAX);
@@ -323,7 +323,7 @@ fn warn_unused(serve: &LedgerServe, has_rpc: bool, warnings: &mut Findings) {
         ("storage_dir", serve.storage_dir.is_some(), &[Captive]),
         ("file_dir", serve.file_dir.is_some(), &[File]),
         ("pipe_cmd", serve.pipe_cmd.is_some(), &[Pipe]),
-        ("upstream", serve.upstream.is_some(), &[Follow]),
+        ("upstream", !serve.upstream.is_empty(), &[Follow]),
         ("upstream_token_file", serve.upstream_token_file.is_some(), &[Follow]),
         ("upstream_ca", serve.upstream_ca.is_some(), &[Follow]),
         ("network_passphrase", serve.network_passphrase.is_some() && !has_rpc, &[Captive, File, Pipe]),

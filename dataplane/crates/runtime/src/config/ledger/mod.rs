@@ -278,9 +278,9 @@ pub struct LedgerServe {
     pub synthetic_count: u32,
     /// follow: the URL of the server whose ledgers this server relays. Give up to 8, with commas between them, to use the next when one
     /// fails.
-    #[serde(deserialize_with = "fields::some_list", skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "cli", arg(action = clap::ArgAction::Append))]
-    pub upstream: Option<String>,
+    #[serde(with = "fields::list", skip_serializing_if = "Vec::is_empty")]
+    #[cfg_attr(feature = "cli", schemars(with = "Option<String>"), arg(num_args = 1))]
+    pub upstream: Vec<String>,
     /// follow: a file with the bearer token.
     #[serde(deserialize_with = "fields::some_path", skip_serializing_if = "Option::is_none")]
     pub upstream_token_file: Option<PathBuf>,
@@ -377,7 +377,7 @@ impl Default for LedgerServe {
             synthetic_compressible: false,
             synthetic_interval: Span(Duration::from_secs(1)),
             synthetic_count: 0,
-            upstream: None,
+            upstream: Vec::new(),
             upstream_token_file: None,
             upstream_ca: None,
             upstream_flows: 1,
@@ -410,6 +410,11 @@ impl LedgerServe {
     /// A server with every default.
     pub fn new(core: impl Into<String>) -> LedgerServe {
         LedgerServe { core: core.into(), ..LedgerServe::default() }
+    }
+
+    /// All URLs of `upstream`, with commas between them. Each of its items can be such a list too.
+    pub fn upstream_list(&self) -> String {
+        self.upstream.join(",")
     }
 
     pub fn access_keys(&self) -> AccessKeys<'_> {

@@ -8,7 +8,6 @@ use crate::ledger::client::continuity::{ASK_AGAIN_NS, Answered, Foreign};
 use crate::ledger::client::upstreams::{Outrun, Progress, SILENCE, Trouble};
 use crate::ledger::client::{Client, ClientError};
 use crate::ledger::counters::RelayCounter;
-use crate::ledger::counters::upstream::UpstreamCounter;
 use crate::ledger::encode::item::Outcome;
 use crate::ledger::meta_stream::chain::{Evidence, Verdict};
 use crate::ledger::server::intake::{GAP_IS_NO_RESET, refusal, repair_of};
@@ -44,7 +43,7 @@ impl RelayWorker {
             Answered::Read => {}
         }
         if let Some(warning) = self.client.late_start_warning() {
-            crate::log::warn!(relay = self.parts.name, upstream = %self.parts.url, "{warning}");
+            crate::log::warn!(relay = self.parts.name, upstream = %self.url, "{warning}");
         }
         let is_repeated = self.asks_again;
         self.found_run = None;
@@ -73,12 +72,12 @@ impl RelayWorker {
     fn show_connected(&mut self, run: Option<&str>) {
         let current = self.choice.current();
         self.parts.counters.set(RelayCounter::Connected, 1);
-        self.counters.set(UpstreamCounter::InUse, current as u64 + 1);
-        let (relay, upstream, run) = (&self.parts.name, &self.parts.url, run.unwrap_or("unnamed"));
+        self.parts.counters.set(RelayCounter::Upstream, current as u64 + 1);
+        let (relay, upstream, run) = (&self.parts.name, &self.url, run.unwrap_or("unnamed"));
         let before = &self.upstreams[self.in_use];
         match before.left.filter(|_| current != self.in_use) {
             Some(trouble) => {
-                self.counters.add(UpstreamCounter::of(trouble), 1);
+                self.parts.counters.add(RelayCounter::of_change(trouble), 1);
                 crate::log::info!(relay, %upstream, run, before = %before.url, reason = trouble.word(), "changed the upstream");
             }
             // It was asked again while it had no ledger.
@@ -227,7 +226,7 @@ impl RelayWorker {
             None if self.ask_again.is_some_and(|at| turn.now >= at) => self.repeat_request(turn),
             None if self.greeted && turn.now >= self.choice.silent_at(self.message_ns) => {
                 if self.choice.note_silence() {
-                    crate::log::warn!(relay = self.parts.name, upstream = %self.parts.url, "{SILENCE}; connecting again");
+                    crate::log::warn!(relay = self.parts.name, upstream = %self.url, "{SILENCE}; connecting again");
                 }
                 self.continuity.forget_samples();
                 self.client.leave_silent();
@@ -242,7 +241,7 @@ impl RelayWorker {
         self.asks_again = true;
         self.close(turn);
         self.parts.counters.set(RelayCounter::Connected, 1);
-        self.counters.set(UpstreamCounter::InUse, self.in_use as u64 + 1);
+        self.parts.counters.set(RelayCounter::Upstream, self.in_use as u64 + 1);
     }
 
     /// The upstream has another run than the generated ledgers so far.
@@ -271,7 +270,7 @@ impl RelayWorker {
                 self.hang_up(turn);
             }
             ClientError::Refused { .. } if self.client.falls_back() => {
-                crate::log::info!(relay = self.parts.name, upstream = %self.parts.url, "{error}; using one connection");
+                crate::log::info!(relay = self.parts.name, upstream = %self.url, "{error}; using one connection");
                 self.repeat_request(turn);
             }
             ClientError::Truncated(_) => self.leave_upstream(turn, Trouble::Failed, &error.to_string()),
@@ -306,7 +305,7 @@ impl RelayWorker {
         let skip = if self.stopping.is_none() { self.choice.break_off(turn.now) } else { None };
         // After a pause the upstream may have deleted its oldest ledger too.
         self.wait_ns = if skip.is_some() { 0 } else { left.wait_ns };
-        let (relay, upstream, reason) = (&self.parts.name, &self.parts.url, trouble.word());
+        let (relay, upstream, reason) = (&self.parts.name, &self.url, trouble.word());
         let is_new = left.is_news && self.logged.is_new(&format!("{upstream}: {what}"));
         if is_new && self.choice.are_several() {
             crate::log::warn!(relay, %upstream, reason, what, "the upstream does not continue the stream; the relay tries the others");

@@ -34,7 +34,7 @@ const GAPS_MAX: usize = 64;
 const STRETCH_MAX: u32 = 10_000;
 
 /// The parts of the thread.
-pub(crate) struct FillParts {
+pub struct FillParts {
     pub(crate) history: History,
     /// The addresses of the upstreams, with their parameters.
     pub(crate) upstreams: Vec<String>,

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use super::connection::Phase;
-use super::fill::{FillParts, Filling};
+use super::fill::Filling;
 use super::token_file::TokenFile;
 use super::{RelayParts, RelayWorker};
 use crate::ledger::archive::format::run_parts;
@@ -14,26 +14,12 @@ use crate::ledger::client::reasons::Reasons;
 use crate::ledger::client::upstreams::watch::Watch;
 use crate::ledger::client::upstreams::{Trouble, Upstreams};
 use crate::ledger::client::url::Url;
-use crate::ledger::counters::upstream::UpstreamCounter;
-use crate::metrics::counter::{CounterWriter, counters};
 use crate::sys::net::dns::Resolver;
-
-/// The parts of a relay for which the released [`RelayParts`] has no place.
-pub(crate) struct RelayExtras {
-    /// The upstreams after the first.
-    pub(crate) more: Vec<Url>,
-    /// The stored ledgers, and the way to add the missing ones.
-    pub(crate) fill: Option<FillParts>,
-    /// Delete the stored ledgers if no upstream has their history at the start.
-    pub(crate) reset: bool,
-    pub(crate) counters: CounterWriter<UpstreamCounter>,
-}
 
 /// One upstream of a relay.
 pub(super) struct Upstream {
     pub(super) url: Url,
-    /// `None` for the first upstream: [`RelayParts`] has its resolver.
-    pub(super) resolver: Option<Resolver>,
+    pub(super) resolver: Resolver,
     /// Attempts so far: they use the name's addresses one after the other.
     pub(super) attempts: usize,
     /// Why it was left last.
@@ -49,33 +35,24 @@ impl RelayWorker {
     ///
     /// # Errors
     /// No memory; a range that cannot be followed; a URL that asks for TLS without [`RelayParts::tls`].
-    pub fn new(parts: RelayParts) -> Result<RelayWorker, String> {
-        RelayWorker::with_extras(
-            parts,
-            RelayExtras { more: Vec::new(), fill: None, reset: false, counters: counters().0 },
-        )
-    }
-
-    /// As [`RelayWorker::new`], with several upstreams and the stored history.
-    pub(crate) fn with_extras(parts: RelayParts, extras: RelayExtras) -> Result<RelayWorker, String> {
-        let urls: Vec<Url> = std::iter::once(parts.url.clone()).chain(extras.more).collect();
+    pub fn new(mut parts: RelayParts) -> Result<RelayWorker, String> {
+        let (urls, fill) = (&parts.urls, parts.fill.take());
         if let Some(url) = urls.iter().find(|url| url.tls && parts.tls.is_none()) {
             return Err(format!("relay {}: {url}: it needs TLS, which is not set up", parts.name));
         }
-        let watch =
-            Watch::start(&urls, parts.tls.as_ref()).map_err(|error| format!("relay {}: {error}", parts.name))?;
+        let watch = Watch::start(urls, parts.tls.as_ref()).map_err(|error| format!("relay {}: {error}", parts.name))?;
         let mut upstreams = Vec::new();
-        for url in urls {
-            let resolver = (!upstreams.is_empty()).then(|| Resolver::new(&url.host_and_port())).transpose()?;
+        for url in urls.iter().cloned() {
+            let resolver = Resolver::new(&url.host_and_port())?;
             upstreams.push(Upstream { url, resolver, attempts: 0, left: None, refusal: None, run: None });
         }
         let mut continuity = Continuity::default();
         continuity.judges_each = true;
-        let history = extras.fill.as_ref().map(|fill| fill.history.clone());
+        let history = fill.as_ref().map(|fill| fill.history.clone());
         if let Some(latest) = history.as_ref().and_then(|history| history.latest()) {
             continuity.continue_after(latest, Some(parts.run.clone()));
         }
-        let token_file = extras.fill.as_ref().and_then(|fill| fill.token_file.clone());
+        let token_file = fill.as_ref().and_then(|fill| fill.token_file.clone());
         let start = match parts.latest {
             Some(latest) => {
                 latest.checked_add(1).ok_or("the latest stored ledger has the highest possible sequence number")?
@@ -87,6 +64,7 @@ impl RelayWorker {
             phase: Phase::Waiting(i64::MIN),
             address: None,
             connections: Vec::new(),
+            url: urls[0].clone(),
             choice: Upstreams::new(upstreams.len()),
             upstreams,
             watch,
@@ -102,15 +80,10 @@ impl RelayWorker {
             asks_again: false,
             found_run: None,
             wait_ns: 0,
-            counters: extras.counters,
-            filling: extras
-                .fill
-                .map(Filling::start)
-                .transpose()
-                .map_err(|error| format!("relay {}: {error}", parts.name))?,
+            filling: fill.map(Filling::start).transpose().map_err(|error| format!("relay {}: {error}", parts.name))?,
             history: history.clone(),
             blocked: false,
-            to_reset: history.filter(|_| extras.reset),
+            to_reset: history.filter(|_| parts.reset),
             to_replace: None,
             joined: parts.latest.is_some(),
             greeted: false,

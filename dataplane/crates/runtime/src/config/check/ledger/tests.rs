@@ -255,7 +255,7 @@ fn every_key_is_in_the_annotated_file() {
         file_dir: Some("p".into()),
         renumber: Some(true),
         pipe_cmd: Some("c".into()),
-        upstream: Some("u".into()),
+        upstream: vec!["u".into()],
         upstream_token_file: Some("p".into()),
         upstream_ca: Some("p".into()),
         cert: Some("p".into()),
