@@ -127,6 +127,12 @@ pub struct MirrorState {
     pub held_bytes: usize,
     /// Attempts to connect that failed.
     pub connect_failures: u64,
+    /// Time for which the copy is missing a record of the source, ns.
+    pub lag_ns: u64,
+    /// TCP replaces the datagrams.
+    pub fallback: bool,
+    /// Times that TCP has replaced them.
+    pub fallbacks: u64,
     /// The worker has ended without a signal (`--once`).
     pub ended: bool,
 }
@@ -154,8 +160,7 @@ impl MirrorState {
             authenticated: status.authenticated,
             held_datagrams: status.held_datagrams,
             held_bytes: status.held_bytes,
-            connect_failures: 0,
-            ended: false,
+            ..MirrorState::default()
         }
     }
 }
@@ -179,6 +184,9 @@ counters! {
         hidden held_datagrams as HeldDatagrams("Early datagrams that wait for a missing one", "sluice_ring_mirror_held_datagrams");
         hidden held_bytes as HeldBytes("Bytes of these datagrams", "sluice_ring_mirror_held_bytes");
         counter connect_failures as ConnectFailures("Failed attempts to connect", "sluice_ring_mirror_failed_connects");
+        hidden lag_ns as LagNs("Time for which the copy is missing a record of the source", "sluice_ring_mirror_lag_seconds");
+        flag fallback as Fallback("Whether TCP replaces the datagrams", "sluice_ring_mirror_fallback");
+        counter fallbacks as Fallbacks("Times that TCP replaced the datagrams", "sluice_ring_mirror_fallbacks");
         hidden ended as Ended("Whether the worker has ended without a signal");
     }
 }
@@ -214,29 +222,6 @@ counters! {
     }
 }
 
-/// How the path to a mirror's source keeps up.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct PathState {
-    pub(crate) lag_ns: u64,
-    pub(crate) fallback: bool,
-    pub(crate) fallbacks: u64,
-}
-
-pub(crate) use self::path::PathCounter;
-
-mod path {
-    use super::{PathState, counters};
-
-    counters! {
-        /// Further counters of one `[[ring.mirror]]`.
-        pub enum PathCounter ["mirror"] of PathState {
-            hidden lag_ns as Lag("Time for which the copy is missing a record of the source", "sluice_ring_mirror_lag_seconds");
-            flag fallback as Fallback("Whether TCP replaces the datagrams", "sluice_ring_mirror_fallback");
-            counter fallbacks as Fallbacks("Times that TCP replaced the datagrams", "sluice_ring_mirror_fallbacks");
-        }
-    }
-}
-
 /// The writing end of a serve worker's counters.
 pub(crate) struct ServeMetricsWriter {
     pub(crate) state: CounterWriter<ServeCounter>,
@@ -256,12 +241,10 @@ impl ServeMetricsWriter {
 pub(crate) struct MirrorMetricsWriter {
     pub(crate) state: CounterWriter<MirrorCounter>,
     pub(crate) machine: CounterWriter<ReceiverCounter>,
-    pub(crate) path: CounterWriter<PathCounter>,
 }
 
 impl MirrorMetricsWriter {
-    pub(crate) fn write(&mut self, state: &MirrorState, machine: &ReceiverCounters, path: &PathState) {
-        PathCounter::write(&mut self.path, path);
+    pub(crate) fn write(&mut self, state: &MirrorState, machine: &ReceiverCounters) {
         MirrorCounter::write(&mut self.state, state);
         ReceiverCounter::write(&mut self.machine, machine);
     }
@@ -306,7 +289,6 @@ pub struct MirrorView {
     pub end: std::sync::Arc<std::sync::OnceLock<Result<(), String>>>,
     pub(crate) state: CounterReader<MirrorCounter>,
     pub(crate) machine: CounterReader<ReceiverCounter>,
-    pub(crate) path: CounterReader<PathCounter>,
 }
 
 impl ServeView {
@@ -402,14 +384,13 @@ impl MirrorView {
             "restored_files": counts::of(Path::new(&self.ring)).restored,
             "transport": match get(MirrorCounter::Transport) { 1 => "tcp", 2 => "multicast", 3 => "udp", _ => "none" },
             "datagram_age_seconds": age(MirrorCounter::DatagramAge),
-            "lag_seconds": seconds(self.path.get(PathCounter::Lag) as i64),
+            "lag_seconds": seconds(get(MirrorCounter::LagNs) as i64),
             "heartbeat_age_seconds": age(MirrorCounter::HeartbeatAge),
             "incarnation": format!("{:016x}", get(MirrorCounter::Incarnation)),
             "held_now": {"datagrams": get(MirrorCounter::HeldDatagrams), "bytes": get(MirrorCounter::HeldBytes)},
         });
         add_json(MirrorCounter::FIELDS, &self.state, &mut status);
         add_json(ReceiverCounter::FIELDS, &self.machine, &mut status);
-        add_json(PathCounter::FIELDS, &self.path, &mut status);
         status
     }
 }
@@ -482,7 +463,6 @@ pub fn metrics() -> Vec<Metric> {
         MIRROR_LAG.to_vec(),
         counter_table::metrics(MirrorCounter::FIELDS),
         counter_table::metrics(ReceiverCounter::FIELDS),
-        counter_table::metrics(PathCounter::FIELDS),
         READERS.to_vec(),
         READER_LAG.to_vec(),
         RESTORED.to_vec(),
@@ -534,7 +514,6 @@ impl MirrorView {
         let name = self.name.as_str();
         samples(MirrorCounter::FIELDS, &self.state, &[name], out);
         samples(ReceiverCounter::FIELDS, &self.machine, &[name], out);
-        samples(PathCounter::FIELDS, &self.path, &[name], out);
         ring_samples(1, name, Path::new(&self.ring), out);
     }
 }
@@ -661,7 +640,7 @@ impl MirrorView {
         let mut say = |reason, shape, what: String| {
             out.push(Sign::new(reason, shape, self.name.clone(), format!("mirror \"{}\": {what}", self.name)));
         };
-        if self.path.get(PathCounter::Lag) as i64 >= BEHIND_NS {
+        if self.get(MirrorCounter::LagNs) as i64 >= BEHIND_NS {
             let what = format!("its copy is behind {}: the path is too narrow, or drops long packets", self.source);
             say(HealthReason::MirrorBehind, SignRule::Holds, what);
         }

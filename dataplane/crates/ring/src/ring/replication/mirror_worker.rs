@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use super::datagrams::DatagramSockets;
-use super::metrics::{MirrorMetricsWriter, MirrorState, PathState};
+use super::metrics::{MirrorMetricsWriter, MirrorState};
 use crate::ring::mirror::receiver::{DEAD_NS, FallbackCause, MirrorSettings, Receiver, StreamStep, Transport};
 use crate::ring::mirror::{CloseReason, StreamPoll};
 use crate::runtime::log_once::ErrorLogLimiter;
@@ -479,15 +479,15 @@ impl MirrorWorker {
     }
 
     fn show(&mut self, now: i64) {
-        let mut state = MirrorState::of(&self.receiver.status(now), now);
-        state.connect_failures = self.connect_failures;
-        state.ended = self.link == ConnectionState::Ended;
-        let path = PathState {
+        let state = MirrorState {
+            connect_failures: self.connect_failures,
             lag_ns: self.receiver.copy_age_ns(now) as u64,
             fallback: self.receiver.fallback_cause().is_some(),
             fallbacks: self.fallbacks,
+            ended: self.link == ConnectionState::Ended,
+            ..MirrorState::of(&self.receiver.status(now), now)
         };
-        self.parts.metrics.write(&state, self.receiver.counters(), &path);
+        self.parts.metrics.write(&state, self.receiver.counters());
     }
 }
 

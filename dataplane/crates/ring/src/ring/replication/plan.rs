@@ -130,7 +130,6 @@ pub(crate) fn mirror_worker(
     let key = mirror.key_file.as_deref().map(read_key).transpose().map_err(|what| format!("{name}: {what}"))?;
     let (state, state_reader) = counters();
     let (machine, machine_reader) = counters();
-    let (path, path_reader) = counters();
     let end = Arc::new(OnceLock::new());
     let view = MirrorView {
         name: mirror.name.clone(),
@@ -140,7 +139,6 @@ pub(crate) fn mirror_worker(
         end: end.clone(),
         state: state_reader,
         machine: machine_reader,
-        path: path_reader,
     };
     let host = Host {
         path: mirror.ring.clone(),
@@ -167,7 +165,7 @@ pub(crate) fn mirror_worker(
         refusal_ends,
         seed: seed()?,
         resolver: Resolver::new(&mirror.source)?,
-        metrics: MirrorMetricsWriter { state, machine, path },
+        metrics: MirrorMetricsWriter { state, machine },
         end,
         name,
     };

@@ -113,7 +113,6 @@ impl Opened {
             path,
             feeds: feeds.to_vec(),
             counters: reader,
-            compression: counters().1,
             streams: (0..ids_per_feed(streams_max) as usize * feeds.len()).map(|_| StreamCounters::default()).collect(),
             names: Arc::default(),
             log: Arc::default(),
@@ -140,12 +139,8 @@ fn with_writer(parts: StoreParts, opened: Opened) -> Result<(StoreWorker, StoreV
     let settings = writer_settings(&parts.settings, opened.arrival_first);
     let (streams, names, log) = (view.streams.clone(), view.names.clone(), view.log.clone());
     let worker = StoreWorker::new(parts, settings, opened.files, counters, streams, names, log)?;
-    let view = StoreView {
-        compression: worker.compression_counters.clone(),
-        awaits_disk: worker.awaits_disk.clone(),
-        running_syncs: worker.running_syncs.clone(),
-        ..view
-    };
+    let view =
+        StoreView { awaits_disk: worker.awaits_disk.clone(), running_syncs: worker.running_syncs.clone(), ..view };
     Ok((worker.with_backlog(opened.delivery.map(|delivery| delivery.backlog())), view))
 }
 

@@ -49,6 +49,8 @@ counters! {
         counter failed_segments as FailedSegments("Failed tries to create a segment: 5 a second while the file system is full", "sluice_store_failed_segments");
         counter stored_marks as StoredMarks("Event records of streams (gaps, beginnings, ends) in completed writes", "sluice_store_stored_mark_records");
         counter lost_marks as LostMarks("Event records of streams that could not be stored", "sluice_store_lost_mark_records");
+        counter compressed_blocks as Compressed("Blocks that the compressor has finished in time", "sluice_store_compressed_blocks");
+        counter uncompressed_blocks as Uncompressed("Blocks stored without compression despite zstd, because the compressor was behind or had no CPU. No message is lost by this", "sluice_store_uncompressed_blocks");
         + Lost(LostCause, "Messages and raw frames that could not be stored, by cause");
     }
 }

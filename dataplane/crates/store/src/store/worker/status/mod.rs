@@ -5,7 +5,6 @@ use std::sync::{Arc, Mutex};
 
 use serde_json::{Value, json};
 
-use self::compression::CompressionCounter;
 use self::counters::{
     COVERAGE, DELETED_SEGMENTS, DELIVERY, DISK, FEED, LOST, StoreCounter, StoreLog, StreamCounters, StreamNames,
 };
@@ -26,7 +25,6 @@ use crate::units::{NANOS_PER_SECOND, StreamId};
 
 #[cfg(feature = "cli")]
 pub mod all_parts;
-pub(super) mod compression;
 pub mod counters;
 mod deliveries;
 mod losses;
@@ -35,7 +33,6 @@ mod losses;
 pub fn metrics() -> Vec<Metric> {
     [
         counter_table::metrics(StoreCounter::FIELDS),
-        counter_table::metrics(CompressionCounter::FIELDS),
         vec![LOST],
         counter_table::metrics(&DISK),
         vec![DELETED_SEGMENTS],
@@ -55,7 +52,6 @@ pub struct StoreView {
     pub(crate) path: String,
     pub(super) feeds: Vec<String>,
     pub(crate) counters: CounterReader<StoreCounter>,
-    pub(super) compression: CounterReader<CompressionCounter>,
     pub(crate) streams: Arc<[StreamCounters]>,
     pub(crate) names: Arc<Mutex<StreamNames>>,
     pub(crate) log: Arc<Mutex<StoreLog>>,
@@ -147,7 +143,6 @@ impl StoreView {
     pub fn samples(&self, out: &mut Vec<Sample>) {
         let name = self.name();
         samples(StoreCounter::FIELDS, &self.counters, &[name], out);
-        samples(CompressionCounter::FIELDS, &self.compression, &[name], out);
         for cause in LostCause::ALL {
             out.push(LOST.sample(&[name, cause.label()], self.counters.get(StoreCounter::Lost(cause)) as f64));
         }
@@ -246,7 +241,6 @@ impl StoreView {
             status["search"] = search.as_str().into();
         }
         add_json(StoreCounter::FIELDS, &self.counters, &mut status);
-        add_json(CompressionCounter::FIELDS, &self.compression, &mut status);
         add_json(&DISK, &*self.room, &mut status);
         add_json(&COVERAGE, &*self.coverage, &mut status);
         add_json(&DELIVERY, &*self.handed, &mut status);

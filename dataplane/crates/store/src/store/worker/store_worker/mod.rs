@@ -26,12 +26,11 @@ use self::full_disk::Shortage;
 use self::marks::RunMarks;
 use self::stream_begin::FeedStart;
 use self::unplaced::UNPLACED_STREAMS;
-use super::status::compression::CompressionCounter;
 use super::status::counters::{StoreCounter, StoreLog, StreamCounters, StreamNames, ids_per_feed};
 use crate::config::Store;
 use crate::feed::arbiter::output::{Copied, CopiedRecords, StoreItem};
 use crate::feed::arbiter::unplaced::UNPLACED_PACKETS;
-use crate::metrics::counter::{self, CounterReader, CounterWriter};
+use crate::metrics::counter::CounterWriter;
 use crate::runtime::lending::LendingStore;
 use crate::runtime::link::{Doorbell, LinkReceiver, LinkSender};
 use crate::runtime::worker::{Turn, Worker};
@@ -112,7 +111,6 @@ pub struct StoreWorker {
     parts: StoreParts,
     writer: StoreWriter<AlignedBuffer>,
     compression: Compression,
-    pub(super) compression_counters: CounterReader<CompressionCounter>,
     /// The core that writes the blocks, if that is another one.
     disk_core: Option<DiskWorkerLink>,
     marks: RunMarks,
@@ -178,12 +176,10 @@ impl StoreWorker {
         let blocks = parts.settings.blocks_in_flight as usize;
         let pool = AlignedBuffer::pool(blocks, settings.block_bytes)
             .map_err(|source| StoreError::io("make the block pool for", &parts.settings.path, source))?;
-        let (counted, compression_counters) = counter::counters();
         Ok(StoreWorker {
             name: format!("store {}", parts.settings.name),
             writer: StoreWriter::new(settings, pool).with_loss_records().with_format(parts.settings.segment_format()),
-            compression: Compression::new(counted),
-            compression_counters,
+            compression: Compression::default(),
             marks: RunMarks::new(streams.len(), files.notes()),
             files,
             inbox: None,
@@ -571,7 +567,7 @@ impl Worker for StoreWorker {
         }
         self.serve_inbox(turn.now);
         self.close_if_stopped(turn.now);
-        work += self.compression.step(&mut self.writer, turn.now);
+        work += self.compression.step(&mut self.writer, &mut self.counters, turn.now);
         self.operations(turn);
         if work > 0 {
             for link in self.parts.returns.iter_mut().flatten() {
@@ -596,7 +592,7 @@ impl Worker for StoreWorker {
             // At once: sources of files adjust their speed to this counter.
             self.counters.set(StoreCounter::Stored, self.writer.counters().stored_data);
             // The disk may now have room for blocks that wait, and a nap may follow.
-            self.compression.step(&mut self.writer, turn.now);
+            self.compression.step(&mut self.writer, &mut self.counters, turn.now);
         }
         self.operations(turn);
     }
@@ -627,7 +623,7 @@ impl Worker for StoreWorker {
             // The time of `drain` is over.
             let now = clock::monotonic_ns();
             self.writer.close(now);
-            self.compression.end(&mut self.writer, now);
+            self.compression.end(&mut self.writer, &mut self.counters, now);
             self.writer.give_up(now);
             self.publish(now);
         }

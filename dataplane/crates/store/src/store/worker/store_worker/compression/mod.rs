@@ -10,7 +10,7 @@ use self::waiting::Waiting;
 use super::StoreWorker;
 use crate::metrics::counter::CounterWriter;
 use crate::runtime::worker::TURN_ITEMS;
-use crate::store::worker::status::compression::CompressionCounter;
+use crate::store::worker::status::counters::StoreCounter;
 use crate::store::{Codec, StampSource, StoreError, StoreWriter};
 use crate::sys::file::AlignedBuffer;
 
@@ -19,7 +19,9 @@ use crate::sys::file::AlignedBuffer;
 const STEP_BLOCKS_MAX: usize = 8;
 
 type Writer = StoreWriter<AlignedBuffer>;
+type Counters = CounterWriter<StoreCounter>;
 
+#[derive(Default)]
 pub(super) struct Compression {
     /// `None`: all blocks stay uncompressed. The thread's job is the oldest block that waits, unless it is cancelled.
     compressor: Option<CompressorLink>,
@@ -27,7 +29,6 @@ pub(super) struct Compression {
     waiting: Option<Waiting>,
     /// So many of the oldest blocks are given up, and the writer does not know it yet.
     given_up: usize,
-    counters: CounterWriter<CompressionCounter>,
 }
 
 /// Starts the compressor for the workers of a store's parts: a thread for each of `cpus`, but at most one for each part.
@@ -66,26 +67,22 @@ fn start_thread(workers: &mut [StoreWorker], cpus: Vec<usize>) -> Result<(), Sto
 }
 
 impl Compression {
-    pub fn new(counters: CounterWriter<CompressionCounter>) -> Compression {
-        Compression { compressor: None, waiting: None, given_up: 0, counters }
-    }
-
     /// Takes the compressor's result, gives up the blocks that cannot wait, and sends it the next one. Returns its work.
     #[inline]
-    pub fn step(&mut self, writer: &mut Writer, now: i64) -> usize {
-        if writer.wants_compress() { self.exchange(writer, now) } else { 0 }
+    pub fn step(&mut self, writer: &mut Writer, counters: &mut Counters, now: i64) -> usize {
+        if writer.wants_compress() { self.exchange(writer, counters, now) } else { 0 }
     }
 
-    fn exchange(&mut self, writer: &mut Writer, now: i64) -> usize {
+    fn exchange(&mut self, writer: &mut Writer, counters: &mut Counters, now: i64) -> usize {
         let Some(compressor) = &mut self.compressor else {
-            return self.write_plain(writer.unpacked_blocks(), writer, now);
+            return write_plain(writer.unpacked_blocks(), writer, counters, now);
         };
         let has_result = compressor.receive();
         if has_result {
             assert_eq!(self.given_up, 0, "the result is that of the oldest block");
             writer.set_packed(compressor.result(), now);
             self.waiting.iter_mut().for_each(Waiting::on_result);
-            self.counters.add(CompressionCounter::Compressed, 1);
+            counters.add(StoreCounter::Compressed, 1);
         }
         if let Some(waiting) = &mut self.waiting {
             waiting.update(writer.unpacked_blocks() - self.given_up, writer.blocks_for_disk() + self.given_up, now);
@@ -93,7 +90,7 @@ impl Compression {
         }
         if self.given_up > 0 {
             compressor.cancel();
-            self.given_up -= self.write_plain(self.given_up.min(STEP_BLOCKS_MAX), writer, now);
+            self.given_up -= write_plain(self.given_up.min(STEP_BLOCKS_MAX), writer, counters, now);
             // The next step must follow without a nap.
             return TURN_ITEMS;
         }
@@ -105,13 +102,6 @@ impl Compression {
         has_result.into()
     }
 
-    /// Lets the oldest waiting blocks go to the disk as they are. Returns their number.
-    fn write_plain(&mut self, blocks: usize, writer: &mut Writer, now: i64) -> usize {
-        (0..blocks).for_each(|_| writer.set_packed(None, now));
-        self.counters.add(CompressionCounter::Uncompressed, blocks as u64);
-        blocks
-    }
-
     pub fn deadline(&self) -> Option<i64> {
         self.waiting.as_ref()?.deadline()
     }
@@ -121,10 +111,17 @@ impl Compression {
     }
 
     /// Leaves the compressor, and gives up each block that waits for it.
-    pub fn end(&mut self, writer: &mut Writer, now: i64) {
+    pub fn end(&mut self, writer: &mut Writer, counters: &mut Counters, now: i64) {
         self.compressor = None;
         self.waiting = None;
         self.given_up = 0;
-        self.step(writer, now);
+        self.step(writer, counters, now);
     }
+}
+
+/// Lets the oldest waiting blocks go to the disk as they are. Returns their number.
+fn write_plain(blocks: usize, writer: &mut Writer, counters: &mut Counters, now: i64) -> usize {
+    (0..blocks).for_each(|_| writer.set_packed(None, now));
+    counters.add(StoreCounter::Uncompressed, blocks as u64);
+    blocks
 }
