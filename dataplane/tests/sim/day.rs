@@ -115,7 +115,7 @@ impl Day {
     fn publish(&mut self, run: u32, capture_ns: i64, frame: &[u8]) {
         let segment = segment(frame);
         let mut copies = [[None; 2]; 2];
-        self.splitter.split(capture_ns, Some(&segment), &mut copies);
+        self.splitter.split(capture_ns, std::slice::from_ref(&segment), &mut copies);
         if copies.iter().flatten().any(Option::is_some) {
             for (sequence, body) in (segment.first..).zip(segment.messages()) {
                 self.expected = self.expected.wrapping_add(hash(run, sequence, body));

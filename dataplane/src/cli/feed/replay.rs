@@ -56,7 +56,7 @@ pub fn run(args: Args) -> Outcome {
     }
     let files = CaptureList::of_path(&args.file)?;
     let load = |protocol| {
-        Image::read_with(protocol, |take| {
+        Image::load(protocol, |take| {
             let read = inputs::open_without_signals(&files, None)?.run(|from| take(&from.packet));
             read.report_files();
             Ok::<_, Failure>((read.damage.len() + read.unread.len()) as u64)

@@ -256,7 +256,7 @@ fn split(
             segments.push(Segment { block: cut::blank(segment.block.len()), ..segment });
             Ok(())
         });
-        splitter.split_all(packet.capture_ns, &segments, &mut copies);
+        splitter.split(packet.capture_ns, &segments, &mut copies);
         if let Some(outputs) = outputs.take() {
             files = Some((packet.link, begin_sides(outputs, packet.link, args)?));
         }

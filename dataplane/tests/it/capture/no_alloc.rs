@@ -7,9 +7,8 @@ use std::cell::Cell;
 use std::sync::Arc;
 
 use sluice::internal::feed::arbiter::{Arbiter, ArbiterSettings, Arrival, Sink};
-use sluice::internal::feed::gap::{GapDetector, GapScanner, GapSettings};
+use sluice::internal::feed::gap::{GapScanner, GapSettings};
 use sluice::internal::feed::generate::{Product, Settings};
-use sluice::internal::feed::session_runs::PacketRange;
 use sluice::internal::feed::split::SideSplit;
 use sluice::internal::units::{CaptureClock, Side, StreamId};
 use sluice::internal::wire::framing::iextp;
@@ -208,25 +207,6 @@ fn streams_take_memory_as_they_come_and_stay_below_the_stated_bound() {
     }
     let busy = bytes() - before + idle;
     assert!(busy <= memory.stream_max, "{busy} bytes for a busy stream, {} stated", memory.stream_max);
-}
-
-#[test]
-fn gap_detection_allocates_nothing() {
-    // A scanner's list of lost ranges grows as it fills, because it reads files of unknown streams; a live side's
-    // detector has all its memory from the start.
-    let sides = lossy_sides(20_000);
-    let mut detector = GapDetector::new(65_536, None);
-    let (start, rest) = sides.packets[0].split_at(sides.packets[0].len() / 4);
-    let mut give = |packet: &Scripted| {
-        let segment = segment(&packet.frame);
-        let claim = PacketRange::of(&segment, packet.capture_ns).expect("in bounds");
-        detector.observe(&segment, &claim);
-    };
-    start.iter().for_each(&mut give);
-    let before = allocations();
-    rest.iter().for_each(&mut give);
-    assert_eq!(allocations() - before, 0, "over {} segments", rest.len());
-    assert!(detector.gaps().total() > 100);
 }
 
 #[test]

@@ -50,7 +50,6 @@ fn packets_without_a_feed_are_reported_by_kind() {
         seen.frame(&packet.data, packet.link);
     }
     assert_eq!(seen.lines(5), ["199 UDP to 233.252.0.1:26477 (MoldUDP64)"]);
-    assert_eq!(seen.next_step().as_deref(), Some("this is MoldUDP64: try --protocol moldudp64"));
 }
 
 #[test]
@@ -294,7 +293,6 @@ fn every_kind_of_other_traffic_has_a_name() {
         "2 of 2 other kinds",
     ];
     assert_eq!((seen.lines(4), seen.frames()), (want.map(str::to_string).to_vec(), 16));
-    assert_eq!(seen.next_step(), None);
 }
 
 /// Tunnels that tshark leaves closed: it reads no IP in ERSPAN, and takes a group's address for a control word.

@@ -71,7 +71,7 @@ fn split_and_arbitrate(source: &[Captured], config: &Config, settings: ArbiterSe
     let mut arrivals: Vec<(i64, Side, usize)> = Vec::new();
     let mut copies: [SideTimestamps; 2] = Default::default();
     for (at, captured) in source.iter().enumerate() {
-        splitter.split(captured.capture_ns, Some(&captured.packet.segment()), &mut copies);
+        splitter.split(captured.capture_ns, &[captured.packet.segment()], &mut copies);
         for (side, copies) in copies.iter().enumerate() {
             arrivals.extend(copies.iter().flatten().map(|&stamp_ns| (stamp_ns, Side(side as u8), at)));
         }

@@ -44,7 +44,7 @@ fn scan(arrivals: &[(i64, Packet)]) -> sluice::internal::feed::copies::SessionGa
         scanner.on_segment(&packet.segment(), &ROUTE, *capture_ns);
     }
     scanner.finish();
-    scanner.sessions().remove(0)
+    scanner.joined(|group| group).remove(0).gaps
 }
 
 #[test]

@@ -167,7 +167,8 @@ fn two_sides_are_two_interfaces_of_one_file() {
         counts[side] += 1;
     }
     assert!(counts[0] > 0 && counts[0] == counts[1], "{counts:?}");
-    assert_eq!(source.interface_name(1), Some("B"));
+    // The option if_name: its code, its length and its value.
+    assert!(std::fs::read(out).unwrap().windows(5).any(|option| option == b"\x02\0\x01\0B"));
 }
 
 #[test]

@@ -103,7 +103,7 @@ impl Splitting {
         let places = (segment.first..).map(|sequence| (run, sequence));
         self.bodies.extend(places.zip(segment.messages().map(<[u8]>::to_vec)));
         let mut copies = [[None; 2]; 2];
-        self.splitter.split(capture_ns, Some(segment), &mut copies);
+        self.splitter.split(capture_ns, std::slice::from_ref(segment), &mut copies);
         let frame: Arc<[u8]> = frame.into();
         for (packets, copies) in self.packets.iter_mut().zip(copies) {
             let stamps = copies.into_iter().flatten();

@@ -213,8 +213,6 @@ pub struct Interface {
     /// Its snap length, 0 for none; a simple packet block's captured length depends on it.
     pub snap_bytes: u32,
     pub unit: TimeUnit,
-    /// if_name, if present.
-    pub name: Option<String>,
 }
 
 impl Interface {
@@ -225,12 +223,10 @@ impl Interface {
         let (Some(link), Some(snap_bytes)) = (order.u16(body, 0), order.u32(body, 4)) else {
             return Err(format!("an interface description of {} bytes, below 8", body.len()));
         };
-        let mut interface =
-            Interface { link: LinkType::from_value(link), snap_bytes, unit: TimeUnit::DEFAULT, name: None };
+        let mut interface = Interface { link: LinkType::from_value(link), snap_bytes, unit: TimeUnit::DEFAULT };
         for option in options(order, &body[8..]) {
             let (code, value) = option?;
             match code {
-                OPTION_IF_NAME => interface.name = Some(String::from_utf8_lossy(value).into_owned()),
                 OPTION_IF_TSRESOL => {
                     interface.unit.resolution =
                         *value.first().ok_or_else(|| "an if_tsresol option without a value".to_string())?;

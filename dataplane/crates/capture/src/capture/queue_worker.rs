@@ -32,7 +32,7 @@ use crate::runtime::worker::{Turn, Worker};
 use crate::sys::xdp::frame::{Areas, FrameArea, FrameToken};
 use crate::sys::xdp::socket::SocketLoan;
 use crate::units::AreaId;
-use crate::wire::framing::segment::{Protocol, Segment, SegmentError, SegmentKind};
+use crate::wire::framing::segment::{Protocol, SegmentError, SegmentKind};
 use crate::wire::packet::LinkType;
 use crate::wire::packet::trailer::{TapCheck, TrailerFaults, TrailerFormat};
 
@@ -295,10 +295,6 @@ impl QueueWorker {
         ports.deliver();
         sent
     }
-}
-
-pub fn parse_segment(protocol: crate::config::FeedProtocol, payload: &[u8]) -> Result<Segment<'_>, SegmentError> {
-    Protocol::from(protocol).parse(payload)
 }
 
 /// The number of messages in a datagram. It usually has one packet of the feed. If it has several, the readable ones count.

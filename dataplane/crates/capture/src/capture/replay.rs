@@ -5,7 +5,7 @@ mod stages;
 use hdrhistogram::Histogram;
 
 use self::stages::{Ahead, decode_all, find_payloads, scan};
-use super::source::file::{FilePacket, FileSource, SourceError};
+use super::source::file::FilePacket;
 use crate::feed::arbiter::lanes::{Pass, Path};
 use crate::feed::arbiter::{Arbiter, ArbiterSettings, Arrival, Sink};
 use crate::feed::gap::{GapScanner, GapSettings};
@@ -67,22 +67,9 @@ struct Numbers {
 }
 
 impl Image {
-    /// Reads `path`. Leaves out frames without a packet of `protocol`, and counts them.
-    ///
-    /// # Errors
-    /// Errors of the file's reader.
-    pub fn load(path: &str, protocol: impl Into<Protocol>) -> Result<Image, SourceError> {
-        let mut source = FileSource::open(path)?;
-        Image::read_with(protocol.into(), |take| {
-            while let Some(packet) = source.next()? {
-                take(&packet);
-            }
-            Ok(source.damage_count())
-        })
-    }
-
-    /// As [`Image::load`], for any input. `read` passes on each frame, and returns the number of damaged places.
-    pub fn read_with<E>(
+    /// Reads an input. Leaves out frames without a packet of `protocol`, and counts them. `read` passes on each frame, and returns
+    /// the number of damaged places.
+    pub fn load<E>(
         protocol: Protocol,
         read: impl FnOnce(&mut dyn FnMut(&FilePacket<'_>)) -> Result<u64, E>,
     ) -> Result<Image, E> {

@@ -41,8 +41,6 @@ pub struct SessionGaps {
     pub streams: Vec<StreamGaps>,
     /// Each copy of the session. At least two, or none.
     pub copies: Vec<CopyGaps>,
-    /// The path of the packets, if only their group names the stream.
-    pub group: Option<Route>,
 }
 
 /// One copy of a session.
@@ -168,17 +166,8 @@ impl CopyScanner {
         }
     }
 
-    /// Every session, in order of first appearance.
-    pub fn sessions(&self) -> Vec<SessionGaps> {
-        self.sessions.iter().map(Scanned::gaps).collect()
-    }
-
-    /// As [`CopyScanner::sessions`], but joins sessions whose groups have the same stream. `stream` has the stream for the number of a group.
-    pub fn sessions_in(&self, stream: impl Fn(u16) -> u16) -> Vec<SessionGaps> {
-        self.joined(stream).into_iter().map(|joined| joined.gaps).collect()
-    }
-
-    /// As [`CopyScanner::sessions_in`], with the groups and the scanners of each session.
+    /// Every session, in order of first appearance. Joins sessions whose groups have the same stream: `stream` has the stream for
+    /// the number of a group.
     pub fn joined(&self, stream: impl Fn(u16) -> u16) -> Vec<Joined<'_>> {
         let (mut joined, mut places) = (Vec::<Joined<'_>>::new(), HashMap::default());
         for scanned in &self.sessions {
@@ -190,11 +179,6 @@ impl CopyScanner {
             }
         }
         joined
-    }
-
-    /// The complete sessions, for the counters of rejected packets.
-    pub fn scanners(&self) -> impl Iterator<Item = &GapScanner> {
-        self.sessions.iter().filter_map(|session| session.whole())
     }
 
     /// Segments of sessions beyond the limit of streams.
@@ -291,8 +275,7 @@ impl Scanned {
         let mut is_shown = carried.iter().zip(copied).map(|(own, is_copy)| is_copy || !own.lies_in(&in_copies));
         copies.retain(|_| has_copies && is_shown.next() == Some(true));
 
-        let group = self.key.protocol.by_group().then(|| self.route());
-        SessionGaps { streams: self.whole().map_or(Vec::new(), GapScanner::streams), copies, group }
+        SessionGaps { streams: self.whole().map_or(Vec::new(), GapScanner::streams), copies }
     }
 }
 

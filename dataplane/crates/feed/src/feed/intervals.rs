@@ -57,13 +57,8 @@ pub struct Intervals {
 }
 
 impl Intervals {
-    /// An empty list of at most `ranges_max` (at least 1) ranges. Reserves all of them; nothing allocates later.
+    /// An empty list of at most `ranges_max` (at least 1) ranges. Memory is taken as the list fills.
     pub fn new(ranges_max: usize) -> Intervals {
-        Intervals { ranges: VecDeque::with_capacity(ranges_max.max(1) + 1), ..Intervals::growing(ranges_max) }
-    }
-
-    /// As [`Intervals::new`], but memory is taken as the list fills.
-    pub fn growing(ranges_max: usize) -> Intervals {
         Intervals { ranges: VecDeque::new(), ranges_max: ranges_max.max(1), total: 0, floor: 0, truncated: false }
     }
 

@@ -1,7 +1,6 @@
 //! Counts frames that are not packets of a feed, by kind, for a command that finds no feed.
 //!
-//! [`Seen::frame`] counts one frame; [`Seen::lines`] lists the kinds, the most frequent first; [`Seen::next_step`]
-//! suggests what to try.
+//! [`Seen::frame`] counts one frame; [`Seen::lines`] lists the kinds, the most frequent first.
 
 use core::net::SocketAddr;
 use std::collections::BTreeMap;
@@ -127,30 +126,6 @@ impl Seen {
             lines.push(format!("{frames} of {}", crate::units::counted(rest.len() as u64, "other kind")));
         }
         lines
-    }
-
-    /// Advice for the most frequent kind that can be a feed; `None` if there is none.
-    pub fn next_step(&self) -> Option<String> {
-        let kinds = self.kinds();
-        let feed = kinds.iter().find_map(|(kind, _)| match kind {
-            Kind::Udp(_, Looks::MoldUdp64) => Some("this is MoldUDP64: try --protocol moldudp64".to_string()),
-            Kind::Udp(_, Looks::IexTp(id)) => {
-                Some(format!("this is IEX-TP with the message protocol 0x{id:04x}: try --protocol iex-tp"))
-            }
-            _ => None,
-        });
-        feed.or_else(|| match kinds.first()?.0 {
-            Kind::IpProtocol(6) => Some("sluice cannot read a feed over TCP: capture the multicast feed".to_string()),
-            Kind::IpProtocol(50) => Some("the packets are encrypted (IPsec): capture after the gateway".to_string()),
-            Kind::LinkType(_) => Some("capture on the network interface itself, with Ethernet headers".to_string()),
-            Kind::Unread(reason) if reason == PacketReason::Truncated as u8 => {
-                Some("the capture has too little of each frame: use a snap length of 128 bytes or more".to_string())
-            }
-            Kind::Unread(reason) if reason == PacketReason::Fragment as u8 => {
-                Some("sluice does not join IP fragments: capture at a place without fragments".to_string())
-            }
-            _ => None,
-        })
     }
 }
 

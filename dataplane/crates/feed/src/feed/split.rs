@@ -206,20 +206,10 @@ impl Splitter {
         }
     }
 
-    /// Sides.
-    pub fn sides(&self) -> usize {
-        self.sides.len()
-    }
-
-    /// Decides for one packet of the source, captured at `capture_ns`. `segment` is its content if it belongs to a feed. Other
+    /// Decides for one packet of the source, captured at `capture_ns`. `segments` are its content if it belongs to a feed. Other
     /// packets are lost and delayed in the same way. Returns each side's copies in `out`, which has a place for
     /// each side.
-    pub fn split(&mut self, capture_ns: i64, segment: Option<&Segment<'_>>, out: &mut [SideTimestamps]) {
-        self.split_all(capture_ns, segment.map_or(&[], std::slice::from_ref), out);
-    }
-
-    /// As [`Splitter::split`], for a packet that may carry several segments.
-    pub fn split_all(&mut self, capture_ns: i64, segments: &[Segment<'_>], out: &mut [SideTimestamps]) {
+    pub fn split(&mut self, capture_ns: i64, segments: &[Segment<'_>], out: &mut [SideTimestamps]) {
         assert_eq!(out.len(), self.sides.len(), "one place for each side");
         self.packets += 1;
         // Only jitter is kept from changing the order: where the source's own clock goes back, the sides go with it.
@@ -360,9 +350,9 @@ mod tests {
         let (mut plain, mut quiet) = (Splitter::new(5, &[lossy]), Splitter::new(5, &[silent]));
         let mut out = [[None, None]];
         for packet in 0..100 {
-            plain.split(1_000 + packet, None, &mut out);
+            plain.split(1_000 + packet, &[], &mut out);
             let before = out;
-            quiet.split(1_000 + packet, None, &mut out);
+            quiet.split(1_000 + packet, &[], &mut out);
             assert_eq!(out, if (10..20).contains(&packet) { [[None, None]] } else { before }, "packet {packet}");
         }
     }
@@ -372,7 +362,7 @@ mod tests {
         let mut splitter = Splitter::new(5, &[SideSplit::default()]);
         for stamp_ns in [10, 9_999, 20, 15, 30] {
             let mut out = [[None, None]];
-            splitter.split(stamp_ns, None, &mut out);
+            splitter.split(stamp_ns, &[], &mut out);
             assert_eq!(out, [[Some(stamp_ns), None]]);
         }
     }
@@ -396,7 +386,7 @@ mod tests {
             let mut all = Vec::new();
             for at in 0..500 {
                 let mut out = [[None; 2]; 2];
-                splitter.split(at * 10, None, &mut out);
+                splitter.split(at * 10, &[], &mut out);
                 all.push(out);
             }
             all

@@ -102,7 +102,7 @@ impl Twins {
 
 impl Track {
     fn new(segment: &Segment<'_>, delay_ns: i64) -> Track {
-        let missing = Intervals::growing(RANGES_MAX);
+        let missing = Intervals::new(RANGES_MAX);
         Track { expected: segment.first, missing, sent_ns: i64::MIN, captured_ns: i64::MAX, delay_ns, deviation_ns: 0 }
     }
 

@@ -142,15 +142,13 @@ fn foreign(bytes: &[u8]) -> Vec<(u32, i64, Vec<u8>)> {
 }
 
 #[test]
-fn names_and_progress_are_reported() {
+fn name_and_progress_are_reported() {
     let mut ng = Ng::new(ByteOrder::Little);
     ng.interface(1, 0, &[(2, b"A")]);
     ng.packet(0, 5, b"x");
     let total = ng.bytes.len() as u64;
     let mut source =
         FileSource::from_reader("test", Box::new(io::Cursor::new(ng.bytes)), Some(total)).expect("a capture");
-    assert_eq!(source.interface_name(0), None, "nothing is read yet");
     assert!(source.next().expect("readable").is_some());
-    assert_eq!((source.interface_name(0), source.interface_name(1)), (Some("A"), None));
     assert_eq!((source.progress(), source.packets(), source.name()), ((total, Some(total)), 1, "test"));
 }

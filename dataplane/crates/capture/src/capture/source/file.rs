@@ -235,14 +235,6 @@ impl FileSource {
         self.input.progress()
     }
 
-    /// The name of an interface of the current section, if the file has one.
-    pub fn interface_name(&self, interface: u32) -> Option<&str> {
-        match &self.format {
-            Format::Pcap(_) | Format::Erf(_) => None,
-            Format::Pcapng(section) => section.interfaces.get(interface as usize)?.as_ref()?.name.as_deref(),
-        }
-    }
-
     /// Counts a packet, and gives it the time of the file.
     #[inline(always)]
     fn deliver(&mut self, packet: &Located) -> FilePacket<'_> {

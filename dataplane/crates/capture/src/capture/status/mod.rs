@@ -316,7 +316,7 @@ impl Source for CaptureStatus {
 }
 
 impl CaptureStatus {
-    /// The status with the existing reports. Does not wait for the arbiters, so the data of the streams can be old.
+    /// The status with the existing reports. Tests ask for it while they block an arbiter, so it waits for none.
     pub fn glance(&self) -> Value {
         let newest = |feed: &FeedView| (feed.name.clone(), feed.desk.newest());
         self.status_of(&self.feeds.iter().map(newest).collect::<Vec<_>>())

@@ -256,8 +256,8 @@ impl Arbiter {
             index: SessionIndex::default(),
             clock: CaptureClock::Recorder,
             streams: Vec::new(),
-            pool: SlotPool::on_demand(settings.slots()),
-            suspects: SlotPool::on_demand(settings.suspect_slots()),
+            pool: SlotPool::new(settings.slots()),
+            suspects: SlotPool::new(settings.suspect_slots()),
             believed: Vec::with_capacity(settings.sides * SUSPECTS_PER_SIDE_MAX),
             kept: Vec::new(),
             buffers: (0..2).map(|_| Vec::with_capacity(BODY_BYTES_MAX)).collect(),
@@ -310,7 +310,7 @@ impl Arbiter {
     #[cfg(feature = "cli")]
     #[doc(hidden)]
     pub fn reserve_repeats(&mut self, slots: u32) {
-        self.suspects = SlotPool::on_demand(self.settings.suspect_slots() + slots);
+        self.suspects = SlotPool::new(self.settings.suspect_slots() + slots);
     }
 
     /// Keeps a frame as unplaced. Its capture time is by [the current clock](Arbiter::set_clock).

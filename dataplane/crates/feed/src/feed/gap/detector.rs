@@ -46,11 +46,6 @@ impl GapDetector {
         GapDetector::with(Intervals::new(gaps_max), base)
     }
 
-    /// As [`GapDetector::new`], but the list of ranges grows as it fills: for streams that are not known beforehand.
-    pub fn growing(gaps_max: usize, base: Option<u64>) -> GapDetector {
-        GapDetector::with(Intervals::growing(gaps_max), base)
-    }
-
     /// Starts again with another base, and keeps the memory.
     pub fn restart(&mut self, base: Option<u64>) {
         let mut gaps = std::mem::take(&mut self.gaps);
@@ -146,11 +141,6 @@ impl GapDetector {
     /// The next sequence expected.
     pub fn expected(&self) -> u64 {
         self.expected
-    }
-
-    /// Whether anything set the base yet.
-    pub fn started(&self) -> bool {
-        self.started
     }
 
     /// Whether the next packet is expected at this sequence and offset.

@@ -426,7 +426,7 @@ impl GapScanner {
                 self.detectors[runs.as_slice()[old].handle as usize].detector.end_at(end);
             }
             runs.open(rank, claim, self.detectors.len() as u32);
-            let detector = GapDetector::growing(self.settings.gaps_max, base);
+            let detector = GapDetector::new(self.settings.gaps_max, base);
             self.detectors.push(Scanned {
                 detector,
                 unconfirmed: 0,
