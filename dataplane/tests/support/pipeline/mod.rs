@@ -13,7 +13,7 @@ use std::time::Duration;
 use serde_json::Value;
 use sluice::internal::capture::arbiter_worker::{ArbiterParts, ArbiterWorker, ReportRequest, TimeSource};
 use sluice::internal::capture::conservation::residue;
-use sluice::internal::capture::plan::{CapturePlan, FeedView, QueueCounts, QueueView, SideView, plan};
+use sluice::internal::capture::plan::{CapturePlan, FeedView, QueueCounts, QueueView, SideView, channels, plan};
 use sluice::internal::capture::queue_worker::{Destination, FeedPort, FrameQueue, QueueWorker};
 use sluice::internal::capture::received::RxItem;
 use sluice::internal::capture::stats::{XdpQueue, XdpReader};
@@ -104,7 +104,7 @@ impl Splitting {
         let places = (segment.first..).map(|sequence| (run, sequence));
         self.bodies.extend(places.zip(segment.messages().map(<[u8]>::to_vec)));
         let mut copies = [[None; 2]; 2];
-        self.splitter.split(capture_ns, Some(segment), &mut copies);
+        self.splitter.split(capture_ns, std::slice::from_ref(segment), &mut copies);
         let frame: Arc<[u8]> = frame.into();
         for (packets, copies) in self.packets.iter_mut().zip(copies) {
             let stamps = copies.into_iter().flatten();
@@ -245,6 +245,8 @@ pub fn start(config: &Config, mut queues: BTreeMap<&str, Vec<MemoryQueue>>, tamp
         config,
         &counts,
         &bells,
+        &BTreeMap::new(),
+        &mut channels::of_config(config).expect("known protocols"),
         |wanted| {
             let mut queue = queues.get_mut(wanted.interface.name.as_str()).and_then(Vec::pop).expect("a planned queue");
             queue.set_area(wanted.area);
@@ -451,12 +453,19 @@ pub fn robbed_before_the_arbiter(packets: Vec<Scripted>, frames: u32, every: u64
         losses,
     });
     let source = |name: &str| name.to_string();
-    let queues =
-        vec![QueueView { source: source("a"), queue: 0, core: source("one"), frames, counters: queue_counters }];
+    let queues = vec![QueueView {
+        source: source("a"),
+        queue: 0,
+        core: source("one"),
+        frames,
+        counters: queue_counters,
+        faults: Arc::default(),
+    }];
     let sides = vec![SideView { feed: source("f"), side: Side::A, queue: 0, counters: side_counters }];
     let feeds = vec![FeedView {
         publish: None,
         from_files: false,
+        hours: None,
         name: source("f"),
         sides: vec![source("A")],
         core: source("one"),

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use super::Losses;
 use crate::capture::arbiter_worker::ReportRequest;
+use crate::capture::queue_worker::faults::FrameFaults;
 use crate::capture::stats::{ArbiterCounter, QueueCounter, SideCounter};
+use crate::config::capture::hours::Hours;
 use crate::metrics::counter::CounterReader;
 use crate::units::Side;
 
@@ -21,6 +23,8 @@ pub struct QueueView {
     pub frames: u32,
     /// Its counters.
     pub counters: CounterReader<QueueCounter>,
+    /// The frames that this host has spoilt. Only a receive queue has any.
+    pub faults: Arc<FrameFaults>,
 }
 
 /// The status of a side on one queue.
@@ -49,6 +53,8 @@ pub struct FeedView {
     pub publish: Option<PathBuf>,
     /// It reads files, so the end of a side is no silence.
     pub from_files: bool,
+    /// Its trading hours.
+    pub hours: Option<Hours>,
     /// The arbiter's counters.
     pub counters: CounterReader<ArbiterCounter>,
     /// Requests for a report.
@@ -62,6 +68,6 @@ pub struct FeedView {
 impl FeedView {
     /// The time from which silence counts, UTC ns. `None` outside the trading hours; `i64::MIN` for a feed without any.
     pub fn open_since(&self, utc_ns: i64) -> Option<i64> {
-        self.desk.hours.as_ref().map_or(Some(i64::MIN), |hours| hours.open_since(utc_ns))
+        self.hours.as_ref().map_or(Some(i64::MIN), |hours| hours.open_since(utc_ns))
     }
 }

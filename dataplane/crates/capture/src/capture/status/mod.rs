@@ -15,7 +15,6 @@ use super::link_state::Links;
 use super::metrics;
 use super::plan::{FeedView, QueueView, SideView, files_of};
 use super::quality::{self, FeedCounters, SideTerms};
-use super::queue_worker::faults::FrameFaults;
 use super::recover_worker::server_status::{RECOVER_SIDE, name_recover_side};
 use super::stats::{ArbiterCounter, QueueCounter, RejectReason, SideCounter};
 use super::stats::{InterfaceMode, StoreBooks, XdpReader};
@@ -62,8 +61,6 @@ pub struct CaptureStatus {
     report_at: AtomicI64,
     links: OnceLock<Arc<Links>>,
     groups: OnceLock<Vec<Arc<GroupWatch>>>,
-    /// For each receive queue. They are the first items of `queues`.
-    faults: Vec<Arc<FrameFaults>>,
     /// Sides whose frames a NIC's filter is expected to drop.
     filtered: OnceLock<Vec<HostLoss>>,
 }
@@ -96,7 +93,6 @@ impl CaptureStatus {
             report_at: AtomicI64::new(i64::MIN),
             links: OnceLock::new(),
             groups: OnceLock::new(),
-            faults: Vec::new(),
             filtered: OnceLock::new(),
         }
     }
@@ -319,7 +315,7 @@ impl Source for CaptureStatus {
 }
 
 impl CaptureStatus {
-    /// The status with the existing reports. Does not wait for the arbiters, so the data of the streams can be old.
+    /// The status with the existing reports. Tests ask for it while they block an arbiter, so it waits for none.
     pub fn glance(&self) -> Value {
         let newest = |feed: &FeedView| (feed.name.clone(), feed.desk.newest());
         self.status_of(&self.feeds.iter().map(newest).collect::<Vec<_>>())

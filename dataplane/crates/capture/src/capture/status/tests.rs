@@ -13,6 +13,7 @@ fn capture() -> CaptureStatus {
         core: "rx".into(),
         frames: 0,
         counters: counters().1,
+        faults: Arc::default(),
     };
     let side = |(side, queue)| SideView { feed: "deep".into(), side, queue, counters: counters().1 };
     let doorbell = Doorbell::new().expect("an eventfd");
@@ -23,6 +24,7 @@ fn capture() -> CaptureStatus {
         store: None,
         publish: None,
         from_files: false,
+        hours: None,
         counters: counters().1,
         desk: Arc::default(),
         losses: Mutex::new(link(1, &doorbell).1),

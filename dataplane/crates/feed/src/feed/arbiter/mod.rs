@@ -38,7 +38,7 @@ pub mod unplaced;
 use core::net::SocketAddr;
 
 pub use self::report::SUM_OF_ENDED;
-pub use self::report::{ArbiterReport, Residue, SideBursts, SideReport, StreamReport, Unattributed};
+pub use self::report::{ArbiterReport, Residue, SideBursts, SideReport, StreamGroups, StreamReport, Unattributed};
 pub use self::settings::{
     ArbiterSettings, InjectedBug, RUNS_MAX_DEFAULT, SIDE_TIMEOUT_NS_LIVE, WINDOW_MESSAGES_DEFAULT, WINDOW_MESSAGES_MAX,
 };
@@ -253,8 +253,8 @@ impl Arbiter {
             index: SessionIndex::default(),
             clock: CaptureClock::Recorder,
             streams: Vec::new(),
-            pool: SlotPool::on_demand(settings.slots()),
-            suspects: SlotPool::on_demand(settings.suspect_slots()),
+            pool: SlotPool::new(settings.slots()),
+            suspects: SlotPool::new(settings.suspect_slots()),
             believed: Vec::with_capacity(settings.sides * SUSPECTS_PER_SIDE_MAX),
             kept: Vec::new(),
             buffers: (0..2).map(|_| Vec::with_capacity(BODY_BYTES_MAX)).collect(),
@@ -307,7 +307,7 @@ impl Arbiter {
     #[cfg(feature = "cli")]
     #[doc(hidden)]
     pub fn reserve_repeats(&mut self, slots: u32) {
-        self.suspects = SlotPool::on_demand(self.settings.suspect_slots() + slots);
+        self.suspects = SlotPool::new(self.settings.suspect_slots() + slots);
     }
 
     /// Keeps a frame as unplaced. Its capture time is by [the current clock](Arbiter::set_clock).
