@@ -3,6 +3,8 @@
 #[cfg(feature = "object-store")]
 mod busy;
 #[cfg(feature = "object-store")]
+mod failure;
+#[cfg(feature = "object-store")]
 mod large_request;
 #[cfg(feature = "object-store")]
 mod object_store;
@@ -57,31 +59,42 @@ pub enum LocationError {
         key: String,
         /// The answer.
         message: String,
+        /// Set if the server has answered with an error.
+        refusal: Option<Refusal>,
     },
 }
 
-/// The released type has no field for a server's status and code. So these find them in the message.
+/// An object store's answer to a request that has failed.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Refusal {
+    /// The HTTP status.
+    pub status: u16,
+    /// The provider's code, such as `AccessDenied`. Empty if the answer has none.
+    pub code: String,
+}
+
 #[cfg(feature = "cli")]
 impl LocationError {
     /// The user or the credentials lack the right. Google also answers so for an object under a retention policy.
     pub fn is_denied(&self) -> bool {
         let is_of_file = matches!(self, Self::Io { source, .. } if source.kind() == io::ErrorKind::PermissionDenied);
-        is_of_file || self.has_answer("403 Forbidden")
+        is_of_file || self.refusal().is_some_and(|refusal| refusal.status == 403)
     }
 
     /// The state of the object forbids the request, as under an immutability policy of Azure.
     pub fn is_conflict(&self) -> bool {
-        self.has_answer("409 Conflict")
+        self.refusal().is_some_and(|refusal| refusal.status == 409)
     }
 
     /// The object is in cold storage of S3 or Azure. Google reads each class at once.
     pub fn is_cold(&self) -> bool {
         let codes = ["InvalidObjectState", "BlobArchived", "BlobBeingRehydrated"];
-        codes.iter().any(|code| self.has_answer(&format!("<Code>{code}</Code>")))
+        self.refusal().is_some_and(|refusal| codes.contains(&refusal.code.as_str()))
     }
 
-    fn has_answer(&self, part: &str) -> bool {
-        matches!(self, Self::Store { message, .. } if message.contains(part))
+    fn refusal(&self) -> Option<&Refusal> {
+        let Self::Store { refusal, .. } = self else { return None };
+        refusal.as_ref()
     }
 }
 

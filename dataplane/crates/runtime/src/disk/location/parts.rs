@@ -11,6 +11,7 @@ use object_store::{Error, MultipartId};
 use tokio::task::JoinSet;
 
 use super::PART_BYTES;
+use super::failure::{Failure, with_refusal};
 
 /// Parts of a file that are sent at once.
 const AT_ONCE: usize = 4;
@@ -47,7 +48,7 @@ impl Parts {
     }
 
     /// Sends a file. Calls `on_part` for each part that has arrived.
-    pub(super) async fn send(&mut self, to: Path, file: &File, on_part: &dyn Fn()) -> Result<(), Error> {
+    pub(super) async fn send(&mut self, to: Path, file: &File, on_part: &dyn Fn()) -> Result<(), Failure> {
         let found = file.metadata().map_err(of_file)?;
         let source = (to, [found.ino(), found.len(), found.mtime() as u64, found.mtime_nsec() as u64]);
         if self.unfinished.as_ref().is_some_and(|old| old.source != source || old.idle_tries >= IDLE_TRIES_MAX) {
@@ -57,7 +58,7 @@ impl Parts {
         let upload = match &mut self.unfinished {
             Some(upload) => upload,
             none => {
-                let id = self.store.create_multipart(&source.0).await?;
+                let id = with_refusal(self.store.create_multipart(&source.0)).await?;
                 let parts = vec![None; found.len().div_ceil(part_bytes).max(1) as usize];
                 none.insert(Unfinished { source, id, parts, idle_tries: 0 })
             }
@@ -69,11 +70,13 @@ impl Parts {
             file.read_exact_at(&mut bytes, offset).map(|()| bytes).map_err(of_file)
         };
         let sent = match upload.send_missing(&self.store, read, on_part).await {
-            Ok(parts) => self.store.complete_multipart(&upload.source.0, &upload.id, parts).await.map(drop),
+            Ok(parts) => {
+                with_refusal(self.store.complete_multipart(&upload.source.0, &upload.id, parts)).await.map(drop)
+            }
             Err(error) => Err(error),
         };
         // S3 answers 404 for an upload that it does not know.
-        if matches!(sent, Ok(()) | Err(Error::NotFound { .. })) {
+        if matches!(sent, Ok(()) | Err(Failure { error: Error::NotFound { .. }, .. })) {
             self.unfinished = None;
         }
         sent
@@ -94,7 +97,7 @@ impl Unfinished {
         store: &Arc<dyn MultipartStore>,
         read: impl Fn(usize) -> Result<Vec<u8>, Error>,
         on_part: &dyn Fn(),
-    ) -> Result<Vec<PartId>, Error> {
+    ) -> Result<Vec<PartId>, Failure> {
         let mut missing: Vec<usize> =
             (0..self.parts.len()).rev().filter(|index| self.parts[*index].is_none()).collect();
         let (mut sending, mut failure) = (JoinSet::new(), None);
@@ -104,14 +107,14 @@ impl Unfinished {
                 && let Some(index) = missing.pop()
             {
                 let (store, to, id, bytes) = (store.clone(), self.source.0.clone(), self.id.clone(), read(index)?);
-                sending.spawn(
-                    async move { store.put_part(&to, &id, index, bytes.into()).await.map(|part| (index, part)) },
-                );
+                sending.spawn(async move {
+                    with_refusal(store.put_part(&to, &id, index, bytes.into())).await.map(|part| (index, part))
+                });
             }
             let Some(sent) = sending.join_next().await else {
                 return failure.map_or_else(|| Ok(self.parts.iter().flatten().cloned().collect()), Err);
             };
-            match sent? {
+            match sent.map_err(Error::from)? {
                 Ok((index, part)) => {
                     (self.parts[index], self.idle_tries) = (Some(part), 0);
                     on_part();

@@ -18,8 +18,8 @@ use object_store::client::{
 };
 use object_store::{ClientConfigKey, ClientOptions};
 
-use super::busy;
 use super::large_request::{self, PIECE_BYTES};
+use super::{busy, failure};
 use crate::sys::clock;
 
 /// Longest silence, and longest time with busy answers, unless the client's option `read_timeout` sets another one.
@@ -89,7 +89,9 @@ impl HttpService for Watched {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let begun_ns = clock::monotonic_ns();
         loop {
-            let Answer { head, body } = self.call_once(request.clone()).await?;
+            let answer = self.call_once(request.clone()).await;
+            failure::note(answer.as_ref().ok().map(|Answer { head, body }| (head.status().as_u16(), &body[..])));
+            let Answer { head, body } = answer?;
             let status = head.status();
             if !busy::is_busy(status.as_u16(), &body) {
                 return Ok(head.map(|_| body.into()));

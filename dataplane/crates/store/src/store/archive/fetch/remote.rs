@@ -31,7 +31,7 @@ pub(crate) struct Remote {
 fn failed(error: LocationError) -> StoreError {
     match error {
         LocationError::Io { path, source } => StoreError::io("read", &path, source),
-        LocationError::Store { key, message } => StoreError::io("read", Path::new(&key), io::Error::other(message)),
+        LocationError::Store { key, message, .. } => StoreError::io("read", Path::new(&key), io::Error::other(message)),
         LocationError::NoBuckets(_) | LocationError::Url(_) => StoreError::Unsupported(error.to_string()),
     }
 }
