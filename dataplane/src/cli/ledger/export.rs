@@ -13,7 +13,7 @@ use crate::disk::location::{Location, LocationError};
 use crate::disk::output::Writer;
 use crate::ledger::archive::{ReadError, Reader, Watch, directory_of};
 use crate::ledger::transfer::export::{
-    ExportError, Exported, Form, Refusal, Replace, Report, Selection, Settings, follow, to_place, to_stream,
+    ExportError, Exported, Form, Replace, Report, Selection, Settings, export, follow, stream,
 };
 use crate::ledger::transfer::galexie::{Layout, Manifest};
 use crate::ledger::transfer::names;
@@ -113,13 +113,11 @@ pub fn run(args: Args) -> Outcome {
         bar.inc(1);
     };
     if streams {
-        let written = to_stream(&mut reader, selection, &mut std::io::stdout().lock(), report);
+        let written = stream(&mut reader, selection, &mut std::io::stdout().lock(), report);
         bar.finish_and_clear();
         return match written {
             // The reader has closed the pipe.
-            Err(Refusal::Export(ExportError::Io(error))) if error.kind() == std::io::ErrorKind::BrokenPipe => {
-                Ok(Exit::Done)
-            }
+            Err(ExportError::Io(error)) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(Exit::Done),
             written => written.map(|()| Exit::Done).map_err(failure),
         };
     }
@@ -130,7 +128,7 @@ pub fn run(args: Args) -> Outcome {
         (None, Form::Galexie(manifest)) if args.follow => {
             follow(&mut reader, Watch::new(&directory), &place, selection, manifest, &settings).map_err(failure)
         }
-        (None, _) => to_place(&mut reader, &place, selection, &form, &settings, report).map_err(failure),
+        (None, _) => export(&mut reader, &place, selection, &form, &settings, report).map_err(failure),
     };
     bar.finish_and_clear();
     let done = done?;
@@ -192,12 +190,12 @@ fn to_file(
 ) -> Result<Report, Failure> {
     let mut exported = Exported { objects: 1, ..Exported::default() };
     let mut output = Writer::new(COMMAND).force(force).open(path)?;
-    let written = to_stream(reader, selection, &mut output, |sequence, all| {
+    let written = stream(reader, selection, &mut output, |sequence, all| {
         (exported.last, exported.ledgers) = (sequence, all);
         report(sequence, all);
     });
     match written {
-        Err(Refusal::Export(ExportError::Io(error))) => return Err(output.failed(error).into()),
+        Err(ExportError::Io(error)) => return Err(output.failed(error).into()),
         written => written.map_err(failure)?,
     }
     output.finish()?;
@@ -214,26 +212,26 @@ fn form(args: &Args) -> Result<Form, Failure> {
     Ok(Form::Galexie(Manifest::new(layout, passphrase)))
 }
 
-fn failure(refusal: Refusal) -> Failure {
-    let exit = match &refusal {
-        Refusal::Export(error) => exit_of(error),
-        Refusal::Passphrase(_) | Refusal::Misfit { .. } => Exit::Usage,
-        Refusal::Broken(_) | Refusal::Another { .. } | Refusal::StreamWithGaps(_) => Exit::Difference,
-        Refusal::Damaged { .. } | Refusal::Newer { .. } => Exit::Damage,
-    };
-    Failure { message: refusal.to_string(), exit }
+fn failure(error: ExportError) -> Failure {
+    Failure { message: error.to_string(), exit: exit_of(&error) }
 }
 
 fn exit_of(error: &ExportError) -> Exit {
     match error {
         ExportError::Read(ReadError::NotKept { .. }) => Exit::Usage,
-        ExportError::Read(_) | ExportError::Interrupted { .. } => Exit::Damage,
+        ExportError::Read(_)
+        | ExportError::Interrupted { .. }
+        | ExportError::Damaged { .. }
+        | ExportError::Newer { .. } => Exit::Damage,
         // The file belongs to another program.
         ExportError::Place(LocationError::Io { source, .. }) if source.kind() == ErrorKind::AlreadyExists => {
             Exit::Usage
         }
         ExportError::Place(_) | ExportError::Io(_) => Exit::Host,
-        ExportError::NoMeta { .. } => Exit::Difference,
+        ExportError::NoMeta { .. }
+        | ExportError::Broken(_)
+        | ExportError::Another { .. }
+        | ExportError::StreamWithGaps(_) => Exit::Difference,
         _ => Exit::Usage,
     }
 }

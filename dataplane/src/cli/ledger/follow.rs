@@ -361,10 +361,10 @@ fn log(notice: Notice<'_>) {
 
 /// As [`failure`], with the hashes of another history, and with advice for missing ledgers.
 pub(super) fn failure_of(error: FollowError, follower: &Follower, resume: Option<&Resume>) -> Failure {
-    if let Some(foreign) = follower.foreign() {
-        let before = resume.filter(|_| follower.last().is_none());
-        let message = before.map_or_else(|| foreign.to_string(), |resume| resume.refusal(&foreign.text));
-        let wrong_file = resume.and_then(|resume| resume.wrong_file(&foreign.text, foreign.suspect));
+    if let FollowError::OtherHistory { source: foreign, .. } = &error {
+        let (text, before) = (error.to_string(), resume.filter(|_| follower.last().is_none()));
+        let wrong_file = resume.and_then(|resume| resume.wrong_file(&text, foreign.suspect));
+        let message = before.map_or_else(|| text.clone(), |resume| resume.refusal(&text));
         return Failure { message: wrong_file.unwrap_or(message), exit: Exit::Difference };
     }
     let message = match (&error, resume.filter(|resume| resume.held.is_some())) {
@@ -396,12 +396,13 @@ fn failure(error: FollowError) -> Failure {
     let exit = match &error {
         FollowError::Tls { source: TlsError::Session(_), .. } => Exit::Host,
         FollowError::Url(_) | FollowError::Authorization | FollowError::Tls { .. } => Exit::Usage,
-        FollowError::Connect { .. } | FollowError::Host(_) | FollowError::Cancelled => Exit::Host,
+        FollowError::OtherHistory { .. } => Exit::Difference,
         FollowError::Stream { source, .. } => match source {
             ClientError::Refused { status, .. } if *status < 500 => Exit::Usage,
             ClientError::Refused { .. } | ClientError::Disconnected { .. } | ClientError::Closed { .. } => Exit::Host,
             _ => Exit::Difference,
         },
+        _ => Exit::Host,
     };
     Failure { message: error.to_string(), exit }
 }

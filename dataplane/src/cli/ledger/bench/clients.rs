@@ -87,7 +87,8 @@ impl ClientFailure {
             {
                 Exit::Usage
             }
-            ClientFailure::Follow(FollowError::Stream { .. }) | ClientFailure::Mismatch(_) => Exit::Difference,
+            ClientFailure::Follow(FollowError::Stream { .. } | FollowError::OtherHistory { .. })
+            | ClientFailure::Mismatch(_) => Exit::Difference,
             ClientFailure::Follow(_) | ClientFailure::Dump(_) | ClientFailure::Host(_) => Exit::Host,
         }
     }

@@ -268,8 +268,9 @@ impl Printer<'_> {
                 Ok(None) => return Ok(()),
                 Err(FollowError::Cancelled) => return Err(Stop::Signal),
                 Err(error) => {
+                    let is_other_history = matches!(error, FollowError::OtherHistory { .. });
                     let mut failure = follow::failure_of(error, &follower, None);
-                    if follower.foreign().is_some() {
+                    if is_other_history {
                         failure.message += &self.advice();
                     }
                     return Err(failure.into());

@@ -45,6 +45,7 @@ pub(crate) struct Continuity {
     /// A ledger was not real. The following ones are not examined.
     generated: bool,
     /// The run that the last ledger came with.
+    #[cfg(feature = "ledger")]
     run: Option<String>,
     /// The run of the connection.
     run_now: Option<String>,
@@ -77,6 +78,7 @@ impl Continuity {
     }
 
     /// The run that the last ledger came with.
+    #[cfg(feature = "ledger")]
     pub(crate) fn run(&self) -> Option<&str> {
         self.run.as_deref()
     }

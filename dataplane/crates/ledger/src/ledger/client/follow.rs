@@ -8,7 +8,7 @@ use std::time::Duration;
 pub use self::cancel::Cancel;
 use self::change::{Servers, Stop};
 use super::assemble::{Ledger, Limits};
-use super::continuity::Continuity;
+use super::continuity::{Continuity, Foreign};
 use super::query::Range;
 use super::socket::tls::{ClientTls, TlsError};
 use super::socket::{Socket, SocketError, SocketRead, nanos, time_left};
@@ -65,6 +65,7 @@ impl Default for FollowSettings {
 
 /// Why a follower has stopped.
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum FollowError {
     /// The address is wrong.
     #[error(transparent)]
@@ -95,6 +96,14 @@ pub enum FollowError {
         url: String,
         /// The error.
         source: ClientError,
+    },
+    /// A ledger does not have the hash of the one before it.
+    #[error("{url}: {source}")]
+    OtherHistory {
+        /// The server's address.
+        url: String,
+        /// The hashes.
+        source: Foreign,
     },
     /// [`Cancel::cancel`] was called.
     #[error("cancelled")]

@@ -86,11 +86,6 @@ pub enum ExportError {
         /// The difference.
         what: String,
     },
-    /// The location has objects with both suffixes: no reader finds all of them.
-    #[error(
-        "{0}: some objects end in .zst and some in .zstd, so no reader finds all of them: rename them to one of the two"
-    )]
-    Mixed(String),
     /// The stored ledgers are of another network.
     #[error(
         "the ledgers are of network {found}, but the passphrase \"{passphrase}\" is that of {asked}: give the correct one"
@@ -120,6 +115,35 @@ pub enum ExportError {
     /// No memory for zstd.
     #[error(transparent)]
     Io(#[from] std::io::Error),
+    /// The ledgers show that the passphrase is of another network.
+    #[error("{0}: give the correct passphrase")]
+    Passphrase(#[from] WrongPassphrase),
+    /// The stored ledgers are of two histories.
+    #[error("the stored ledgers are not one chain: {0}: choose one part with --start and --end")]
+    Broken(Box<OtherHistory>),
+    /// The location has a ledger of another history.
+    #[error("{name}: the stored {other}: {}", if other.has_common_parent() { ONE_WRONG_LEDGER } else { "export to another location" })]
+    Another { name: String, other: Box<OtherHistory> },
+    /// An object of the data lake does not fit the layout or the network.
+    #[error("{name}: {why}: correct the data lake or the flags, or export to another location")]
+    Misfit { name: String, why: String },
+    /// An object of the data lake is damaged.
+    #[error("{name}: {what}: replace it with --force --start {} --end {}", .batch.begins(), .batch.last)]
+    Damaged { name: String, what: String, batch: Batch },
+    /// An object of the data lake is of a newer protocol.
+    #[error("{name}: {why}")]
+    Newer { name: String, why: String },
+    /// The selection has gaps.
+    #[error("ledgers {0} are not stored, and a stream must not have a gap: choose one part with --start and --end")]
+    StreamWithGaps(Ranges),
+}
+
+const ONE_WRONG_LEDGER: &str = "if you have taken that ledger back, move this file away, and export again";
+
+impl ExportError {
+    fn another(name: String, other: OtherHistory) -> ExportError {
+        ExportError::Another { name, other: Box::new(other) }
+    }
 }
 
 /// For the error's text: the files that are exported already.
@@ -159,98 +183,15 @@ pub struct Report {
     pub damage: Option<ReadError>,
 }
 
-const ONE_WRONG_LEDGER: &str = "if you have taken that ledger back, move this file away, and export again";
-
-/// All reasons why an export ends early. [`ExportError`] is released, and gets no new variants.
-#[derive(Debug, thiserror::Error)]
-pub enum Refusal {
-    #[error(transparent)]
-    Export(#[from] ExportError),
-    #[error("{0}: give the correct passphrase")]
-    Passphrase(#[from] WrongPassphrase),
-    #[error("the stored ledgers are not one chain: {0}: choose one part with --start and --end")]
-    Broken(Box<OtherHistory>),
-    #[error("{name}: the stored {other}: {}", if other.has_common_parent() { ONE_WRONG_LEDGER } else { "export to another location" })]
-    Another { name: String, other: Box<OtherHistory> },
-    #[error("{name}: {why}: correct the data lake or the flags, or export to another location")]
-    Misfit { name: String, why: String },
-    #[error("{name}: {what}: replace it with --force --start {} --end {}", .batch.begins(), .batch.last)]
-    Damaged { name: String, what: String, batch: Batch },
-    #[error("{name}: {why}")]
-    Newer { name: String, why: String },
-    #[error("ledgers {0} are not stored, and a stream must not have a gap: choose one part with --start and --end")]
-    StreamWithGaps(Ranges),
-}
-
-impl Refusal {
-    fn another(name: String, other: OtherHistory) -> Refusal {
-        Refusal::Another { name, other: Box::new(other) }
-    }
-
-    /// The nearest released error.
-    fn released(self) -> ExportError {
-        match self {
-            Refusal::Export(error) => error,
-            other => ExportError::Nothing(other.to_string()),
-        }
-    }
-}
-
-impl From<LocationError> for Refusal {
-    fn from(error: LocationError) -> Refusal {
-        Refusal::Export(error.into())
-    }
-}
-
-impl From<std::io::Error> for Refusal {
-    fn from(error: std::io::Error) -> Refusal {
-        Refusal::Export(error.into())
-    }
-}
-
-/// Exports ledgers, and replaces existing files. `report` gets the sequence of each ledger, and the number of all.
-///
-/// # Errors
-/// See [`ExportError`]. [`ExportError::Nothing`] also names a gap, a broken chain, and a location with another history.
-pub fn export(
-    reader: &mut Reader,
-    place: &Location,
-    selection: Selection,
-    form: &Form,
-    report: impl FnMut(u32, u64),
-) -> Result<Exported, ExportError> {
-    export_beside(reader, place, selection, form, Replace::Any, report)
-}
-
-/// As [`export()`], but to a location that may have other ledgers.
-///
-/// # Errors
-/// As [`export()`]; an existing file with another ledger of this sequence.
-pub fn export_beside(
-    reader: &mut Reader,
-    place: &Location,
-    selection: Selection,
-    form: &Form,
-    replace: Replace,
-    report: impl FnMut(u32, u64),
-) -> Result<Exported, ExportError> {
-    let settings = Settings { replace, core_version: None };
-    match to_place(reader, place, selection, form, &settings, report).map_err(Refusal::released)? {
-        Report { damage: Some(damage), .. } => Err(damage.into()),
-        Report { exported, gaps, .. } if gaps.is_empty() => Ok(exported),
-        Report { gaps, .. } => Err(ExportError::Nothing(format!("{}: {}", place.name(""), gaps.as_missing()))),
-    }
-}
-
 /// Exports all selected ledgers that are stored. `progress` gets the sequence of each written ledger, and the number of all.
-pub fn to_place(
+pub fn export(
     reader: &mut Reader,
     place: &Location,
     selection: Selection,
     form: &Form,
     settings: &Settings,
     progress: impl FnMut(u32, u64),
-) -> Result<Report, Refusal> {
+) -> Result<Report, ExportError> {
     let mut stored = Stored::new(reader);
     let range = stored.chosen(selection)?;
     match form {
@@ -260,25 +201,12 @@ pub fn to_place(
 }
 
 /// Writes ledgers in the format of a ledger node's meta stream.
-///
-/// # Errors
-/// As [`export()`].
 pub fn stream(
     reader: &mut Reader,
     selection: Selection,
     out: &mut impl std::io::Write,
-    report: impl FnMut(u32, u64),
-) -> Result<(), ExportError> {
-    to_stream(reader, selection, out, report).map_err(Refusal::released)
-}
-
-/// As [`stream`], with all reasons.
-pub fn to_stream(
-    reader: &mut Reader,
-    selection: Selection,
-    out: &mut impl std::io::Write,
     progress: impl FnMut(u32, u64),
-) -> Result<(), Refusal> {
+) -> Result<(), ExportError> {
     let mut stored = Stored::new(reader);
     let range = stored.chosen(selection)?;
     plain::stream(&mut stored, range, out, progress)

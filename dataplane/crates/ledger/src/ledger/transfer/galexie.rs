@@ -266,6 +266,9 @@ pub enum BatchError {
         /// Where that one begins.
         at: usize,
     },
+    /// The next ledger is of a newer protocol. That is no damage.
+    #[error("{0}")]
+    Newer(String),
 }
 
 /// The object of a batch: a LedgerCloseMetaBatch, compressed with zstd and a checksum. There must be at least one ledger.
@@ -317,31 +320,16 @@ pub fn split(bytes: &[u8]) -> Result<Vec<(u32, &[u8])>, BatchError> {
     let mut header = judge(bytes, begins, first)?;
     for sequence in first..last {
         let ends = header::next(&bytes[begins..], &header).map(|length| begins + length);
-        let ends = ends.ok_or(BatchError::Border { sequence: sequence + 1, before: sequence, at: begins })?;
+        let ends = ends.ok_or_else(|| match header::newer_successor(&bytes[begins..], &header) {
+            Some(why) => BatchError::Newer(why),
+            None => BatchError::Border { sequence: sequence + 1, before: sequence, at: begins },
+        })?;
         ledgers.push((sequence, &bytes[begins..ends]));
         begins = ends;
         header = judge(bytes, begins, sequence + 1)?;
     }
     ledgers.push((last, &bytes[begins..]));
     Ok(ledgers)
-}
-
-/// Why a batch cannot be split. The released [`BatchError`] has no place for the second cause.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum SplitError {
-    #[error(transparent)]
-    Damaged(BatchError),
-    #[error("{0}")]
-    Newer(String),
-}
-
-/// As [`split`], but tells a newer protocol from damage.
-pub(crate) fn ledgers_of(bytes: &[u8]) -> Result<Vec<(u32, &[u8])>, SplitError> {
-    let newer = |at: usize| header::newer_successor(&bytes[at..], &header::read(&bytes[at..]).ok()??);
-    split(bytes).map_err(|error| match error {
-        BatchError::Border { at, .. } if let Some(text) = newer(at) => SplitError::Newer(text),
-        error => SplitError::Damaged(error),
-    })
 }
 
 /// Reads and checks the header of ledger `sequence` at `at`.

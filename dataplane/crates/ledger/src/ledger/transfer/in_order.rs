@@ -178,7 +178,7 @@ impl Lake {
             self.has_older_suffix = is_older;
             let damaged = |what: &dyn Display| Unread::Damaged(format!("{}: {what}", self.place.name(&key)));
             let bytes = galexie::unpack(&object).map_err(|error| damaged(&error))?;
-            let ledgers = galexie::ledgers_of(&bytes).map_err(|error| damaged(&error))?;
+            let ledgers = galexie::split(&bytes).map_err(|error| damaged(&error))?;
             let ledgers = ledgers.into_iter().filter(|(sequence, _)| (wanted..=batch.last).contains(sequence));
             self.waiting = ledgers.map(|(sequence, bytes)| (sequence, bytes.to_vec())).collect();
             return if self.waiting.is_empty() {

@@ -185,9 +185,9 @@ fn ends_of(
 ) -> Result<Ends, Fault> {
     let damaged = |error: galexie::BatchError| Fault::Damaged(error.to_string());
     let bytes = galexie::unpack(object).map_err(damaged)?;
-    let ledgers = galexie::ledgers_of(&bytes).map_err(|error| match error {
-        galexie::SplitError::Damaged(error) => damaged(error),
-        galexie::SplitError::Newer(why) => Fault::Newer(why),
+    let ledgers = galexie::split(&bytes).map_err(|error| match error {
+        galexie::BatchError::Newer(why) => Fault::Newer(why),
+        error => damaged(error),
     })?;
     let (first, last) = (ledgers[0], ledgers[ledgers.len() - 1]);
     let link = |expected: u32, (_, meta): (u32, &[u8])| {

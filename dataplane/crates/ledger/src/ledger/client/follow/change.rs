@@ -49,20 +49,13 @@ impl From<io::Error> for Stop {
     }
 }
 
-/// A server that cannot continue the stream.
-struct Refusal {
-    error: FollowError,
-    /// The hashes. No released error has a place for them.
-    foreign: Option<Foreign>,
-}
-
 /// The servers of a follower.
 pub(super) struct Servers {
     urls: Vec<Url>,
     choice: Upstreams,
     watch: Watch,
     /// The last refusal of each server; `None` if its source has ended.
-    refusals: Vec<Option<Refusal>>,
+    refusals: Vec<Option<FollowError>>,
     /// The stream's client, while the follower's own one fetches a sample.
     parked: Option<Client>,
     /// When the last part of a ledger came.
@@ -73,9 +66,6 @@ pub(super) struct Servers {
     is_repeated: bool,
     /// See [`RETURNS_MAX`].
     returns_left: u32,
-    /// The hashes of the error that ended the follower.
-    #[cfg_attr(not(feature = "cli"), allow(dead_code))]
-    foreign: Option<Foreign>,
     /// Give up after one round, also if a server did not answer.
     one_round: bool,
     /// A ledger that does not exist yet ends the stream.
@@ -97,7 +87,6 @@ impl Servers {
             ask_again_ns: None,
             is_repeated: false,
             returns_left: 0,
-            foreign: None,
             one_round: false,
             only_stored: false,
             connected: None,
@@ -134,12 +123,6 @@ impl<F: FnMut(Notice<'_>)> Follower<F> {
     #[doc(hidden)]
     pub fn tell_connected(&mut self, report: fn(&Url, Option<&str>)) {
         self.servers.connected = Some(report);
-    }
-
-    /// The hashes, if the follower has ended at a ledger of another history.
-    #[doc(hidden)]
-    pub fn foreign(&self) -> Option<&Foreign> {
-        self.servers.foreign.as_ref()
     }
 }
 
@@ -275,7 +258,6 @@ impl<F: FnMut(Notice<'_>)> Follower<F> {
             Stop::Done => self.say_goodbye(),
             _ => self.hang_up(),
         }
-        let now = self.client.run().map(String::from);
         if let Some(client) = self.servers.parked.take() {
             self.client = client;
             if let Stop::Done | Stop::Error(FollowError::Stream { source: ClientError::TooFarBehind { .. }, .. }) = stop
@@ -301,19 +283,13 @@ impl<F: FnMut(Notice<'_>)> Follower<F> {
             }
             Stop::Done => {
                 let error = other(ErrorKind::UnexpectedEof, "its source has ended".into());
-                return self.leave(Trouble::Ended, error, None, true);
+                return self.leave(Trouble::Ended, error, true);
             }
             Stop::Outrun(Outrun { trouble, what }) => {
-                return self.leave(trouble, other(ErrorKind::TimedOut, what), None, false);
+                return self.leave(trouble, other(ErrorKind::TimedOut, what), false);
             }
-            Stop::Foreign(foreign) => {
-                let before = self.continuity.run().map(String::from);
-                let error = match before == now {
-                    true => other(ErrorKind::InvalidData, foreign.text.clone()),
-                    false => FollowError::Stream { url: url.clone(), source: ClientError::RunChanged { before, now } },
-                };
-                let foreign = Foreign { text: format!("{url}: {foreign}"), ..foreign };
-                return self.leave(Trouble::OtherHistory, error, Some(foreign), false);
+            Stop::Foreign(source) => {
+                return self.leave(Trouble::OtherHistory, FollowError::OtherHistory { url, source }, false);
             }
             Stop::Error(error) => return self.failed(error),
         }
@@ -358,17 +334,11 @@ impl<F: FnMut(Notice<'_>)> Follower<F> {
             FollowError::Tls { .. } => Trouble::Failed,
             _ => return Err(error),
         };
-        self.leave(trouble, error, None, false)
+        self.leave(trouble, error, false)
     }
 
     /// Leaves the server for the next one. `is_end`: the stream would be complete if this were the only server.
-    fn leave(
-        &mut self,
-        trouble: Trouble,
-        error: FollowError,
-        foreign: Option<Foreign>,
-        is_end: bool,
-    ) -> Result<(), FollowError> {
+    fn leave(&mut self, trouble: Trouble, error: FollowError, is_end: bool) -> Result<(), FollowError> {
         self.servers.returns_left = 0;
         let server = self.servers.choice.current();
         let left = self.servers.choice.leave(trouble, clock::monotonic_ns(), u64::from_le_bytes(random::bytes()?));
@@ -378,13 +348,13 @@ impl<F: FnMut(Notice<'_>)> Follower<F> {
         // Each server has one attempt, also without any time for more.
         let is_too_late = (trouble == Trouble::Lost || trouble.is_final()) && self.is_too_late() && left.wait_ns > 0;
         if !is_over && !is_too_late {
-            match &foreign {
-                _ if !left.is_news => self.pause(left.wait_ns)?,
-                Some(foreign) => self.wait(&io::Error::other(foreign.clone()).into(), left.wait_ns)?,
-                None => self.wait(&error, left.wait_ns)?,
+            if left.is_news {
+                self.wait(&error, left.wait_ns)?;
+            } else {
+                self.pause(left.wait_ns)?;
             }
         }
-        let mut last = Some(Refusal { error, foreign }).filter(|_| !is_end && !left.is_repeat);
+        let mut last = Some(error).filter(|_| !is_end && !left.is_repeat);
         if trouble.is_final() && !left.is_repeat {
             self.servers.refusals[server] = last.take();
         }
@@ -395,11 +365,8 @@ impl<F: FnMut(Notice<'_>)> Follower<F> {
         let Servers { refusals, choice, .. } = &mut self.servers;
         let refusals = refusals.iter_mut().enumerate().filter(|(server, _)| choice.has_refused(*server));
         let refusals = refusals.filter_map(|(_, refusal)| refusal.take()).chain(last.filter(|_| !is_over));
-        match refusals.min_by_key(Refusal::rank) {
-            Some(refusal) => {
-                self.servers.foreign = refusal.foreign;
-                Err(refusal.error)
-            }
+        match refusals.min_by_key(rank) {
+            Some(refusal) => Err(refusal),
             None if is_over => Ok(()),
             None => Err(FollowError::Connect {
                 url: self.url.to_string(),
@@ -432,15 +399,13 @@ impl<F: FnMut(Notice<'_>)> Follower<F> {
     }
 }
 
-impl Refusal {
-    /// The refusal with the lowest rank is reported: the smallest gap, then another history, then any other.
-    fn rank(&self) -> u64 {
-        match &self.error {
-            FollowError::Stream { source: ClientError::TooFarBehind { bounds: Some((oldest, _)), .. }, .. } => {
-                u64::from(*oldest)
-            }
-            _ if self.foreign.is_some() => u64::MAX - 1,
-            _ => u64::MAX,
+/// The refusal with the lowest rank is reported: the smallest gap, then another history, then any other.
+fn rank(refusal: &FollowError) -> u64 {
+    match refusal {
+        FollowError::Stream { source: ClientError::TooFarBehind { bounds: Some((oldest, _)), .. }, .. } => {
+            u64::from(*oldest)
         }
+        FollowError::OtherHistory { .. } => u64::MAX - 1,
+        _ => u64::MAX,
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::lake::{Compare, Lake, complete};
 use super::stored::Stored;
-use super::{ExportError, Refusal, Report, Selection, Settings};
+use super::{ExportError, Report, Selection, Settings};
 use crate::disk::location::Location;
 use crate::ledger::archive::{Reader, Watch};
 use crate::ledger::ranges::Ranges;
@@ -24,11 +24,11 @@ pub fn follow(
     selection: Selection,
     manifest: &Manifest,
     settings: &Settings,
-) -> Result<Report, Refusal> {
+) -> Result<Report, ExportError> {
     let (layout, end) = (manifest.layout(), selection.end.unwrap_or(SEQUENCE_MAX));
-    layout.check().map_err(ExportError::from)?;
+    layout.check()?;
     if let Some(start) = selection.start.filter(|start| *start > end) {
-        return Err(ExportError::Nothing(format!("ledgers {start} to {end}: the end is before the start")).into());
+        return Err(ExportError::Nothing(format!("ledgers {start} to {end}: the end is before the start")));
     }
     let mut stored = Stored::new(reader);
     let oldest = stored.ranges().bounds().map(|(oldest, _)| oldest);
@@ -58,7 +58,7 @@ pub fn follow(
             }
             wanted = complete(layout, &Ranges::from_iter(lowest.map(|lowest| (lowest, latest.min(end)))));
             match lake.add(&mut stored, &ranges.within(first, end), Compare::Last, |_, _| {}) {
-                Err(Refusal::Export(ExportError::Interrupted { .. })) => {
+                Err(ExportError::Interrupted { .. }) => {
                     // The ledgers that the next start will write are no gap.
                     wanted = wanted.within(0, lake.held().bounds().map_or(0, |(_, last)| last));
                     break;

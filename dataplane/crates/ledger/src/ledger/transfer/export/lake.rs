@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::stored::Stored;
-use super::{ExportError, Exported, Refusal, Replace, Report, Settings, interrupted};
+use super::{ExportError, Exported, Replace, Report, Settings, interrupted};
 use crate::disk::location::Location;
 use crate::ledger::meta_stream::chain::Link;
 use crate::ledger::meta_stream::copies::PoorerCopy;
@@ -56,9 +56,9 @@ pub(super) fn export(
     manifest: &Manifest,
     settings: &Settings,
     progress: impl FnMut(u32, u64),
-) -> Result<Report, Refusal> {
+) -> Result<Report, ExportError> {
     let layout = manifest.layout();
-    layout.check().map_err(ExportError::from)?;
+    layout.check()?;
     stored.check_network(&manifest.network_passphrase)?;
     let chosen = stored.ranges().within(first, last);
     let wanted = complete(layout, &Ranges::from_iter([(first, last)]));
@@ -70,7 +70,7 @@ pub(super) fn export(
     if wanted.is_empty() {
         let length = layout.ledgers_per_file;
         let text = format!("ledgers {first} to {last} fill no batch of {length}: export more, or with fewer a file");
-        return Err(ExportError::Nothing(text).into());
+        return Err(ExportError::Nothing(text));
     }
     let mut lake = Lake::open(place, manifest, settings, (first, last))?;
     lake.add(stored, &chosen, Compare::All, progress)?;
@@ -96,7 +96,7 @@ impl<'a> Lake<'a> {
         manifest: &'a Manifest,
         settings: &'a Settings,
         range: (u32, u32),
-    ) -> Result<Lake<'a>, Refusal> {
+    ) -> Result<Lake<'a>, ExportError> {
         let mut lake = Lake {
             place,
             manifest,
@@ -113,16 +113,16 @@ impl<'a> Lake<'a> {
         lake.list(range)?;
         if let Some(path) = elsewhere.filter(|path| !path.trim_matches('/').is_empty() && lake.held().is_empty()) {
             let what = format!("its ledgers are in {path}");
-            return Err(ExportError::Manifest { name: place.name(MANIFEST), what }.into());
+            return Err(ExportError::Manifest { name: place.name(MANIFEST), what });
         }
         Ok(lake)
     }
 
     /// Lists the keys around a range of ledgers again.
-    pub(super) fn list(&mut self, range: (u32, u32)) -> Result<(), Refusal> {
+    pub(super) fn list(&mut self, range: (u32, u32)) -> Result<(), ExportError> {
         self.listing = Listing::read(self.place, Some(self.layout), range)?;
         match self.listing.misfits.first() {
-            Some((key, why)) => Err(Refusal::Misfit { name: self.place.name(key), why: why.clone() }),
+            Some((key, why)) => Err(ExportError::Misfit { name: self.place.name(key), why: why.clone() }),
             None => Ok(()),
         }
     }
@@ -172,7 +172,7 @@ impl<'a> Lake<'a> {
         chosen: &Ranges,
         compare: Compare,
         progress: impl FnMut(u32, u64),
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ExportError> {
         let (layout, chosen) = (self.layout, complete(self.layout, chosen));
         let new = if self.settings.replace == Replace::Any { chosen.clone() } else { chosen.minus(self.held()) };
         let (shared, staying) = (chosen.minus(&new), self.held().minus(&new));
@@ -197,7 +197,7 @@ impl<'a> Lake<'a> {
         stored: &mut Stored<'_>,
         pairs: impl Iterator<Item = (u32, Batch)>,
         passphrase: Option<&str>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ExportError> {
         let mut pairs = pairs.peekable();
         while pairs.peek().is_some() {
             self.check_stop()?;
@@ -233,17 +233,17 @@ impl<'a> Lake<'a> {
         }
     }
 
-    fn fits(&self, link: &Link, batch: Batch, ends: &Ends) -> Result<(), Refusal> {
+    fn fits(&self, link: &Link, batch: Batch, ends: &Ends) -> Result<(), ExportError> {
         let known = if link.sequence < batch.first { &ends.first } else { &ends.last };
-        link.after(known).map(drop).map_err(|other| Refusal::another(self.name(batch), other))
+        link.after(known).map(drop).map_err(|other| ExportError::another(self.name(batch), other))
     }
 
-    fn inspect(&self, batch: Batch, passphrase: Option<&str>) -> Result<Ends, Refusal> {
+    fn inspect(&self, batch: Batch, passphrase: Option<&str>) -> Result<Ends, ExportError> {
         let ends = listing::inspect(self.place, &self.listing.key(self.layout, batch), batch, passphrase)?;
         ends.map_err(|fault| match fault {
-            Fault::Damaged(what) => Refusal::Damaged { name: self.name(batch), what, batch },
-            Fault::Newer(why) => Refusal::Newer { name: self.name(batch), why },
-            Fault::Network(why) => Refusal::Misfit { name: self.name(batch), why },
+            Fault::Damaged(what) => ExportError::Damaged { name: self.name(batch), what, batch },
+            Fault::Newer(why) => ExportError::Newer { name: self.name(batch), why },
+            Fault::Network(why) => ExportError::Misfit { name: self.name(batch), why },
         })
     }
 
@@ -278,7 +278,7 @@ impl<'a> Lake<'a> {
         stored: &mut Stored<'_>,
         new: &Ranges,
         mut progress: impl FnMut(u32, u64),
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ExportError> {
         let (mut batches, all) = (batches(self.layout, new).peekable(), new.count());
         while batches.peek().is_some() {
             self.check_stop()?;
@@ -286,7 +286,7 @@ impl<'a> Lake<'a> {
             let read = batches.by_ref().take(at_once::width(self.layout.ledgers_per_file)).try_for_each(|batch| {
                 wave.extend(self.read(stored, batch)?);
                 (batch.begins()..=batch.last).for_each(|sequence| progress(sequence, all));
-                Ok::<(), Refusal>(())
+                Ok::<(), ExportError>(())
             });
             self.write_wave(&wave)?;
             read?;
@@ -295,7 +295,7 @@ impl<'a> Lake<'a> {
     }
 
     /// The ledgers of a batch; `None` if one is damaged.
-    fn read(&mut self, stored: &mut Stored<'_>, batch: Batch) -> Result<Option<NewObject>, Refusal> {
+    fn read(&mut self, stored: &mut Stored<'_>, batch: Batch) -> Result<Option<NewObject>, ExportError> {
         let (mut metas, mut ends) = (Vec::new(), None::<Ends>);
         for sequence in batch.begins()..=batch.last {
             let Some((bytes, link)) = stored.read(sequence)? else { return Ok(None) };
@@ -308,7 +308,7 @@ impl<'a> Lake<'a> {
         Ok(ends.map(|ends| NewObject { batch, ends, metas }))
     }
 
-    fn write_wave(&mut self, wave: &[NewObject]) -> Result<(), Refusal> {
+    fn write_wave(&mut self, wave: &[NewObject]) -> Result<(), ExportError> {
         if wave.is_empty() {
             return Ok(());
         }
@@ -330,7 +330,7 @@ impl<'a> Lake<'a> {
     }
 
     /// Writes an object. False: another export has written the same ledgers meanwhile.
-    fn put(&self, object: &NewObject) -> Result<bool, Refusal> {
+    fn put(&self, object: &NewObject) -> Result<bool, ExportError> {
         let NewObject { batch, ends, metas } = object;
         let (key, bytes) = (self.listing.key(self.layout, *batch), galexie::encode(batch.begins(), metas)?);
         if self.settings.replace == Replace::Any && self.held().contains(batch.last) {

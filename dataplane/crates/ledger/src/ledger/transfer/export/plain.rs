@@ -3,7 +3,7 @@
 use std::io::Write;
 
 use super::stored::Stored;
-use super::{ExportError, Exported, Refusal, Replace, Report, interrupted};
+use super::{ExportError, Exported, Replace, Report, interrupted};
 use crate::disk::location::Location;
 use crate::ledger::client::files;
 use crate::ledger::meta_stream;
@@ -20,14 +20,14 @@ pub(super) fn stream(
     (first, last): (u32, u32),
     out: &mut impl Write,
     mut progress: impl FnMut(u32, u64),
-) -> Result<(), Refusal> {
+) -> Result<(), ExportError> {
     let gaps = stored.ranges().missing(first, last);
     if !gaps.is_empty() {
-        return Err(Refusal::StreamWithGaps(gaps));
+        return Err(ExportError::StreamWithGaps(gaps));
     }
     for sequence in first..=last {
         let Some((bytes, _)) = stored.read(sequence)? else {
-            return Err(ExportError::from(stored.damage.take().expect("kept by the read")).into());
+            return Err(ExportError::from(stored.damage.take().expect("kept by the read")));
         };
         out.write_all(&meta_stream::mark(bytes.len()))?;
         out.write_all(&bytes)?;
@@ -43,7 +43,7 @@ pub(super) fn files(
     (first, last): (u32, u32),
     replace: Replace,
     mut progress: impl FnMut(u32, u64),
-) -> Result<Report, Refusal> {
+) -> Result<Report, ExportError> {
     let chosen = stored.ranges().within(first, last);
     let (names, folders) = place.list_folder("")?;
     let mut held: Ranges = names.iter().filter_map(|name| files::sequence_of(name)).map(|one| (one, one)).collect();
@@ -51,7 +51,7 @@ pub(super) fn files(
         let partitions = folders.iter().map(|folder| format!("{folder}.xdr.zst"));
         if names.iter().cloned().chain(partitions).any(|name| name == MANIFEST || galexie::parse_key(&name).is_some()) {
             let what = "it is a data lake: export with --galexie, or to another location";
-            return Err(ExportError::Nothing(format!("{}: {what}", place.name(""))).into());
+            return Err(ExportError::Nothing(format!("{}: {what}", place.name(""))));
         }
         check_neighbours(stored, place, &chosen, &held.minus(&chosen))?;
     }
@@ -63,7 +63,7 @@ pub(super) fn files(
     let mut sequences = chosen.sequences().peekable();
     while sequences.peek().is_some() {
         if stop::asked() {
-            return Err(interrupted(place, exported).into());
+            return Err(interrupted(place, exported));
         }
         let mut wave = Vec::new();
         for sequence in sequences.by_ref().take(width) {
@@ -124,7 +124,7 @@ fn check_neighbours(
     place: &Location,
     chosen: &Ranges,
     others: &Ranges,
-) -> Result<(), Refusal> {
+) -> Result<(), ExportError> {
     for (first, last) in chosen.iter() {
         for (own, neighbour) in [(first, others.below(first)), (last, others.above(last))] {
             let Some((neighbour, key)) = neighbour.map(|sequence| (sequence, files::file_name(sequence))) else {
@@ -132,7 +132,7 @@ fn check_neighbours(
             };
             let known = place.get(&key)?.and_then(|bytes| Link::of(neighbour, &bytes));
             if let (Some(link), Some(known)) = (stored.link(own)?, known) {
-                link.after(&known).map_err(|other| Refusal::another(place.name(&key), other))?;
+                link.after(&known).map_err(|other| ExportError::another(place.name(&key), other))?;
             }
         }
     }

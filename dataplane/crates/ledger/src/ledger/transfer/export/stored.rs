@@ -1,6 +1,6 @@
 //! Reads the ledgers of an export, and checks that they are one chain of one network.
 
-use super::{ExportError, Refusal, Selection};
+use super::{ExportError, Selection};
 use crate::ledger::archive::format::network_of;
 use crate::ledger::archive::{ReadError, Reader};
 use crate::ledger::meta_stream::chain::{Hex, Link};
@@ -49,7 +49,7 @@ impl<'a> Stored<'a> {
     }
 
     /// Reads a ledger, and judges it against the one that was read before. `None`: it is damaged.
-    pub(super) fn read(&mut self, sequence: u32) -> Result<Option<Ledger>, Refusal> {
+    pub(super) fn read(&mut self, sequence: u32) -> Result<Option<Ledger>, ExportError> {
         let bytes = match self.reader.read(sequence) {
             Ok(ledger) => ledger.bytes.to_vec(),
             Err(error @ ReadError::Damaged { .. }) => {
@@ -57,22 +57,22 @@ impl<'a> Stored<'a> {
                 self.damage.get_or_insert(error);
                 return Ok(None);
             }
-            Err(error) => return Err(ExportError::from(error).into()),
+            Err(error) => return Err(error.into()),
         };
         let link = Link::of(sequence, &bytes);
         if let (Some(link), Some(last)) = (link, std::mem::replace(&mut self.last, link)) {
-            link.after(&last).map_err(|other| Refusal::Broken(Box::new(other)))?;
+            link.after(&last).map_err(|other| ExportError::Broken(Box::new(other)))?;
         }
         Ok(Some((bytes, link)))
     }
 
     /// The link of a ledger, if it is real and can be read.
-    pub(super) fn link(&mut self, sequence: u32) -> Result<Option<Link>, Refusal> {
+    pub(super) fn link(&mut self, sequence: u32) -> Result<Option<Link>, ExportError> {
         Ok(self.read(sequence)?.and_then(|(_, link)| link))
     }
 
     /// Compares a passphrase with the directory's network, and with the newest transaction of each range.
-    pub(super) fn check_network(&mut self, passphrase: &str) -> Result<(), Refusal> {
+    pub(super) fn check_network(&mut self, passphrase: &str) -> Result<(), ExportError> {
         let (found, asked) = (self.reader.run().map_or([0; 8], |run| run.network), network_of(Some(passphrase)));
         let mut is_proved = false;
         let mut refuted = None;
@@ -92,7 +92,7 @@ impl<'a> Stored<'a> {
         // An earlier release stored ledgers under any passphrase. So a proof counts more than the directory's note.
         if found != [0; 8] && found != asked && (!is_proved || refuted.is_some()) {
             let (found, asked) = (Hex(&found).to_string(), Hex(&asked).to_string());
-            return Err(ExportError::Network { found, passphrase: passphrase.into(), asked }.into());
+            return Err(ExportError::Network { found, passphrase: passphrase.into(), asked });
         }
         refuted.map_or(Ok(()), |wrong| Err(wrong.into()))
     }

@@ -125,7 +125,7 @@ fn take_batch<T: FnMut(u32, u64)>(
 ) -> Result<(), ImportError> {
     let bad = |what: String| ImportError::Object { name: name.into(), what };
     let bytes = galexie::unpack(object).map_err(|error| bad(error.to_string()))?;
-    let ledgers = galexie::ledgers_of(&bytes).map_err(|error| bad(error.to_string()))?;
+    let ledgers = galexie::split(&bytes).map_err(|error| bad(error.to_string()))?;
     let (first, last) = (ledgers[0].0, ledgers[ledgers.len() - 1].0);
     if first < batch.first || last > batch.last {
         return Err(bad(format!("it has ledgers {first} to {last}, not those of its name")));
@@ -143,7 +143,7 @@ fn take_batch<T: FnMut(u32, u64)>(
 fn unpacked(name: String, object: &[u8]) -> Result<Ledgers, ImportError> {
     let bad = |what: String| ImportError::Object { name: name.clone(), what };
     let bytes = galexie::unpack(object).map_err(|error| bad(error.to_string()))?;
-    let ledgers = galexie::ledgers_of(&bytes).map_err(|error| bad(error.to_string()))?;
+    let ledgers = galexie::split(&bytes).map_err(|error| bad(error.to_string()))?;
     let ledgers = ledgers.into_iter().map(|(sequence, bytes)| (sequence, bytes.to_vec())).collect();
     Ok((name, ledgers))
 }
