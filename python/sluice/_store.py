@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import errno
 import itertools
 import os
 import threading
@@ -167,8 +166,6 @@ class Store:
         try:
             reading = _native.Reading(self._path, asdict(Selection()))
         except (OSError, ValueError) as error:
-            if not os.path.exists(self._path) and os.strerror(errno.ENOENT) in str(error):
-                raise FileNotFoundError(str(error)) from None
             is_no_store = os.path.isfile(self._path) or isinstance(error, FileNotFoundError)
             if not (is_no_store and _has_capture_name(self._path)):
                 raise

@@ -275,7 +275,7 @@ fn content(path: &Path) -> Content {
         Ok(file) if file.len() == 0 => Content::Other,
         _ => match FileSource::open(&path.to_string_lossy()) {
             Ok(_) => Content::Capture,
-            Err(SourceError::Format { .. }) => Content::Other,
+            Err(SourceError::Format { .. } | SourceError::Empty { .. }) => Content::Other,
             Err(_) => Content::Unreadable,
         },
     }

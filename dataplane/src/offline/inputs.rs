@@ -162,7 +162,7 @@ pub fn open_without_signals(files: &CaptureList, trailer: Option<Trailer>) -> Re
             Ok(file) => waiting.push(file),
             Err(error) => {
                 // tcpdump leaves an empty file if no packet came. The numbers in the other files show what is missing.
-                match error.is_empty_file() && !is_pipe(name) {
+                match matches!(error, SourceError::Empty { .. }) && !is_pipe(name) {
                     true => inputs.empty.push(name.clone()),
                     false => inputs.unread.push(Unread { file: name.clone(), why: error.to_string() }),
                 }

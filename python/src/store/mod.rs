@@ -101,7 +101,12 @@ impl Reading {
     fn new(py: Python<'_>, path: PathBuf, asked: Asked) -> PyResult<Reading> {
         let selection = asked.selection()?;
         let store = path.clone();
-        let answer = in_thread(py, move || Answer::open(&path, &selection))?.map_err(|error| asked.refused(error))?;
+        let answer = match in_thread(py, move || Answer::open(&path, &selection))? {
+            Err(error) if error.is_not_found() && !store.exists() => {
+                return Err(PyFileNotFoundError::new_err(error.to_string()));
+            }
+            answer => answer.map_err(|error| asked.refused(error))?,
+        };
         let stream = |info: &StreamInfo| (info.key.clone(), info.data_records, info.sequences);
         let (streams, times) = (answer.streams().iter().map(stream).collect(), answer.times());
         let selected_times = answer.selected_times();

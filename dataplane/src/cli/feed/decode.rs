@@ -285,7 +285,7 @@ impl From<SourceError> for Failure {
                 Failure::host(error.to_string())
             }
             // The program that captures was stopped before its first packet, or its disk was full.
-            SourceError::Format { .. } if error.is_empty_file() => Failure {
+            SourceError::Empty { .. } => Failure {
                 message: format!("{error}: no packet was captured, so losses are unknown"),
                 exit: Exit::NothingFound,
             },

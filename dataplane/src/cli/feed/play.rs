@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::capture::source::file::FileSource;
+use crate::capture::source::file::{FileSource, SourceError};
 use crate::cli::{Exit, Failure, Outcome};
 use crate::offline::folder::CaptureList;
 use crate::offline::path_kind::Kind;
@@ -213,7 +213,7 @@ fn load(args: &Args, files: &CaptureList, senders: &[Interface]) -> Result<(Fram
         let mtu = |lane: usize| targets.get(lane).map(|&target| senders[usize::from(target)].mtu as usize);
         match FileSource::open(file) {
             // A recorder leaves an empty file if no packet came.
-            Err(error) if error.is_empty_file() && files.len() > 1 => {}
+            Err(SourceError::Empty { .. }) if files.len() > 1 => {}
             source => load_file(&mut source?, lane, mtu, &mut frames, &mut left_out)?,
         }
     }

@@ -138,11 +138,12 @@ fn failure(error: RingError) -> Failure {
 /// The failure of a feed that is read from its ring and its store.
 fn history_failure(error: HistoryError) -> Failure {
     match error {
-        error if error.is_loss() => Failure { message: error.to_string(), exit: super::Exit::Damage },
+        HistoryError::Loss { .. } => Failure { message: error.to_string(), exit: super::Exit::Damage },
         HistoryError::Ring(error) => failure(error),
         HistoryError::Store(error) => shown::failure(error),
         HistoryError::Cursor { path, source } => Failure::host(format!("--cursor {}: {source}", path.display())),
         error @ HistoryError::Rings(_) => Failure::usage(format!("ring play: {error}")),
         error @ HistoryError::Streams { .. } => Failure::usage(format!("ring tail: --stream is missing: {error}")),
+        error => Failure::host(error.to_string()),
     }
 }

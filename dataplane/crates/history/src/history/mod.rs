@@ -50,6 +50,7 @@ const DISORDER_NS: i64 = 10 * NANOS_PER_SECOND;
 
 /// Why a feed's history cannot be read.
 #[derive(thiserror::Error, Debug)]
+#[non_exhaustive]
 pub enum HistoryError {
     /// The ring.
     #[error(transparent)]
@@ -76,23 +77,24 @@ pub enum HistoryError {
     /// Only records of one type can be in a ring.
     #[error("the store has records of several rings or feeds: add --stream with a part of one of: {}", some_keys(.0))]
     Rings(Vec<String>),
+    /// The store has lost records whose sequences are unknown, so that no gap can show them. The reader can continue.
+    #[error("cannot read all of {}: {what}", store.display())]
+    Loss {
+        /// The store, or its damaged file.
+        store: PathBuf,
+        /// The loss.
+        what: String,
+    },
 }
 
-/// The cause in an error for [`HistoryError::is_loss`].
-#[derive(thiserror::Error, Debug)]
-#[error("{0}")]
-struct Loss(String);
-
 impl HistoryError {
-    fn loss(store: &Path, text: String) -> HistoryError {
-        StoreError::io("read all of", store, io::Error::new(io::ErrorKind::InvalidData, Loss(text))).into()
+    fn loss(store: &Path, what: String) -> HistoryError {
+        HistoryError::Loss { store: store.into(), what }
     }
 
-    /// Whether the store has lost records whose sequences are unknown, so that no gap can show them. The reader can continue after
-    /// this error.
+    /// Whether it is [`HistoryError::Loss`]. The reader can continue after this error.
     pub fn is_loss(&self) -> bool {
-        let HistoryError::Store(StoreError::Io { source, .. }) = self else { return false };
-        source.get_ref().is_some_and(|cause| cause.is::<Loss>())
+        matches!(self, HistoryError::Loss { .. })
     }
 
     /// Whether the ring or the store may exist soon: its writer has not made it yet.

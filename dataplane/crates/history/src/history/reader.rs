@@ -54,7 +54,7 @@ const EDITION_RECORDS: u64 = 256;
 
 /// The beginning of a reader.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[allow(clippy::large_enum_variant)] // A released type, so its position cannot get a box.
+#[allow(clippy::large_enum_variant, reason = "a reader gets one, and a box would only be work for its caller")]
 pub enum Begin {
     /// In the ring. The store is used only for records that the ring has overwritten.
     Ring(StartAt),

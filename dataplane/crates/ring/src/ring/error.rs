@@ -14,10 +14,16 @@ impl RingError {
             _ => false,
         }
     }
+
+    /// Whether it is [`RingError::Part`]. The reader can continue after this error.
+    pub fn is_of_part(&self) -> bool {
+        matches!(self, RingError::Part { .. })
+    }
 }
 
 /// Why a ring cannot be created, opened or written.
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum RingError {
     /// An error of the file or its memory.
     #[error("ring {0}")]
@@ -95,4 +101,13 @@ pub enum RingError {
     /// The kernel gave no random number.
     #[error("no random number for the ring's incarnation: {0}")]
     Random(std::io::Error),
+    /// One part of a feed has failed: it has ended before the others, or it has a stream of another part. Or the directory has
+    /// another number of parts than the feed. The reader can continue.
+    #[error("ring {}: read: {what}", path.display())]
+    Part {
+        /// The part's ring.
+        path: PathBuf,
+        /// The fault and the next step.
+        what: String,
+    },
 }

@@ -34,6 +34,14 @@ pub enum SourceError {
         /// Its real format, and what to do.
         what: String,
     },
+    /// The input has no byte, also after decompression.
+    #[error("{name}: {what}")]
+    Empty {
+        /// The path, or `standard input`.
+        name: String,
+        /// It names the compression, if there is one.
+        what: String,
+    },
     /// A live source failed.
     #[error("interface {interface}: {what}")]
     Live {
@@ -42,16 +50,6 @@ pub enum SourceError {
         /// The failed action and the next step.
         what: String,
     },
-}
-
-/// The text of [`SourceError::Format`] for an input without a byte.
-pub(super) const EMPTY: &str = "the file is empty";
-
-impl SourceError {
-    /// Whether the input has no byte, also after decompression.
-    pub fn is_empty_file(&self) -> bool {
-        matches!(self, SourceError::Format { what, .. } if what.ends_with(EMPTY))
-    }
 }
 
 /// A damaged place in a file.

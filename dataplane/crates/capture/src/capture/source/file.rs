@@ -11,8 +11,8 @@ use std::io::{self, Read};
 
 use super::classic::Classic;
 use super::erf::Erf;
+use super::errors::DamageLog;
 pub use super::errors::{DAMAGE_MAX, Damage, SourceError};
-use super::errors::{DamageLog, EMPTY};
 use super::input::Input;
 use super::joined::{self, Located, Next};
 use super::pcapng::Section;
@@ -87,7 +87,7 @@ impl Format {
 impl FileSource {
     /// Opens a file, or standard input for `-`.
     ///
-    /// Errors: [`SourceError::Open`]; [`SourceError::Format`] if it is not a capture file.
+    /// Errors: [`SourceError::Open`]; [`SourceError::Empty`]; [`SourceError::Format`] if it is not a capture file.
     pub fn open(path: &str) -> Result<FileSource, SourceError> {
         if path == "-" {
             return FileSource::from_reader("standard input", Box::new(io::stdin()), None);
@@ -110,6 +110,7 @@ impl FileSource {
         total_bytes: Option<u64>,
     ) -> Result<FileSource, SourceError> {
         let mut input = Input::new(name, reader, total_bytes)?;
+        let is_empty = input.fill(PCAP_HEADER_BYTES)? == 0 && input.broken.is_none();
         let what = match open_format(&mut input, 0)? {
             Ok(format) => {
                 return Ok(FileSource {
@@ -127,7 +128,8 @@ impl FileSource {
         };
         let packings = input.packings();
         let what = if packings.is_empty() { what } else { format!("compressed with {packings}; in it: {what}") };
-        Err(SourceError::Format { name: name.to_string(), what })
+        let name = name.to_string();
+        Err(if is_empty { SourceError::Empty { name, what } } else { SourceError::Format { name, what } })
     }
 
     /// Takes the capture times that a tap or a switch wrote into the frames. Other frames keep the time of the file.
@@ -312,7 +314,7 @@ fn open_format(input: &mut Input, begun: u32) -> Result<Result<Format, String>, 
     let Some(magic) = input.rest().first_chunk::<4>().copied() else {
         return Ok(Err(match input.broken.take() {
             Some(what) => what,
-            None if have == 0 => EMPTY.to_string(),
+            None if have == 0 => "the file is empty".to_string(),
             None => format!("not a capture file: only {}", crate::units::counted(have as u64, "byte")),
         }));
     };

@@ -11,27 +11,13 @@ use crate::wire::parts::{parse_ring_name, ring_name};
 /// The high byte of a stream begin's flags has the number of the feed's rings, or 0. Unlike a file's name, it reaches the mirrors.
 pub(super) const PART_COUNT_SHIFT: u32 = 8;
 
-/// The cause in an error for [`RingError::is_of_part`].
-#[derive(thiserror::Error, Debug)]
-#[error("{0}")]
-struct PartFault(String);
-
-impl RingError {
-    /// Whether one part of a feed has failed: it has ended before the others, or it has a stream of another part. Or the directory has
-    /// another number of parts than the feed. The reader can continue after this error.
-    pub fn is_of_part(&self) -> bool {
-        let RingError::Memory(ShmError::Io { source, .. }) = self else { return false };
-        source.get_ref().is_some_and(|cause| cause.is::<PartFault>())
-    }
-}
-
 fn error(path: &Path, doing: &'static str, source: io::Error) -> RingError {
     ShmError::Io { doing, path: path.into(), source }.into()
 }
 
 /// An error after which the reader can continue.
-pub(super) fn fault(ring: &Path, text: String) -> RingError {
-    error(ring, "read", io::Error::other(PartFault(text)))
+pub(super) fn fault(ring: &Path, what: String) -> RingError {
+    RingError::Part { path: ring.into(), what }
 }
 
 /// An error for a feed that cannot be opened.
