@@ -4,10 +4,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use super::coverage_times::range_text;
-use crate::metrics::refused::Refused;
-use crate::store::coverage::{
-    Cause, Channel, HOW_TO_GIVE_HOURS, NEEDS_HOURS, NOT_OVER, NUMBERS_RESTART, Report, STORED_TWICE, Span, addresses,
-};
+use crate::store::coverage::{Cause, Channel, HOW_TO_GIVE_HOURS, Reason, Report, Span, addresses};
 use crate::units::{NANOS_PER_MILLI, NANOS_PER_SECOND, quoted};
 use crate::values::day::DAY_NS;
 
@@ -49,7 +46,7 @@ pub(super) fn next_step(cause: Cause, spans: &[&Span], report: &Report, subject:
     if subject == Subject::Captures && has_such(|span| span.stream.is_none()) {
         steps.extend(for_absent_channels(report, Some(cause)));
     }
-    if has_such(|span| span.detail == NUMBERS_RESTART) && !has_such(|span| span.detail == NEEDS_HOURS) {
+    if has_such(|span| span.is(Reason::NumbersRestart)) && !has_such(|span| span.is(Reason::NeedsHours)) {
         steps.extend(for_loops(report));
     }
 
@@ -101,7 +98,7 @@ fn meets_midnight(span: &Span) -> bool {
 /// `--quiet-group` for each channel whose numbers restart again and again. Each flag has a space before it.
 pub(crate) fn quiet_flags(report: &Report) -> String {
     let loops =
-        |channel: &&Channel| channel.spans.iter().filter(|span| span.detail == NUMBERS_RESTART).count() >= LOOPS_MIN;
+        |channel: &&Channel| channel.spans.iter().filter(|span| span.is(Reason::NumbersRestart)).count() >= LOOPS_MIN;
     flags("--quiet-group", report.channels.iter().filter(loops))
 }
 
@@ -137,12 +134,11 @@ fn flags<'a>(flag: &str, channels: impl Iterator<Item = &'a Channel>) -> String 
 
 /// `is_day`: the question is for a trading day.
 fn usual_step(cause: Cause, spans: &[&Span], is_day: bool) -> String {
-    let details = Vec::from_iter(spans.iter().map(|span| span.detail.as_str()));
+    let has = |reason| spans.iter().any(|span| span.is(reason));
     let if_closed = match is_day {
         true => "if the feed was closed then, add that time to closed in [feed.hours]",
         false => "if the feed was closed then, check a trading day with --day, or give its hours with --time",
     };
-    let is_refusal = |detail: &&str| Refused::ALL.iter().any(|refused| detail.ends_with(refused.text()));
     match cause {
         Cause::Complete => String::new(),
         Cause::Damaged => {
@@ -152,18 +148,18 @@ fn usual_step(cause: Cause, spans: &[&Span], is_day: bool) -> String {
         Cause::NotRunning => format!("{if_closed}. Otherwise {REPAIR}"),
         Cause::LostOnAllSides => format!("check the network and the NIC's drops. {REPAIR}"),
         Cause::LateStart => format!("{REPAIR}. To check only the trading hours, give them with --time"),
-        Cause::EndMissing if !details.iter().any(|detail| detail.ends_with("end mark")) => {
+        Cause::EndMissing if !has(Reason::NoEndMark) => {
             format!("{if_closed}. Otherwise {REPAIR}")
         }
         Cause::EndMissing => format!(
             "{REPAIR}. If this venue never sends an end mark, as Cboe One, describe its protocol without end and end_message: \
              see \"Describe your own feed\" in feeds.md"
         ),
-        Cause::NotProved if details.iter().any(|detail| detail.contains(STORED_TWICE)) => {
+        Cause::NotProved if has(Reason::StoredTwice) => {
             "some messages are stored twice: \"sluice store verify\" names each file to remove, and says how".into()
         }
-        Cause::NotProved if details.contains(&NEEDS_HOURS) => HOW_TO_GIVE_HOURS.into(),
-        Cause::NotProved if details.iter().all(|detail| *detail == NOT_OVER) => {
+        Cause::NotProved if has(Reason::NeedsHours) => HOW_TO_GIVE_HOURS.into(),
+        Cause::NotProved if spans.iter().all(|span| span.is(Reason::NotOver)) => {
             "messages can still arrive until the time shown, so check again then. If the market has closed, the feed's end mark \
              has not arrived: run \"sluice stat\" on the capture host".into()
         }
@@ -173,7 +169,7 @@ fn usual_step(cause: Cause, spans: &[&Span], is_day: bool) -> String {
             "\"sluice store restore\" fetches this range from the archive. To keep more, raise retain or retain_age"
                 .into()
         }
-        Cause::Silent if details.iter().any(is_refusal) => {
+        Cause::Silent if has(Reason::Refused) => {
             "look at the unplaced packets with \"sluice store export --unplaced\". For other ranges, check the joins"
                 .into()
         }

@@ -14,7 +14,7 @@ use crate::config::{self, Config};
 use crate::metrics::last_day::{LastDay, Verdict};
 use crate::metrics::table::{Metric, Sample, Source};
 use crate::store::StoreError;
-use crate::store::coverage::{self, AskedDay, Cause, NOT_OVER, Question, Report, Span, State};
+use crate::store::coverage::{self, AskedDay, Cause, Question, Reason, Report, Span, State};
 use crate::sys::clock;
 use crate::sys::process::background;
 use crate::units::NANOS_PER_SECOND;
@@ -187,7 +187,7 @@ fn verdict_of(report: &Report, store: &config::Store) -> Verdict {
             Verdict::Pruned
         }
         _ if is_before_store => Verdict::BeforeStore,
-        _ if report.all_spans().any(|span| span.detail == NOT_OVER) => Verdict::NotOver,
+        _ if report.all_spans().any(|span| span.is(Reason::NotOver)) => Verdict::NotOver,
         State::NotProved => Verdict::NotProved,
         State::Incomplete => Verdict::Incomplete,
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use crate::store::StoreError;
-use crate::store::coverage::{self, CAN_DIFFER, CHECKSUM_DAMAGE, Notes};
+use crate::store::coverage::{self, Notes, PacketDoubt};
 use crate::store::repair::difference::runs::{Times, hull};
 use crate::units::NANOS_PER_SECOND;
 
@@ -21,18 +21,16 @@ pub struct Doubt {
 }
 
 impl Doubt {
-    /// Reads a span of a verdict. Earlier releases send no other sign than these words.
-    pub fn of_span(detail: &str, (from_ns, to_ns): Times) -> Option<Doubt> {
-        let differs = detail.strip_suffix(CAN_DIFFER);
-        let packets = differs.or(detail.strip_prefix(CHECKSUM_DAMAGE))?.split_whitespace().next()?.parse().ok()?;
-        let from_ns = from_ns.saturating_sub(if differs.is_some() { LINES_APART_NS } else { 0 });
-        Some(Doubt { packets, times: (from_ns, to_ns), is_of_unplaced: differs.is_some() })
+    /// The doubt of a verdict's span with these times.
+    pub fn of_span(PacketDoubt { packets, unplaced }: PacketDoubt, (from_ns, to_ns): Times) -> Doubt {
+        let from_ns = from_ns.saturating_sub(if unplaced { LINES_APART_NS } else { 0 });
+        Doubt { packets, times: (from_ns, to_ns), is_of_unplaced: unplaced }
     }
 
     /// Those that a copy of all records of a store would lose.
     pub fn of_store(store: &Path) -> Result<impl Iterator<Item = Doubt> + use<>, StoreError> {
         let spans = coverage::read(store, None)?.spans.into_iter();
-        let all = spans.filter_map(|span| Doubt::of_span(&span.detail, (span.from_ns, span.to_ns)));
+        let all = spans.filter_map(|span| Some(Doubt::of_span(span.doubt?, (span.from_ns, span.to_ns))));
         Ok(all.filter(|doubt| !doubt.is_of_unplaced))
     }
 }

@@ -6,7 +6,7 @@ use serde::Deserialize;
 
 use crate::offline::arbitrate::doubts::Doubt;
 use crate::offline::marks::RunMarks;
-use crate::store::coverage::addresses;
+use crate::store::coverage::{CAN_DIFFER, CHECKSUM_DAMAGE, PacketDoubt, addresses};
 use crate::store::repair::difference::runs::{Numbers, Runs, Stretch, Times, hull};
 use crate::store::streams::descriptions::{self, Description};
 use crate::store::{RING_PREFIX, parse_key};
@@ -73,14 +73,27 @@ struct CoveredSpan {
     last: Option<u64>,
     #[serde(default)]
     detail: String,
+    doubt: Option<PacketDoubt>,
 }
 
 impl CoveredSpan {
+    fn doubt(&self) -> Option<Doubt> {
+        let doubt = self.doubt.or_else(|| doubt_in_words(&self.detail))?;
+        Some(Doubt::of_span(doubt, (self.from_ns, self.to_ns)))
+    }
+
     /// `None` unless it has numbers of a feed. Each host numbers its raw frames itself.
     fn stretch(&self) -> Option<(&str, Stretch)> {
         let key = self.stream.as_deref().filter(|key| !key.starts_with("raw/") && !key.starts_with(RING_PREFIX))?;
         Some((key, Stretch { numbers: self.first.zip(self.last)?, times: (self.from_ns, self.to_ns) }))
     }
+}
+
+/// A host with 0.8.0 or 0.7.0 sends a doubt only as these words.
+fn doubt_in_words(detail: &str) -> Option<PacketDoubt> {
+    let differs = detail.strip_suffix(CAN_DIFFER);
+    let packets = differs.or(detail.strip_prefix(CHECKSUM_DAMAGE))?.split_whitespace().next()?.parse().ok()?;
+    Some(PacketDoubt { packets, unplaced: differs.is_some() })
 }
 
 pub(super) fn shares_group(a: &str, b: &str) -> bool {
@@ -93,8 +106,7 @@ impl Offer {
             serde_json::from_slice(coverage)?;
         let warnings = descriptions::adopt(protocols);
         let marks = marks.map(|all| all.into_iter().map(|(key, marks)| (key, marks.marks())).collect());
-        let doubts =
-            of_store.iter().filter_map(|span| Doubt::of_span(&span.detail, (span.from_ns, span.to_ns))).collect();
+        let doubts = of_store.iter().filter_map(CoveredSpan::doubt).collect();
         let mut offer = Offer { marks, doubts, proved, takes_runs, warnings, ..Offer::default() };
 
         for CoveredChannel { groups, spans } in channels {
@@ -137,5 +149,27 @@ impl OfferedChannel {
     /// Its groups, or else a stream.
     pub fn name(&self) -> String {
         self.keys().next().filter(|_| self.groups.is_empty()).unwrap_or(&self.groups).into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn a_doubt_comes_from_its_key_or_from_the_words_of_an_earlier_release() {
+        let doubts = |detail: &str, doubt: Value| {
+            let span = json!({"cause": "not_proved", "from_ns": 5, "to_ns": 6, "detail": detail, "doubt": doubt});
+            let coverage = json!({"channels": [], "spans": [span], "marks": {}, "takes_runs": true});
+            let offer = Offer::parse(coverage.to_string().as_bytes()).expect("an offer");
+            Vec::from_iter(offer.doubts.iter().map(|doubt| (doubt.packets, doubt.is_of_unplaced)))
+        };
+
+        assert_eq!(doubts("other words", json!({"packets": 7, "unplaced": true})), [(7, true)]);
+        assert_eq!(doubts("a checksum shows damage in 2 kept packets", Value::Null), [(2, false)]);
+        assert_eq!(doubts("1 unplaced packet can differ from the stored messages", Value::Null), [(1, true)]);
+        assert_eq!(doubts("the day is not over", Value::Null), []);
     }
 }

@@ -12,7 +12,7 @@ use super::streams::Streams;
 use super::symbols::{Symbols, Verdict, capitals_hint, trimmed};
 use super::tally::Tally;
 use crate::store::scan::Damage;
-use crate::store::{Answer, FoundRecord, RecordKind, StoreError, StreamInfo, parse_key};
+use crate::store::{Answer, FoundRecord, RecordKind, StoreError, StreamInfo, parse_key, whole_file};
 use crate::units::counted;
 use crate::wire::framing::iextp;
 
@@ -140,8 +140,7 @@ impl Filter {
 
     /// The messages so far that it could not judge. Each is returned once.
     pub fn doubt(&mut self) -> Option<Damage> {
-        let (file, lost) = (self.store.clone(), Vec::new());
-        let damage = |what| Some(Damage { file, offset: 0, bytes: 0, what, records: None, lost });
+        let damage = |what| Some(whole_file(&self.store, 0, what));
         if let packets @ 1.. = std::mem::take(&mut self.tally.hiding) {
             return damage(Tally::hidden(packets));
         }

@@ -13,7 +13,7 @@ use super::message::{Instrument, Unread};
 use super::stream::{Stream, name_and_run, send_time};
 use super::streams::{Lookup, Streams, is_unnumbered};
 use crate::store::scan::Damage;
-use crate::store::{Answer, Selection, StoreError};
+use crate::store::{Answer, Selection, StoreError, whole_file};
 use crate::units::{NANOS_PER_SECOND, counted};
 
 /// Most numbers in memory, with about 100 bytes each. OPRA has 2 million instruments.
@@ -251,14 +251,14 @@ impl Symbols {
         if !ends_early && self.hidden.is_none() {
             let undecoded = (bad > 0).then(|| {
                 let what = format!("{} could not be decoded", counted(bad, "definition"));
-                Damage { file: self.lookup.path.clone(), offset: 0, bytes: 0, what, records: None, lost: Vec::new() }
+                whole_file(&self.lookup.path, 0, what)
             });
             self.hidden = damage.or(undecoded).map(|damage| {
                 let what = format!(
                     "the symbols of instrument ids may be wrong, because definitions are hidden: {}",
                     damage.what
                 );
-                Damage { what, records: None, lost: Vec::new(), ..damage }
+                Damage { offset: damage.offset, ..whole_file(&damage.file, damage.bytes, what) }
             });
         }
         for (number, more) in changes {

@@ -76,6 +76,7 @@ pub use read::verify::{Verified, verify, verify_while};
 pub use read::whole_store::WholeStore;
 pub use segments::codec::Packer;
 pub use segments::copies::SegmentCopy;
+pub use segments::holes::whole_file;
 pub use segments::known_runs::{KnownRuns, known_runs};
 pub use segments::missing::MissingSegments;
 pub use segments::scan;

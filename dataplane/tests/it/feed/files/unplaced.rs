@@ -227,4 +227,6 @@ fn without_udp_checksums_a_run_stores_the_damaged_packet_and_says_so() {
     folder.ends(0, "run run.toml");
     assert_eq!(folder.stored("s"), ["moldudp64/SESSION001/r0 400"]);
     assert!(folder.ends(0, "s").out.contains("a checksum shows damage in 1 kept packet"));
+    let doubt = json!({"packets": 1, "unplaced": false});
+    assert_eq!(folder.ends(0, "store coverage s --json").json()["spans"][0]["doubt"], doubt);
 }

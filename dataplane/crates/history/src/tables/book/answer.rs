@@ -13,7 +13,7 @@ use super::sessions::{self, Run, Session};
 use super::venue::{VENUES, Venue, is_cme};
 use crate::store::coverage::{ALL_TIMES, Span};
 use crate::store::scan::Damage;
-use crate::store::{Answer, Selection, StoreError, StreamInfo};
+use crate::store::{Answer, Selection, StoreError, StreamInfo, whole_file};
 use crate::tables::cells::Rows;
 use crate::tables::columns::Table;
 use crate::tables::layout::Layout;
@@ -281,7 +281,7 @@ impl BookAnswer {
             }
             bad => format!("{} could not be decoded (see the table \"other\")", counted(bad, "message")),
         };
-        Some(Damage { file: self.store.clone(), offset: 0, bytes: 0, what, records: None, lost: Vec::new() })
+        Some(whole_file(&self.store, 0, what))
     }
 
     pub fn symbol_hint(&self) -> Option<String> {

@@ -20,7 +20,7 @@ use crate::config::capture::protocols::to_toml;
 use crate::store::coverage::Span;
 use crate::store::scan::Damage;
 use crate::store::segments::file_list::segment_name;
-use crate::store::{Answer, Segment, StoreError, parse_key};
+use crate::store::{Answer, Segment, StoreError, parse_key, whole_file};
 use crate::sys::process::signal;
 use crate::tables::columns::{OTHER, SYMBOLS};
 use crate::tables::formats::parquet::ParquetFile;
@@ -327,7 +327,7 @@ fn is_current(earlier: &Done, now: &Done, segment: &Segment) -> bool {
 }
 
 fn of_segment(job: &Job, what: String) -> Damage {
-    Damage { file: job.path.clone(), offset: 0, bytes: 0, what, records: None, lost: Vec::new() }
+    whole_file(&job.path, 0, what)
 }
 
 /// Sends the portions of each slice. An error takes the place of its last portion.

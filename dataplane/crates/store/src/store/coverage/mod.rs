@@ -12,8 +12,7 @@ pub(super) mod verdict;
 
 pub use super::block::progress::Loss;
 pub use judge::addresses;
-pub use judge::{AskedDay, Facts, HOW_TO_GIVE_HOURS, NEEDS_HOURS, NOT_OVER, Question, Rules, Run, judge};
-pub use judge::{NO_CAPTURE, NUMBERS_RESTART};
+pub use judge::{AskedDay, Facts, HOW_TO_GIVE_HOURS, NO_CAPTURE, Question, Rules, Run, judge};
 pub use manifest::capture_period::{Expected, Watched};
 pub use manifest::file::Import;
 pub use manifest::file_notes::FileNotes;
@@ -22,8 +21,8 @@ pub use manifest::maintenance::repair;
 pub use manifest::notes::{FileProgress, Notes};
 #[cfg(feature = "cli")]
 pub use manifest::{maintenance::describe, stored_descriptions::stored_descriptions};
-pub use report::{CAN_DIFFER, CHECKSUM_DAMAGE, STORED_TWICE};
-pub use report::{Cause, Channel, DayRange, Report, Span, State};
+pub use report::{CAN_DIFFER, CHECKSUM_DAMAGE};
+pub use report::{Cause, Channel, DayRange, PacketDoubt, Reason, Report, Span, State};
 pub use time_range::ALL_TIMES;
 #[cfg(feature = "cli")]
 pub use verdict::empty_files::remove_refilled;

@@ -1,18 +1,14 @@
 //! The answer to "Do I have all of this time, and if not, why?".
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::ranges::count;
 use super::time_range::TimeRange;
 use crate::values::day::Day;
 
-/// The detail of a span whose records `ring record` has missed.
-pub(super) const LAP_DETAIL: &str = "the recorder missed records of its ring";
-/// The words around the number of packets in the details of a doubt. Repairs of other hosts read them.
+/// The words around the number of packets in the detail of a [`PacketDoubt`]. A host with 0.8.0 or 0.7.0 sends and reads only these.
 pub const CHECKSUM_DAMAGE: &str = "a checksum shows damage in";
 pub const CAN_DIFFER: &str = "can differ from the stored messages";
-/// What the verdict and the readers say of a segment that came back after a repair.
-pub const STORED_TWICE: &str = "a repair has stored messages of this segment again, so they can come twice";
 
 /// What a store has and what it lacks.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]
@@ -130,14 +126,58 @@ pub struct Span {
     pub last: Option<u64>,
     /// The number of messages, if it is known.
     pub messages: Option<u64>,
-    /// More about the cause; can be empty.
+    /// More about the cause, for a user; can be empty.
     pub detail: String,
+    /// More about the cause, for a decision.
+    #[serde(skip)]
+    pub reason: Option<Reason>,
+    /// A repair carries it into the store that gets the messages of this time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub doubt: Option<PacketDoubt>,
+}
+
+/// The cases of a [`Cause`] that need their own verdict or their own next step.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Reason {
+    /// `ring record` has missed records of its ring.
+    Lap,
+    /// The sequence numbers restart within a session.
+    NumbersRestart,
+    /// The channel has neither trading hours nor an end mark.
+    NeedsHours,
+    /// The day can still get its proof.
+    NotOver,
+    /// A session has packets, but no end mark.
+    NoEndMark,
+    /// A segment came back after a repair had stored its messages again.
+    StoredTwice,
+    /// The channel only seems silent: the capture has refused its packets.
+    Refused,
+}
+
+/// Packets that show that stored messages can have wrong bytes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct PacketDoubt {
+    pub packets: u64,
+    /// They are unplaced, and differ from the stored messages. Otherwise they were stored with a wrong checksum.
+    pub unplaced: bool,
 }
 
 impl Span {
     /// A span without numbers.
     pub fn during(cause: Cause, (from_ns, to_ns): (i64, i64), detail: String) -> Span {
-        Span { cause, from_ns, to_ns, stream: None, first: None, last: None, messages: None, detail }
+        Span {
+            cause,
+            from_ns,
+            to_ns,
+            stream: None,
+            first: None,
+            last: None,
+            messages: None,
+            detail,
+            reason: None,
+            doubt: None,
+        }
     }
 
     /// Adds a stream's key, and the first and the last sequence.
@@ -146,10 +186,17 @@ impl Span {
         Span { stream: Some(key.into()), first: Some(numbers.0), last: Some(numbers.1), messages, ..self }
     }
 
+    pub(crate) fn because(self, reason: impl Into<Option<Reason>>) -> Span {
+        Span { reason: reason.into(), ..self }
+    }
+
     /// Whether it shows one or more notes of [`Notes::lapped`](super::Notes::lapped). Its times contain theirs.
     pub fn is_lap(&self) -> bool {
-        // The released type has no field for this, and the detail can name further reasons.
-        self.cause == Cause::LostOnThisHost && self.stream.is_none() && self.detail.contains(LAP_DETAIL)
+        self.is(Reason::Lap)
+    }
+
+    pub fn is(&self, reason: Reason) -> bool {
+        self.reason == Some(reason)
     }
 
     pub(crate) fn times(&self) -> TimeRange {

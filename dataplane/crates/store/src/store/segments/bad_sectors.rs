@@ -6,9 +6,6 @@ use std::io;
 use crate::sys::file::{drop_cache, read_at, set_read_ahead};
 use crate::wire::tri::{BlockError, SECTOR_BYTES};
 
-const UNREADABLE_TEXT: &str = "the disk cannot read a sector (Input/output error)";
-/// The released type has no variant for this.
-pub(crate) const UNREADABLE: BlockError = BlockError::Index(UNREADABLE_TEXT);
 /// Stands for unreadable bytes. Zeros would look like space that was never written.
 const FILLER: u8 = 0xa5;
 /// A drive can need seconds to give up a sector. After so many in a row, the rest of a request is not tried.
@@ -26,11 +23,6 @@ impl crate::store::StoreError {
     }
 }
 
-/// The words for the damage of a block.
-pub(crate) fn describe(error: BlockError) -> String {
-    if error == UNREADABLE { UNREADABLE_TEXT.into() } else { error.to_string() }
-}
-
 /// The result of [`read_around`].
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Read {
@@ -41,7 +33,7 @@ pub(crate) struct Read {
 impl Read {
     /// The true cause of an error in these bytes.
     pub fn cause_of(self, error: BlockError) -> BlockError {
-        if self.has_bad_sector { UNREADABLE } else { error }
+        if self.has_bad_sector { BlockError::Unreadable } else { error }
     }
 }
 

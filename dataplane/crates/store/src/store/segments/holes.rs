@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::store::segments::scan::{Damage, LostSequences};
+use crate::store::segments::scan::{Damage, DamageKind, LostSequences};
 use crate::store::segments::summary::{SegmentSummary, StreamTotals};
 use crate::wire::tri::{RangeClass, SegmentIndex};
 
@@ -111,6 +111,6 @@ pub(crate) fn times_between(before: i64, after: i64) -> (i64, i64) {
 }
 
 /// Damage of a complete file.
-pub(crate) fn whole_file(path: &Path, bytes: u64, what: String) -> Damage {
-    Damage { file: path.into(), offset: 0, bytes, what, records: None, lost: Vec::new() }
+pub fn whole_file(path: &Path, bytes: u64, what: String) -> Damage {
+    Damage { file: path.into(), offset: 0, bytes, what, records: None, lost: Vec::new(), kind: DamageKind::Other }
 }

@@ -6,12 +6,11 @@ use super::day_end::{NO_MARKS, end_missing};
 use super::facts::heartbeat_ns;
 use super::session::Session;
 use super::time_set::TimeSet;
-use crate::store::coverage::report::{Cause, Span};
+use crate::store::coverage::report::{Cause, Reason, Span};
 use crate::store::coverage::time_range::TimeRange;
 use crate::units::NANOS_PER_SECOND;
 
 pub const NO_CAPTURE: &str = "no capture has this time";
-pub const NUMBERS_RESTART: &str = "the sequence numbers restart, so sluice cannot check the end of the earlier run";
 /// With the default `flush`, a running capture has written a packet and its marks after this time.
 const WRITTEN_AFTER_NS: i64 = 3 * NANOS_PER_SECOND;
 /// A boundary with more periods of the hours gets one span for all.
@@ -37,19 +36,25 @@ impl Boundary<'_> {
         self.before.is_some_and(|before| before.end_ns.is_some())
     }
 
-    /// Why no mark proves it.
-    fn doubt(self) -> &'static str {
-        match (self.before, self.after) {
+    /// The spans of some of its times, with the reason why no mark proves them.
+    fn not_proved(self, times: &TimeSet) -> Vec<Span> {
+        let mut reason = None;
+        let detail = match (self.before, self.after) {
             (None, None) => "the channel has no packet with a number",
             (None, Some(_)) => "no earlier packet shows that the channel had sent nothing",
             _ if self.has_end_mark() => "the channel has no packet since its last end mark",
-            (Some(before), Some(after)) if before.id == after.id => NUMBERS_RESTART,
+            (Some(before), Some(after)) if before.id == after.id => {
+                reason = Some(Reason::NumbersRestart);
+                "the sequence numbers restart, so sluice cannot check the end of the earlier run"
+            }
             (Some(before), _) if before.lacks_end_mark() => "the packets stop before the end mark",
             (Some(before), _) if before.keeps_marks => {
                 "the packets stop, and sluice cannot check the end: this protocol has no end mark"
             }
             (Some(_), _) => NO_MARKS,
-        }
+        };
+
+        spans_of(self, Cause::NotProved, times, detail).into_iter().map(|span| span.because(reason)).collect()
     }
 
     fn span(self, cause: Cause, times: TimeRange, detail: &str) -> Span {
@@ -261,7 +266,7 @@ impl<'a> Boundaries<'a> {
         let unknown = TimeSet::of(ends.map(|(_, ns)| self.calendar.day_at(ns)));
         let absent = unproved.without(self.captured).without(&unknown);
         let doubtful = unproved.without(&absent).without(self.open_ends);
-        let mut spans = spans_of(boundary, Cause::NotProved, &doubtful, boundary.doubt());
+        let mut spans = boundary.not_proved(&doubtful);
         spans.extend(spans_of(boundary, Cause::NotRunning, &absent, NO_CAPTURE));
         spans
     }
@@ -323,7 +328,7 @@ impl<'a> Boundaries<'a> {
             }
             let mut spans = self.name_causes(boundary, &in_hours);
             if !boundary.has_end_mark() {
-                spans.extend(spans_of(boundary, Cause::NotProved, &unproved.without(&in_hours), boundary.doubt()));
+                spans.extend(boundary.not_proved(&unproved.without(&in_hours)));
             }
             spans
         });
@@ -355,11 +360,7 @@ impl<'a> Boundaries<'a> {
         if !is_over && silence.within(TimeRange::since(heard_ns)).length_ns() <= timeout_ns {
             return Vec::new();
         }
-        if boundary.has_end_mark() {
-            self.name_causes(boundary, &silence)
-        } else {
-            spans_of(boundary, Cause::NotProved, &silence, boundary.doubt())
-        }
+        if boundary.has_end_mark() { self.name_causes(boundary, &silence) } else { boundary.not_proved(&silence) }
     }
 }
 

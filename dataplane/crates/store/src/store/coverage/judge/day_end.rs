@@ -8,13 +8,11 @@ use super::channels::Channel;
 use super::session::Session;
 use super::time_set::TimeSet;
 use super::trading_day::{Basis, ChannelDay, NEEDS_HOURS, Numbering, range_of};
-use crate::store::coverage::report::{Cause, Span};
+use crate::store::coverage::report::{Cause, Reason, Span};
 use crate::store::coverage::time_range::TimeRange;
 use crate::store::parse_key;
 use crate::values::day::{DAY_NS, Day};
 
-/// The detail of a span that can still get its proof.
-pub const NOT_OVER: &str = "the day is not over";
 pub(super) const NO_MARKS: &str =
     "the store has not recorded the heartbeats and end marks of this stream, so sluice cannot check the end";
 
@@ -40,7 +38,7 @@ impl DayEnds<'_> {
             Basis::NoRun if is_expected => {
                 Some(without_run(day.times, self.now_ns > day.times.to_ns, "no session begins on this UTC date"))
             }
-            Basis::Unknown if is_expected => Some(Span::during(Cause::NotProved, day.times.into(), NEEDS_HOURS.into())),
+            Basis::Unknown if is_expected => Some(not_proved(None, day.times, NEEDS_HOURS).because(Reason::NeedsHours)),
             _ => None,
         }
     }
@@ -117,7 +115,7 @@ impl DayEnds<'_> {
         let nearest = before.map(|before| before.last).or(later.first().map(|next| next.first));
         if !nearest.map_or(self.expects_end_marks, Session::has_marked_protocol) {
             let until_close = TimeRange::new(from_ns.min(open.to_ns), open.to_ns);
-            return (self.now_ns < open.to_ns).then(|| not_proved(own.map(|own| own.last), until_close, NOT_OVER));
+            return (self.now_ns < open.to_ns).then(|| not_over(own.map(|own| own.last), until_close));
         }
         let is_over = !later.is_empty() || self.has_passed(range.to_ns, from_ns);
         Some(match own {
@@ -147,17 +145,13 @@ impl DayEnds<'_> {
 }
 
 fn without_run(times: TimeRange, is_over: bool, detail: &str) -> Span {
-    if is_over {
-        Span::during(Cause::EndMissing, times.into(), detail.into())
-    } else {
-        not_proved(None, times, NOT_OVER)
-    }
+    if is_over { Span::during(Cause::EndMissing, times.into(), detail.into()) } else { not_over(None, times) }
 }
 
 fn without_end_mark(session: &Session, times: TimeRange, is_over: bool) -> Span {
     match (session.keeps_marks, is_over) {
         (false, _) => not_proved(Some(session), times, NO_MARKS),
-        (true, false) => not_proved(Some(session), times, NOT_OVER),
+        (true, false) => not_over(Some(session), times),
         (true, true) => end_missing(session, times),
     }
 }
@@ -167,7 +161,12 @@ fn not_proved(session: Option<&Session>, times: TimeRange, detail: &str) -> Span
     Span { stream, ..Span::during(Cause::NotProved, times.into(), detail.into()) }
 }
 
+fn not_over(session: Option<&Session>, times: TimeRange) -> Span {
+    not_proved(session, times, "the day is not over").because(Reason::NotOver)
+}
+
 pub(super) fn end_missing(session: &Session, times: TimeRange) -> Span {
     let detail = format!("the packets stop before sequence number {}, without an end mark", session.next);
-    Span { stream: Some(session.key.clone()), ..Span::during(Cause::EndMissing, times.into(), detail) }
+    let span = Span::during(Cause::EndMissing, times.into(), detail).because(Reason::NoEndMark);
+    Span { stream: Some(session.key.clone()), ..span }
 }

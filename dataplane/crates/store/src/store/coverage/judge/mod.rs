@@ -22,20 +22,20 @@ mod time_set;
 mod timeline;
 mod trading_day;
 
-pub use self::boundary::{NO_CAPTURE, NUMBERS_RESTART};
+pub use self::boundary::NO_CAPTURE;
 use self::calendar::{Calendar, Calendars};
 use self::channel_verdict::{ChannelVerdict, Context, judge_channel};
 use self::channels::Channel;
 pub use self::channels::addresses;
-pub use self::day_end::NOT_OVER;
 pub use self::facts::{AskedDay, Facts, Question, Rules, Run};
 pub(crate) use self::facts::{CapturePeriod, ChannelConfig};
 use self::time_set::TimeSet;
 use self::timeline::Timeline;
 use self::trading_day::ChannelDay;
+pub use self::trading_day::HOW_TO_GIVE_HOURS;
+use self::trading_day::NEEDS_HOURS;
 #[cfg(feature = "cli")]
 pub(crate) use self::trading_day::around as around_day;
-pub use self::trading_day::{HOW_TO_GIVE_HOURS, NEEDS_HOURS};
 use super::report::{Cause, DayRange, Report, Span};
 use super::time_range::TimeRange;
 use crate::store::StoreError;

@@ -15,7 +15,8 @@ use crate::store::coverage::time_range::TimeRange;
 use crate::values::day::{DAY_NS, Day};
 
 /// Why a channel has no trading day.
-pub const NEEDS_HOURS: &str = "the channel has neither trading hours nor an end mark, so its trading day is unknown";
+pub(super) const NEEDS_HOURS: &str =
+    "the channel has neither trading hours nor an end mark, so its trading day is unknown";
 pub const HOW_TO_GIVE_HOURS: &str = concat!(
     "add [feed.hours] to the capture's configuration, or give a file with that table as --hours SITE.toml. ",
     r#"It needs two settings, such as zone = "America/New_York" and open = ["Mon-Fri 04:00-20:00"]"#

@@ -11,11 +11,10 @@ use crate::store::StoreError;
 use crate::store::coverage::manifest::fact::{Fact, Kind};
 use crate::store::coverage::manifest::part::{Part, Source, info_of, open_listed};
 use crate::store::coverage::ranges::{around, meet};
-use crate::store::coverage::report::STORED_TWICE;
 use crate::store::coverage::verdict::missing::is_other_run;
 use crate::store::segments::copies::Overlaps;
 use crate::store::segments::holes::{Extent, Hole, whole_file};
-use crate::store::segments::scan::{Damage, LostSequences, read_footer, read_info};
+use crate::store::segments::scan::{Damage, DamageKind, LostSequences, read_footer, read_info};
 use crate::store::segments::segment::read_summary;
 use crate::store::streams::number_set::NumberSet;
 use crate::units::NANOS_PER_SECOND;
@@ -155,8 +154,9 @@ pub(crate) fn returned_segments(part: &Part, readable: &BTreeSet<u64>) -> Result
         let is_captured = clock_of(part, number).is_some_and(|clock| clock != StampSource::File);
         let extents = later.filter_map(|(&arrival_last, duplicate)| duplicate.extent(arrival_last, facts, is_captured));
         if let Some(extent) = extents.reduce(joined).filter(|_| readable.contains(&number)) {
-            let what = format!("{STORED_TWICE}: {REMEDY}");
-            holes.push(Hole { at: (number, 0), extent, damage: vec![whole_file(&file.path, 0, what)] });
+            let what = format!("a repair has stored messages of this segment again, so they can come twice: {REMEDY}");
+            let damage = Damage { kind: DamageKind::StoredTwice, ..whole_file(&file.path, 0, what) };
+            holes.push(Hole { at: (number, 0), extent, damage: vec![damage] });
         }
     };
     part.each(|number| readable.contains(&number), take)?;
@@ -173,15 +173,6 @@ pub(crate) fn segments_of_another_store(part: &Part) -> Vec<Hole> {
         }
     }
     overlaps.finish()
-}
-
-impl Damage {
-    /// Whether it names a segment that came back after its repair. The file itself can be sound.
-    #[doc(hidden)]
-    pub fn is_of_second_copies(&self) -> bool {
-        // The released type has no field for this.
-        self.what.starts_with(STORED_TWICE)
-    }
 }
 
 impl Duplicate {

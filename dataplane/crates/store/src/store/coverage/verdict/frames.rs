@@ -3,12 +3,8 @@
 use std::collections::BTreeMap;
 
 use crate::store::coverage::manifest::segment_facts::has_differing;
-use crate::store::segments::scan::Damage;
+use crate::store::segments::scan::{Damage, DamageKind};
 use crate::store::{RAW_PREFIX, is_unplaced};
-
-/// Ends the text of the damage that such a loss is for a query of these frames.
-pub(crate) const ONLY_FRAMES: &str =
-    "only raw frames or unplaced packets are lost here: select a stream or a group to read only messages";
 
 /// For each feed that stores raw frames: whether each of its captures has stored the messages too.
 #[derive(Default)]
@@ -32,6 +28,6 @@ impl Damage {
     /// Whether only raw frames are lost, and no message. A reader that returns no frames passes over it.
     #[doc(hidden)]
     pub fn is_of_raw_frames(&self) -> bool {
-        self.what.ends_with(ONLY_FRAMES) && self.lost.iter().all(|lost| lost.stream.starts_with(RAW_PREFIX))
+        self.kind == DamageKind::OnlyFrames && self.lost.iter().all(|lost| lost.stream.starts_with(RAW_PREFIX))
     }
 }

@@ -12,11 +12,11 @@ use crate::store::coverage::manifest::file::ManifestState;
 use crate::store::coverage::manifest::part::{Faults, Part, Source};
 use crate::store::coverage::manifest::segment_facts::is_numbered;
 use crate::store::coverage::ranges::{around, count, meet};
-use crate::store::coverage::report::{Cause, LAP_DETAIL};
+use crate::store::coverage::report::{Cause, Reason};
 use crate::store::coverage::time_range::ALL_TIMES;
 use crate::store::parts::number_of;
 use crate::store::segments::holes::{Position, times_between, whole_file};
-use crate::store::segments::scan::{Damage, LostSequences};
+use crate::store::segments::scan::{Damage, DamageKind, LostSequences};
 use crate::store::streams::number_set::NumberSet;
 use crate::store::{LostCause, RAW_PREFIX, SegmentSummary, StoreError};
 use crate::units::quoted_path;
@@ -54,6 +54,7 @@ pub(crate) enum Certainty {
 pub(crate) struct MissingRecords {
     pub(crate) cause: Cause,
     pub(crate) detail: String,
+    pub(crate) reason: Option<Reason>,
     /// It comes before the records at this place.
     pub(crate) at: Position,
     pub(crate) arrivals: (u64, u64),
@@ -88,7 +89,7 @@ pub(super) fn reason_text(reason: u8) -> &'static str {
         Some(LostCause::Unregistered) => "the stream had not begun",
         None if reason == 6 => "the link to the store was full",
         None if reason == 7 => "the arbiter had no free frame",
-        None if reason == LAPPED => LAP_DETAIL,
+        None if reason == LAPPED => "the recorder missed records of its ring",
         None => "the store dropped records",
     }
 }
@@ -107,7 +108,12 @@ impl MissingRecords {
         let records = sum.filter(|_| self.certainty == Certainty::Named && !self.is_of_files()).or(self.records);
         let since = (self.times.0 != i64::MIN).then(|| format!(" (from {})", instant(self.times.0)));
         let what = format!("{}: {}{}", self.cause.text(), self.detail, since.unwrap_or_default());
-        Damage { records, lost: lost.collect(), ..whole_file(&part.path, 0, what) }
+        Damage {
+            kind: DamageKind::Missing(self.cause),
+            records,
+            lost: lost.collect(),
+            ..whole_file(&part.path, 0, what)
+        }
     }
 }
 
@@ -154,6 +160,7 @@ impl Part {
         let last = MissingRecords {
             cause,
             detail,
+            reason: None,
             at: END,
             arrivals,
             times: ALL_TIMES,
@@ -475,10 +482,12 @@ impl Absent {
             true => (Cause::Damaged, "records of an open segment were gone at the next start".into()),
             false => (Cause::LostOnThisHost, Vec::from_iter(reasons).join(", and ")),
         };
+        let is_lap = cause == Cause::LostOnThisHost && facts.iter().any(|fact| fact.reason == LAPPED);
+        let reason = is_lap.then_some(Reason::Lap);
         let certainty =
             if facts.iter().any(|fact| fact.key.is_empty()) { Certainty::Unknown } else { Certainty::Named };
         let unnamed = facts.iter().filter(|fact| fact.key.is_empty() && fact.reason != LAPPED);
         let unnamed = unnamed.filter_map(|fact| self.repairable(fact.times)).collect();
-        Some(MissingRecords { cause, detail, times, certainty, facts, unnamed, ..missing })
+        Some(MissingRecords { cause, detail, reason, times, certainty, facts, unnamed, ..missing })
     }
 }

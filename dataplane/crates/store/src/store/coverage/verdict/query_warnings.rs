@@ -11,7 +11,7 @@ use crate::store::coverage::manifest::restored_times::RestoredTimes;
 use crate::store::coverage::report::{Cause, Span};
 use crate::store::coverage::time_range::{ALL_TIMES, TimeRange};
 use crate::store::segments::holes::whole_file;
-use crate::store::segments::scan::Damage;
+use crate::store::segments::scan::{Damage, DamageKind};
 use crate::units::{counted, message_range, quoted};
 use crate::values::day::instant;
 
@@ -154,9 +154,13 @@ fn pruned_after(store: &Path, start_ns: i64) -> Option<String> {
 }
 
 impl Cause {
-    /// Whether a query's damage names this cause. The released type has no field for it.
+    /// Whether a query's damage has this cause.
     pub fn explains(self, damage: &Damage) -> bool {
-        damage.what.starts_with(self.text())
+        match damage.kind {
+            DamageKind::Missing(cause) => cause == self,
+            DamageKind::OnlyFrames => self == Cause::LostOnThisHost,
+            DamageKind::StoredTwice | DamageKind::Other => false,
+        }
     }
 }
 

@@ -19,7 +19,9 @@ use crate::store::coverage::manifest::restored_times::RestoredTimes;
 use crate::store::coverage::manifest::segment_facts::is_numbered;
 use crate::store::coverage::manifest::spans::Spans;
 use crate::store::coverage::ranges::{around, count, has_pause, meet, uncovered};
-use crate::store::coverage::report::{CAN_DIFFER, CHECKSUM_DAMAGE, Cause, DayRange, Report, Span, State};
+use crate::store::coverage::report::{
+    CAN_DIFFER, CHECKSUM_DAMAGE, Cause, DayRange, PacketDoubt, Reason, Report, Span, State,
+};
 use crate::store::coverage::time_range::{ALL_TIMES, TimeRange};
 use crate::store::parts;
 use crate::store::segments::segment::read_summary;
@@ -286,7 +288,8 @@ impl StoreFacts {
             Evidence::RawFrames { has_messages, .. } => self.raw_feeds.add(key, has_messages),
             Evidence::Damaged(packets, times) => {
                 let detail = format!("{CHECKSUM_DAMAGE} {}", counted(packets, "kept packet"));
-                self.facts.spans.push(Span::during(Cause::NotProved, times, detail));
+                let doubt = Some(PacketDoubt { packets, unplaced: false });
+                self.facts.spans.push(Span { doubt, ..Span::during(Cause::NotProved, times, detail) });
             }
         }
     }
@@ -419,7 +422,8 @@ impl StoreFacts {
         for hole in holes {
             // A file of zeros can have kept its size and its date. Its messages were rightly stored again.
             for damage in hole.damage.iter().filter(|damage| info_of(&damage.file).is_some()) {
-                self.facts.spans.push(Span::during(Cause::NotProved, hole.extent.times, damage.to_string()));
+                let span = Span::during(Cause::NotProved, hole.extent.times, damage.to_string());
+                self.facts.spans.push(span.because(damage.is_of_second_copies().then_some(Reason::StoredTwice)));
             }
         }
         Ok(())
@@ -435,7 +439,7 @@ impl StoreFacts {
             self.claim(missing.cause, fact, &missing.detail);
         }
         if missing.certainty != Certainty::Named || !missing.facts.iter().any(|fact| is_numbered(&fact.key)) {
-            self.facts.spans.push(Span::during(missing.cause, missing.times, missing.detail));
+            self.facts.spans.push(Span::during(missing.cause, missing.times, missing.detail).because(missing.reason));
         }
     }
 
@@ -530,11 +534,13 @@ impl StoreFacts {
                     });
                 }
                 Kind::Silent => {
-                    self.facts.silences.push((groups, Span::during(Cause::Silent, times.into(), silent_text(note))))
+                    let span = Span::during(Cause::Silent, times.into(), silent_text(note));
+                    self.facts.silences.push((groups, span.because(refusal_of(note).map(|_| Reason::Refused))));
                 }
                 Kind::Unplaced if note.reason != MISFIT => {
                     let detail = format!("{} {CAN_DIFFER}", counted(note.numbers.0, "unplaced packet"));
-                    self.facts.spans.push(Span::during(Cause::NotProved, note.times, detail));
+                    let doubt = Some(PacketDoubt { packets: note.numbers.0, unplaced: true });
+                    self.facts.spans.push(Span { doubt, ..Span::during(Cause::NotProved, note.times, detail) });
                 }
                 _ => {}
             }
@@ -564,8 +570,12 @@ fn name_drops(gap: &mut Span, drops: &[&Fact<'_>]) {
     }
 }
 
+fn refusal_of(silence: &Fact<'_>) -> Option<Refused> {
+    Refused::ALL.into_iter().find(|cause| cause.number() == silence.numbers.1)
+}
+
 fn silent_text(silence: &Fact<'_>) -> String {
-    match Refused::ALL.into_iter().find(|cause| cause.number() == silence.numbers.1) {
+    match refusal_of(silence) {
         Some(cause) => format!("messages may be missing: {}", cause.text()),
         None if silence.numbers.0 == 0 => "it had sent no packet since the start".into(),
         None => "other channels were live".into(),

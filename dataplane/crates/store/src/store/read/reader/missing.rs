@@ -8,18 +8,20 @@ use crate::store::coverage::manifest::part::{Part, name_of};
 use crate::store::coverage::manifest::segment_facts::{follows, pieces};
 use crate::store::coverage::ranges::{count, meet};
 use crate::store::coverage::verdict::duplicates::{Duplicates, returned_segments};
-use crate::store::coverage::verdict::frames::ONLY_FRAMES;
 use crate::store::coverage::verdict::lost_segments::add_lost_streams;
 use crate::store::coverage::verdict::missing::{Certainty, MissingRecords, RecordRange};
 use crate::store::segments::copies::Overlaps;
 use crate::store::segments::file_list::{EMPTY_SUFFIX, SegmentFile};
 use crate::store::segments::holes::{Extent, Hole, whole_file};
 use crate::store::segments::missing::MissingFinder;
-use crate::store::segments::scan::{Damage, LostSequences};
+use crate::store::segments::scan::{Damage, DamageKind, LostSequences};
 use crate::store::segments::segment::Segment;
 use crate::store::segments::summary::SegmentSummary;
 use crate::store::{RAW_PREFIX, StoreError, UNPLACED_PREFIX};
 use crate::wire::tri::{RangeClass, SegmentIndex};
+
+const ONLY_FRAMES: &str =
+    "only raw frames or unplaced packets are lost here: select a stream or a group to read only messages";
 
 /// The records of the segments that were read so far.
 #[derive(Default)]
@@ -164,7 +166,7 @@ impl Reader {
 
     /// False if a hole had only frames that a query of all streams leaves out.
     pub(in crate::store) fn returns_records_of(&self, hole: &Hole) -> bool {
-        !hole.damage.iter().all(|damage| damage.what.ends_with(ONLY_FRAMES))
+        !hole.damage.iter().all(|damage| damage.kind == DamageKind::OnlyFrames)
             || hole.extent.sequences.iter().any(|lost| self.selects_key(&lost.stream))
     }
 }
@@ -185,7 +187,12 @@ fn frame_holes(missing: &MissingRecords, part: &Part, skipped: &BTreeMap<u64, Ex
             sequences.iter().filter_map(|lost| Some(count((lost.first, lost.last?)))).reduce(u64::saturating_add);
 
         let what = format!("{}: {}; {ONLY_FRAMES}", Cause::LostOnThisHost.text(), missing.detail);
-        let damage = Damage { records, lost: sequences.clone(), ..whole_file(&part.path, 0, what) };
+        let damage = Damage {
+            kind: DamageKind::OnlyFrames,
+            records,
+            lost: sequences.clone(),
+            ..whole_file(&part.path, 0, what)
+        };
         let extent = Extent { arrivals: missing.arrivals, times: missing.times, sequences, has_others: false };
         Some(Hole { at: missing.at, extent, damage: vec![damage] })
     };

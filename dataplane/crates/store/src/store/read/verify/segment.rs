@@ -4,9 +4,8 @@ use std::ops::ControlFlow;
 
 use super::block::BlockChecker;
 use crate::store::read::query::chunk_damage;
-use crate::store::segments::bad_sectors::describe;
 use crate::store::segments::holes::whole_file;
-use crate::store::segments::scan::{Damage, Scan, StoredBlock, scan_checking};
+use crate::store::segments::scan::{Damage, DamageKind, Scan, StoredBlock, scan_checking};
 use crate::store::{Segment, StoreError};
 use crate::sys::file::drop_cache;
 use crate::wire::tri::{BlockEntry, BlockError, SegmentIndex};
@@ -73,7 +72,7 @@ impl Job<'_> {
                 return Err(error);
             }
             let damage = chunk_damage(&self.segment.path, offset, header, index, number, error);
-            checked.damage.push(Damage { what: describe(read.cause_of(error)), ..damage });
+            checked.damage.push(Damage { what: read.cause_of(error).to_string(), ..damage });
             checked.arrival_holes += u64::from(index.chunks[number].records);
         }
 
@@ -139,6 +138,7 @@ impl Job<'_> {
             what,
             records: Some(entry.record_count.into()),
             lost: Vec::new(),
+            kind: DamageKind::Other,
         }
     }
 }
