@@ -1,5 +1,7 @@
 //! HTTP/1.1 heads and the WebSocket upgrade (RFC 6455, 4) over bytes. httparse reads them; this module checks and writes them.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use sha1::{Digest, Sha1};
 
 /// Longest head of a request or an answer. A browser's is a few KiB; the stream's own under one.
@@ -178,21 +180,7 @@ pub fn accept_of(key: &str) -> String {
     let mut hash = Sha1::new();
     hash.update(key.as_bytes());
     hash.update(KEY_SUFFIX);
-    base64(&hash.finalize())
-}
-
-/// Base64 with padding (RFC 4648, 4).
-pub fn base64(bytes: &[u8]) -> String {
-    const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut text = String::new();
-    for three in bytes.chunks(3) {
-        let word = three.iter().fold(0_u32, |word, &byte| (word << 8) | u32::from(byte)) << (8 * (3 - three.len()));
-        for at in 0..4 {
-            let digit = (word >> (18 - 6 * at)) & 63;
-            text.push(if at <= three.len() { ALPHABET[digit as usize] as char } else { '=' });
-        }
-    }
-    text
+    STANDARD.encode(hash.finalize())
 }
 
 /// The answer that upgrades. `extra` are further fields; asserts that none contains a line break.
@@ -236,7 +224,7 @@ pub fn upgrade_request(host: &str, target: &str, key: [u8; 16], extra: &[(&str, 
     let mut head = format!("GET {target} HTTP/1.1\r\n");
     push_field(&mut head, "Host", host);
     head.push_str("Upgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13\r\n");
-    push_field(&mut head, "Sec-WebSocket-Key", &base64(&key));
+    push_field(&mut head, "Sec-WebSocket-Key", &STANDARD.encode(key));
     extra.iter().for_each(|(name, value)| push_field(&mut head, name, value));
     head.push_str("\r\n");
     head.into_bytes()
@@ -276,7 +264,7 @@ pub fn judge_upgraded(response: &Response<'_>, key: [u8; 16]) -> Result<(), Upgr
     if !fields.has_token("connection", "upgrade") || !fields.has_token("upgrade", "websocket") {
         return Err(UpgradeError::NotWebSocket);
     }
-    if fields.first("sec-websocket-accept") != Some(&accept_of(&base64(&key))) {
+    if fields.first("sec-websocket-accept") != Some(&accept_of(&STANDARD.encode(key))) {
         return Err(UpgradeError::Accept);
     }
     for name in ["sec-websocket-protocol", "sec-websocket-extensions"] {
@@ -323,10 +311,6 @@ mod tests {
     #[test]
     fn the_rfcs_own_example_is_met() {
         assert_eq!(accept_of("dGhlIHNhbXBsZSBub25jZQ=="), "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=");
-        let cases = [("", ""), ("f", "Zg=="), ("fo", "Zm8="), ("foo", "Zm9v"), ("foob", "Zm9vYg==")];
-        for (bytes, text) in cases {
-            assert_eq!(base64(bytes.as_bytes()), text);
-        }
     }
 
     #[test]

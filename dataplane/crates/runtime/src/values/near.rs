@@ -6,25 +6,10 @@ const BEGINNING_MIN: usize = 3;
 /// The most similar name, if one is similar enough. Ignores capital letters. Also finds the only name that begins with the word.
 pub fn near(written: &str, names: &[String]) -> Option<String> {
     let (written, far) = (written.to_lowercase(), (written.len() / 3).clamp(1, 3));
-    let distances = names.iter().map(|name| (distance(&written, name), name));
+    let distances = names.iter().map(|name| (strsim::levenshtein(&written, name), name));
     let nearest = distances.filter(|(distance, _)| *distance <= far).min().map(|(_, name)| name);
     let mut begun = names.iter().filter(|name| written.len() >= BEGINNING_MIN && name.starts_with(&written));
     nearest.or_else(|| begun.next().filter(|_| begun.next().is_none())).cloned()
-}
-
-/// The number of letters to change, add or remove (Levenshtein).
-fn distance(one: &str, other: &str) -> usize {
-    let other: Vec<char> = other.chars().collect();
-    let mut row: Vec<usize> = (0..=other.len()).collect();
-    for (index, letter) in one.chars().enumerate() {
-        let mut diagonal = std::mem::replace(&mut row[0], index + 1);
-        for (at, against) in other.iter().enumerate() {
-            let changed = diagonal + usize::from(letter != *against);
-            diagonal = row[at + 1];
-            row[at + 1] = changed.min(diagonal + 1).min(row[at] + 1);
-        }
-    }
-    row[other.len()]
 }
 
 #[cfg(test)]
@@ -39,6 +24,5 @@ mod tests {
         assert_eq!(near("colour", &names), None);
         assert_eq!(near("LINK", &names), Some("link".into()));
         assert_eq!(near("win", &names), Some("window".into()));
-        assert_eq!((distance("", "abc"), distance("abc", "abc"), distance("flaw", "lawn")), (3, 0, 2));
     }
 }

@@ -221,7 +221,7 @@ fn a_consumer_can_end_the_stream() {
     let mut client = sluice::internal::ledger::client::Client::new(Range::TIP, Default::default()).expect("zstd");
     let url = sluice::internal::ledger::client::url::Url::parse("ws://h").expect("a URL");
     client.connect(&url, None, [7; 24]);
-    let key = sluice::internal::wire::http::base64(&[7; 16]);
+    let key = "BwcHBwcHBwcHBwcHBwcHBw==";
     let accept = sluice::internal::wire::http::accept_of(&key);
     client.sent(client.output().len());
     client.feed(&sluice::internal::wire::http::upgrade_response(&accept, &[]));
