@@ -11,6 +11,7 @@ use super::resources::{Kind, Links};
 use crate::config::{self, Config, Feed, Idle, LedgerSource, Record, SourceKind, Through};
 use crate::metrics::fields::counted;
 use crate::ring::feed::publish_worker::LinkSize;
+use crate::units::size_text;
 use crate::wire::url_secrets::url_without_secrets;
 
 pub fn explain(config: &Config) -> String {
@@ -291,10 +292,10 @@ fn memory(config: &Config) -> Vec<String> {
         .iter()
         .map(|row| {
             let what = format!("{}: {}", row.worker, row.what);
-            format!("{what:<52} {:>10}  {}", resources::shown(row.bytes), row.kind.word())
+            format!("{what:<52} {:>10}  {}", size_text(row.bytes), row.kind.word())
         })
         .collect();
-    let mut sum = |what: &str, bytes| lines.push(format!("{what:<52} {:>10}", resources::shown(bytes)));
+    let mut sum = |what: &str, bytes| lines.push(format!("{what:<52} {:>10}", size_text(bytes)));
     sum("total before the first packet", resources::total(&rows, Kind::is_at_start));
     sum("  of it locked (LimitMEMLOCK)", resources::locked(config, &rows));
     sum("  of it in /dev/shm", resources::total(&rows, |kind| kind == Kind::Shared));

@@ -71,15 +71,6 @@ mod tests {
     }
 
     #[test]
-    fn sizes_are_rounded_up() {
-        for (bytes, text) in
-            [(0, "0 MiB"), (1, "1 MiB"), (5 << 20, "5 MiB"), (1 << 30, "1024 MiB"), ((10 << 30) + 1, "11 GiB")]
-        {
-            assert_eq!(shown(bytes), text);
-        }
-    }
-
-    #[test]
     fn connections_make_the_sum_of_descriptors() {
         let config = config::parse(include_str!("../../../config/default.toml")).expect("parses");
         let sum =

@@ -17,6 +17,7 @@ use crate::config::{self, Config, Finding};
 use crate::metrics::fields::counted;
 use crate::needs::Links;
 use crate::offline::{folder, path_kind};
+use crate::units::size_text;
 
 /// Arguments of `sluice check`.
 #[derive(clap::Args, Debug)]
@@ -157,13 +158,13 @@ fn summed(config: &Config) -> String {
         format!("interface \"{name}\": ring = {ring}, frames = {has}, frame_bytes = {bytes}; rings and links can hold {needed}{spare}\n")
     });
     let memory = resources::memory(config);
-    let sum = |kinds: fn(Kind) -> bool| resources::shown(resources::total(&memory, kinds));
+    let sum = |kinds: fn(Kind) -> bool| size_text(resources::total(&memory, kinds));
     let descriptors: u64 = resources::descriptors(config).iter().map(|(_, count)| count).sum();
     frames.collect::<String>()
         + &format!(
             "memory: {} before the first packet, {} of it locked, {} in /dev/shm; {} at most\n",
             sum(Kind::is_at_start),
-            resources::shown(resources::locked(config, &memory)),
+            size_text(resources::locked(config, &memory)),
             sum(|kind| kind == Kind::Shared),
             sum(|_| true)
         )

@@ -14,6 +14,20 @@ pub fn message_range(first: u64, last: u64) -> String {
     if first == last { format!("message {first}") } else { format!("messages {first} to {last}") }
 }
 
+/// A size for people, rounded to three digits as on the status page: `900 B`, `1.25 KiB`, `64 MiB`. A text that is parsed again
+/// needs the exact `values::Bytes`.
+pub fn size_text(bytes: u64) -> String {
+    const UNITS: [&str; 7] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
+    let power = bytes.max(1).ilog(1_024);
+    let value = bytes as f64 / 1_024_u64.pow(power) as f64;
+    let scale = match value {
+        ..10.0 => 100.0,
+        10.0..100.0 => 10.0,
+        _ => 1.0,
+    };
+    format!("{} {}", (value * scale).round() / scale, UNITS[power as usize])
+}
+
 /// A file's name for a shell.
 pub fn quoted(file: &str) -> String {
     let plain = |c: char| c.is_alphanumeric() || "/._-+,:=@%".contains(c);
@@ -113,6 +127,21 @@ pub fn tai_utc_seconds(utc_ns: i64) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_size_has_three_digits_and_no_zeros_after_its_point() {
+        for (bytes, text) in [
+            (0, "0 B"),
+            (1_023, "1023 B"),
+            (1_280, "1.25 KiB"),
+            (204_900, "200 KiB"),
+            (15_196_160, "14.5 MiB"),
+            ((3 << 30) + 1, "3 GiB"),
+            (u64::MAX, "16 EiB"),
+        ] {
+            assert_eq!(size_text(bytes), text);
+        }
+    }
 
     #[test]
     fn tai_is_ahead_of_utc_by_the_leap_seconds_of_its_day() {

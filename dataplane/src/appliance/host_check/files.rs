@@ -9,11 +9,11 @@ use crate::appliance::directories::{self, give_access};
 use crate::appliance::exit::Exit;
 use crate::config::{Config, Finding, LedgerSource, SourceKind};
 use crate::metrics::fields::counted;
+use crate::needs;
 use crate::needs::verdict::{self, Disk, DiskSpace};
-use crate::needs::{self, shown, shown_free};
 use crate::sys::file;
 use crate::sys::process::privilege;
-use crate::units::quoted_path;
+use crate::units::{quoted_path, size_text};
 
 /// The most directory entries that are checked.
 pub(super) const ENTRIES_MAX: usize = 100_000;
@@ -131,7 +131,7 @@ fn room(config: &Config, problems: &mut HostProblems) {
         let (key, what) = match verdict::disk(&need, DiskSpace { free, total, own }) {
             Disk::Fits => continue,
             Disk::Short { missing } => {
-                let (segment, free, missing) = (shown(need.segment), shown_free(free), shown(missing));
+                let (segment, free, missing) = (size_text(need.segment), size_text(free), size_text(missing));
                 let needs = if need.free_min == 0 { "two segments" } else { "two segments and free_min" };
                 let what = format!(
                     "is {segment}, but the file system of \"{at}\" has {free} free: {needs} need {missing} more; set a smaller segment, or free some space"
@@ -139,7 +139,7 @@ fn room(config: &Config, problems: &mut HostProblems) {
                 (need.segment_key, what)
             }
             Disk::LimitTooHigh { room } => {
-                let (keep, room) = (shown(need.keep), shown_free(room));
+                let (keep, room) = (size_text(need.keep), size_text(room));
                 (
                     need.keep_key,
                     format!(

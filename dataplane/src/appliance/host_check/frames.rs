@@ -8,6 +8,7 @@ use crate::needs::{self, SMALL_MTU_MAX};
 use crate::sys::net::interface::Interface;
 use crate::sys::xdp::drivers::DriverFacts;
 use crate::sys::xdp::frame_size::{USUAL_MTU, working_mtu};
+use crate::units::size_text;
 
 pub(super) fn check(
     config: &Config,
@@ -70,7 +71,7 @@ fn judge(settings: &config::Interface, name: &str, driver: &DriverFacts, mtu: u3
         let several = if frames.multi_buffer { ", and larger packets need several" } else { "" };
         warn(format!(
             "with MTU {mtu} a frame needs {frame_bytes} bytes{several}: each queue uses {} of memory, twice as much as up to MTU {SMALL_MTU_MAX}",
-            needs::shown(bytes)
+            size_text(bytes)
         ));
     }
 }

@@ -9,13 +9,14 @@ use crate::config::{AttachMode, Config, Finding, Stamp, Store, Through, ZeroCopy
 use crate::doctor::host::ProgramTrial;
 use crate::doctor::syscalls::load_program;
 use crate::needs::verdict::{self, Descriptors, Locking, Memory};
-use crate::needs::{self, Kind, Links, compressor, shown, shown_free};
+use crate::needs::{self, Kind, Links, compressor};
 use crate::sys::clock;
 use crate::sys::io_uring::CoreRing;
 use crate::sys::net::interface::Interface;
 use crate::sys::net::nic_time;
 use crate::sys::process::{host, privilege};
 use crate::sys::xdp::program::{is_own_program, lacking_capabilities};
+use crate::units::size_text;
 
 /// Entries of the io_uring that is created as a test.
 const TRIAL_ENTRIES: u32 = 8;
@@ -152,15 +153,15 @@ pub(super) fn room(config: &Config, start: &Start, links: &Links, before: Before
     let quotas = start.quotas();
     let of_host = start.available_memory().filter(|free| verdict::memory(needed, *free) == Memory::Short);
     let has = match (of_host, quotas.free_bytes) {
-        (Some(free), _) => format!("this host has only {} free", shown_free(free)),
+        (Some(free), _) => format!("this host has only {} free", size_text(free)),
         (None, Some(free)) if needed > 0 && quotas.memory(needed) != Memory::Fits => {
-            format!("{} has only {} free below its memory limit", start.name(), shown_free(free))
+            format!("{} has only {} free below its memory limit", start.name(), size_text(free))
         }
         _ => return,
     };
     let what = format!(
         "sluice needs {} before the first packet, and more later, but {has}. The kernel can kill it: give it more memory, or make the buffers smaller (\"sluice check --explain\" lists them)",
-        shown(needed)
+        size_text(needed)
     );
     match before == Before::Answer && (of_host.is_some() || quotas.memory(needed) == Memory::Short) {
         true => problems.expected("memory", what),
@@ -205,7 +206,7 @@ fn locked_memory(config: &Config, start: &Start, links: &Links, problems: &mut H
         Start::Service(_) => "set LimitMEMLOCK=infinity in the unit; in a container, raise the container's own limit",
     };
     let what = |result: &str| {
-        let (pinned, limit) = (shown(pinned), shown_free(limit));
+        let (pinned, limit) = (size_text(pinned), size_text(limit));
         format!("sockets and stores must lock {pinned} of it, but {process} may lock only {limit}{result}: {remedy}")
     };
     match verdict::locking(config, pinned, needs::locked(config, &rows), limit) {

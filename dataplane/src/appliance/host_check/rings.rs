@@ -14,7 +14,7 @@ use crate::sys::file;
 use crate::sys::process::privilege;
 use crate::sys::process::privilege::Rights;
 use crate::sys::shared_memory::RingFile;
-use crate::units::quoted_path;
+use crate::units::{quoted_path, size_text};
 
 /// Checks who can write or read each ring's file.
 pub(super) fn check(config: &Config, start: &Start, writer: &Writer, problems: &mut HostProblems) {
@@ -118,7 +118,7 @@ fn room(config: &Config, problems: &mut HostProblems) {
         let Ok(space) = file::space(&directory) else { continue };
         let Some(more) = verdict::rings_lack(needed, space.available_bytes, there) else {
             if verdict::rings_lack(needed.saturating_mul(2), space.available_bytes, there).is_some() {
-                let (needed, at) = (needs::shown(needed), directory.display());
+                let (needed, at) = (size_text(needed), directory.display());
                 let what = format!(
                     "needs {needed} in \"{at}\", which has no room for twice that: a restart fails while a reader holds the old ring; make the file system larger"
                 );
@@ -133,9 +133,9 @@ fn room(config: &Config, problems: &mut HostProblems) {
             keys.join(", "),
             format!(
                 "needs {} in \"{at}\", which has {} free of {}: set a smaller publish_arena or publish_capacity, or make the file system larger with \"sudo mount -o remount,size={mebibytes}M {word}\" (in a container: --shm-size {mebibytes}m)",
-                needs::shown(needed),
-                needs::shown_free(free),
-                needs::shown_free(space.total_bytes)
+                size_text(needed),
+                size_text(free),
+                size_text(space.total_bytes)
             ),
         );
     }

@@ -20,6 +20,7 @@ use crate::ledger::transfer::galexie;
 use crate::ledger::transfer::import;
 use crate::ledger::transfer::import::{ImportError, ImportSettings, Imported, UnreadRest};
 use crate::ledger::transfer::names;
+use crate::units::size_text;
 use crate::values;
 use crate::wire::url_secrets::without_secrets;
 
@@ -96,7 +97,7 @@ pub fn run(args: Args) -> Outcome {
     let bar = progress_bar(0);
     let report = |_, bytes: u64| {
         bar.inc(1);
-        bar.set_message(indicatif::HumanBytes(bytes).to_string());
+        bar.set_message(size_text(bytes));
     };
     let passphrase = Some(args.network_passphrase.as_str());
     let (imported, result) = match &streamed {
@@ -199,7 +200,7 @@ fn full(args: &Args, (oldest, latest): (u32, u32), taken: u32, unwritten: Unwrit
     };
     let first = (taken + 1).saturating_sub(unwritten.ledgers as u32);
     let extra = u64::from((rest.last + 1).saturating_sub(first)) * LEDGER_EXTRA_BYTES + SEGMENT_EXTRA_BYTES;
-    let room = indicatif::HumanBytes(unwritten.bytes + rest.bytes + extra);
+    let room = size_text(unwritten.bytes + rest.bytes + extra);
     let missing = match rest.is_all {
         true => format!("ledgers {first} to {} are missing and need about {room} more", rest.last),
         false => format!("ledger {first} and all after it are missing and need more than {room}"),

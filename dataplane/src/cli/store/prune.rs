@@ -8,12 +8,12 @@ use super::{Interrupt, failure, print_damage, progress_bar, time_text};
 use crate::appliance::output;
 use crate::cli::{Exit, Failure, Outcome};
 use crate::metrics::fields::counted;
-use crate::metrics::number_text::{bytes as shown, lasting};
+use crate::metrics::number_text::lasting;
 use crate::store::parts_of;
 use crate::store::prune::{Destinations, LimitNotReached, Plan, unmet};
 use crate::store::retention::{Removed, Retention};
 use crate::sys::clock;
-use crate::units::NANOS_PER_SECOND;
+use crate::units::{NANOS_PER_SECOND, size_text};
 use crate::values::{Span, duration, path_argument, size};
 
 /// Arguments of `sluice store prune`.
@@ -178,7 +178,7 @@ fn refuse_bare_sizes(args: &Args, plan: &Plan) -> Result<(), Failure> {
             return Err(Failure::usage(format!(
                 "{flag} {bytes} is {}, less than one segment ({}): write a unit, such as {flag} {}G",
                 counted(bytes, "byte"),
-                shown(segment as f64),
+                size_text(segment),
                 bytes.max(1)
             )));
         }
@@ -190,7 +190,7 @@ fn summary(plan: &Plan, times: Option<(i64, i64)>) -> String {
     let (going, all) = (plan.going.len(), plan.going.len() + plan.staying.len());
     let times = times
         .map_or(String::new(), |(first, last)| format!(", records from {} to {}", time_text(first), time_text(last)));
-    format!("{going} of {}, {}{times}", counted(all as u64, "segment"), shown(plan.bytes() as f64))
+    format!("{going} of {}, {}{times}", counted(all as u64, "segment"), size_text(plan.bytes()))
 }
 
 fn row(removed: &Removed, destinations: &Destinations) -> String {

@@ -4,8 +4,6 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 
-use indicatif::HumanBytes;
-
 use super::{failure, progress_bar, warn};
 use crate::appliance::coverage_advice::Subject;
 use crate::appliance::coverage_summary::Summary;
@@ -15,7 +13,7 @@ use crate::cli::{Exit, Failure, Outcome};
 use crate::store::archive;
 use crate::store::coverage::{self, Cause, Question};
 use crate::sys::clock;
-use crate::units::{NANOS_PER_SECOND, counted, quoted};
+use crate::units::{NANOS_PER_SECOND, counted, quoted, size_text};
 use crate::values::{TimeRange, archive_argument, path_argument, time_range};
 
 /// The time between two lines of progress, if standard error is no terminal.
@@ -57,7 +55,7 @@ pub(super) fn run(args: &Args) -> Outcome {
         bar.set_position(done);
         if bar.is_hidden() && done < total && clock::monotonic_ns() >= line_at_ns.load(Relaxed) {
             line_at_ns.store(clock::monotonic_ns() + LINE_EVERY_NS, Relaxed);
-            let _ = writeln!(std::io::stderr(), "sluice: fetched {} of {}", HumanBytes(done), HumanBytes(total));
+            let _ = writeln!(std::io::stderr(), "sluice: fetched {} of {}", size_text(done), size_text(total));
         }
     };
     let restored = archive::restore(&url, &args.out, times, &progress);
@@ -72,7 +70,7 @@ pub(super) fn run(args: &Args) -> Outcome {
         "{}: fetched {} ({}), had {} already\n",
         args.out.display(),
         counted(restored.fetched_segments, "segment"),
-        HumanBytes(restored.fetched_bytes),
+        size_text(restored.fetched_bytes),
         restored.kept_segments
     ))?;
     if !restored.damage.is_empty() {

@@ -10,10 +10,11 @@ use super::table::{Column, fit, table, wrap};
 pub use crate::appliance::output::clean;
 use crate::metrics::fields::{addresses, is_replaced, items, lost_on_every_side, number, word};
 pub use crate::metrics::number_text::grouped;
-use crate::metrics::number_text::{bucketed, bytes, lasting, scaled};
+use crate::metrics::number_text::{bucketed, lasting, scaled};
 use crate::metrics::overview::text as overview;
 use crate::metrics::rates::{Rates, stream_id};
 use crate::metrics::text;
+use crate::units::size_text;
 
 /// The worst streams are at the top. With more of them, a terminal of 24 lines would not show the causes of the losses.
 const STREAMS_FIRST: usize = 8;
@@ -259,7 +260,7 @@ impl<'a> View<'a> {
             let id = word(&node["id"]);
             let counted = rates.count(id)?;
             let (rate, total) = match counted.unit {
-                "B" => (rates.per_second(id).map(bytes), bytes(counted.count as f64)),
+                "B" => (rates.per_second(id).map(|rate| size_text(rate as u64)), size_text(counted.count)),
                 unit => (rates.per_second(id).map(short), format!("{} {unit}", grouped(counted.count))),
             };
             let rate = rate.map_or("…".into(), |rate| rate + "/s");

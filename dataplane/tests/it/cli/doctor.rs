@@ -366,7 +366,7 @@ fn a_limit_by_count_alone_gives_no_warning_about_disk_space() {
     let root = lay_out(&files);
     let text = told(&doctor(&["--from", root.path().to_str().expect("UTF-8")]));
     let line = text.lines().find(|line| line.contains("disk.space ledger.serve")).expect("judged");
-    let wanted = "ok    disk.space ledger.serve: 858 MiB free of 55 GiB; the limit is retention = 5000 ledgers; retention_bytes is not set";
+    let wanted = "ok    disk.space ledger.serve: 858 MiB free of 55.9 GiB; the limit is retention = 5000 ledgers; retention_bytes is not set";
     assert_eq!(line.trim(), wanted);
 }
 

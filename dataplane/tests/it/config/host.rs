@@ -191,7 +191,7 @@ fn rings_that_shared_memory_has_no_room_for_are_found() {
     let ring = setup.at("ring").display().to_string();
     let path = setup.write(&format!("publish = \"{ring}\"\npublish_arena = \"1TiB\""), "");
     let told = here(&path);
-    assert!(told.iter().any(|line| line.contains("feed \"f\": publish: needs 1025 GiB in")), "{told:?}");
+    assert!(told.iter().any(|line| line.contains("feed \"f\": publish: needs 1 TiB in")), "{told:?}");
     // The reported size: 64 MiB of room, 68 MiB of ring.
     let small = setup.at("small");
     std::fs::create_dir(&small).expect("makes");
@@ -297,14 +297,11 @@ fn check_and_doctor_have_the_same_sums() {
         let finding = findings.iter().find(|finding| finding["id"] == id).unwrap_or_else(|| panic!("{id}: {found}"));
         finding["seen"].as_str().expect("text").to_string()
     };
-    let mebibytes = |key: &str| checked[key].as_u64().expect("a number").div_ceil(1 << 20);
+    let size = |key: &str| sluice::internal::units::size_text(checked[key].as_u64().expect("a number"));
     let told = text(&sluice(&["check", &path]).stdout);
-    assert!(told.contains(&format!("{} MiB of it locked", mebibytes("locked_bytes"))), "{told}");
-    assert!(seen("memory.memlock").starts_with(&format!("sluice locks {} MiB", mebibytes("locked_bytes"))), "{found}");
-    assert!(
-        seen("memory.room").contains(&format!("{} MiB before the first packet", mebibytes("start_bytes"))),
-        "{found}"
-    );
+    assert!(told.contains(&format!("{} of it locked", size("locked_bytes"))), "{told}");
+    assert!(seen("memory.memlock").starts_with(&format!("sluice locks {}", size("locked_bytes"))), "{found}");
+    assert!(seen("memory.room").contains(&format!("{} before the first packet", size("start_bytes"))), "{found}");
     assert!(seen("limits.nofile").contains(&format!("at most {}", checked["descriptors_max"])), "{found}");
 }
 

@@ -207,20 +207,3 @@ pub fn total(rows: &[Memory], kinds: impl Fn(Kind) -> bool) -> u64 {
 pub fn locked(config: &Config, rows: &[Memory]) -> u64 {
     total(rows, |kind| kind == Kind::Locked || (config.process.lock_memory && kind.is_at_start()))
 }
-
-/// Available bytes, with a unit like [`shown`], rounded down.
-pub fn shown_free(bytes: u64) -> String {
-    match bytes {
-        large if large >= 10 << 30 => format!("{} GiB", large >> 30),
-        other => format!("{} MiB", other >> 20),
-    }
-}
-
-/// Needed bytes with a suitable unit, rounded up.
-pub fn shown(bytes: u64) -> String {
-    match bytes {
-        0 => "0 MiB".into(),
-        large if large >= 10 << 30 => format!("{} GiB", large.div_ceil(1 << 30)),
-        other => format!("{} MiB", other.div_ceil(1 << 20)),
-    }
-}

@@ -21,7 +21,7 @@ pub use arbiter::{ArbiterMemory, memory as arbiter_memory};
 pub use descriptors::connections;
 pub use descriptors::{descriptors, threads};
 pub use frames::{frames, frames_risk, sized, spare};
-pub use memory::{Kind, Memory, locked, memory, published_bytes, shown, shown_free, total};
+pub use memory::{Kind, Memory, locked, memory, published_bytes, total};
 pub use rings::stored_bytes;
 pub use rings::{RingRoom, rings, taken_bytes};
 

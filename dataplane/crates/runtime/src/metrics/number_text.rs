@@ -26,11 +26,6 @@ pub fn scaled(value: f64, step: f64, units: [&str; 5]) -> String {
     format!("{value:.digits$} {}", units[at]).trim_end().to_string()
 }
 
-/// Bytes in the unit that reads best.
-pub fn bytes(value: f64) -> String {
-    scaled(value, 1024.0, ["B", "KiB", "MiB", "GiB", "TiB"])
-}
-
 /// A duration in seconds, minutes, hours or days.
 pub fn lasting(seconds: u64) -> String {
     match seconds {

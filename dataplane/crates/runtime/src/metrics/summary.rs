@@ -2,6 +2,7 @@
 //!
 //! Never does: grow with the number of healthy queues, groups or streams. [`super::tables`] lists those.
 
+use crate::units::size_text;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
@@ -9,7 +10,7 @@ use serde_json::Value;
 
 use super::fields::{items, lost_on_every_side, number, word};
 use super::health_sign::{HealthReason, weak_percent};
-use super::number_text::{bytes, grouped, lasting};
+use super::number_text::{grouped, lasting};
 use super::overview::amount;
 use super::overview::text::{self as overview, Line};
 use super::rates::emitted;
@@ -213,7 +214,7 @@ fn store(store: &Value, text: &mut String) {
     if let lost @ 1.. = number(&store["lost"]) {
         let _ = write!(text, ", {} lost", grouped(lost));
     }
-    let _ = writeln!(text, ", {} written", bytes(number(&store["written_bytes"]) as f64));
+    let _ = writeln!(text, ", {} written", size_text(number(&store["written_bytes"])));
     let has_losses = |to: &Value| number(&to["missed_segments"]) > 0 || number(&to["lost_segments"]) > 0;
     for to in items(&store["destinations"]).iter().filter(|to| is_waiting(to) || has_losses(to)) {
         let _ = writeln!(text, "  {}", lines::destination(to));

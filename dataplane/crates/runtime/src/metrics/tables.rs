@@ -518,7 +518,7 @@ mod tests {
         }));
         for part in [
             "\n  limits: retain 64 MiB, retain_age none, free_min none\n",
-            "\n  0 segments stored, 3.0 MiB on the disk;",
+            "\n  0 segments stored, 3 MiB on the disk;",
             "\nring /r: 1 registered readers, the slowest 4 records behind\n",
             "\n  lag of subscribers: median 0, p99 3, slowest 0 ledgers\n",
             "\n  limits: retention 40, retention_bytes none, retention_age none\n",

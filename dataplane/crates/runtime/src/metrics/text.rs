@@ -3,7 +3,8 @@
 use serde_json::Value;
 
 use super::fields::{items, number, word};
-use crate::metrics::number_text::{ahead_or_behind, bytes, grouped, lasting, nanos};
+use crate::metrics::number_text::{ahead_or_behind, grouped, lasting, nanos};
+use crate::units::size_text;
 use crate::values::day::instant;
 
 /// The process: its user, version and use of the host.
@@ -20,7 +21,7 @@ pub fn process(status: &Value) -> Option<String> {
         "process {pid} of user {user}, version {}, up {}; {} resident, {} threads, {} of {} descriptors",
         word(&process["version"]),
         lasting(up),
-        bytes(number(&process["resident_bytes"]) as f64),
+        size_text(number(&process["resident_bytes"])),
         grouped(number(&process["threads"])),
         grouped(number(&process["descriptors"])),
         grouped(number(&process["descriptors_max"])),
@@ -74,7 +75,7 @@ pub fn burst(peak: &Value) -> Option<String> {
             "busiest {window}: {}, {}, {} (at {})",
             many(number(&peak["messages"]), "message"),
             many(packets, "packet"),
-            bytes(number(&peak["bytes"]) as f64),
+            size_text(number(&peak["bytes"])),
             instant(at_ns)
         )
     })
@@ -83,11 +84,11 @@ pub fn burst(peak: &Value) -> Option<String> {
 /// The stored segments and the disk of a store.
 pub fn kept(store: &Value) -> Option<String> {
     let kept = store["kept_bytes"].as_u64()?;
-    let size = |key: &str| bytes(number(&store[key]) as f64);
+    let size = |key: &str| size_text(number(&store[key]));
     Some(format!(
         "{} segments stored, {} on the disk; {} of {} free; {} deleted by retention",
         grouped(number(&store["kept_segments"])),
-        bytes(kept as f64),
+        size_text(kept),
         size("free_bytes"),
         size("total_bytes"),
         size("deleted_bytes"),
@@ -104,7 +105,7 @@ pub fn destination(destination: &Value) -> String {
         grouped(get("waiting_segments"))
     );
     if get("waiting_segments") > 0 {
-        let (size, first) = (bytes(get("waiting_bytes") as f64), word(&destination["first_waiting"]));
+        let (size, first) = (size_text(get("waiting_bytes")), word(&destination["first_waiting"]));
         line += &format!(" ({size} from {first}, the oldest for {})", lasting(get("oldest_waiting_seconds")));
     }
     if get("missed_segments") > 0 {
@@ -151,7 +152,7 @@ pub fn ledger_bounds(ledger: &Value) -> Option<String> {
 }
 
 fn size(bound: &Value) -> String {
-    bound.as_u64().map_or_else(|| "none".into(), |bound| bytes(bound as f64))
+    bound.as_u64().map_or_else(|| "none".into(), size_text)
 }
 
 fn age(bound: &Value) -> String {
@@ -184,7 +185,7 @@ mod tests {
     #[test]
     fn bounds_are_told_by_their_keys() {
         let store = json!({"bounds": {"bytes_max": 64 << 20, "age_seconds_max": null, "free_bytes_min": 1 << 30}});
-        assert_eq!(store_bounds(&store).as_deref(), Some("limits: retain 64 MiB, retain_age none, free_min 1.0 GiB"));
+        assert_eq!(store_bounds(&store).as_deref(), Some("limits: retain 64 MiB, retain_age none, free_min 1 GiB"));
         let ledger = json!({"bounds": {"ledgers_max": 10_000, "bytes_max": null, "age_seconds_max": 172_800.0}});
         let message = "limits: retention 10,000, retention_bytes none, retention_age 2 days";
         assert_eq!(ledger_bounds(&ledger).as_deref(), Some(message));

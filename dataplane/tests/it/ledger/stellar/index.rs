@@ -62,7 +62,7 @@ fn a_ledger_takes_at_most_96_bytes_at_the_peak() {
 fn the_memory_budget_has_the_retained_or_the_stored_ledgers() {
     let Some(site) = site() else { return };
     add_table(&site, 2..2 + 32_767);
-    for (retention, memory) in [(1 << 26, " 6144 MiB"), (10, " 3 MiB")] {
+    for (retention, memory) in [(1 << 26, " 6 GiB"), (10, " 3 MiB")] {
         let serve =
             "core = \"c\"\ndata_dir = \"data\"\nsource = \"pipe\"\npipe_cmd = \"true\"\nlisten = \"127.0.0.1:0\"";
         let config = format!("[[core]]\nname = \"c\"\ncpu = 0\n[ledger.serve]\n{serve}\nretention = {retention}\n");

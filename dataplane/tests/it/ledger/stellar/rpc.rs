@@ -252,7 +252,7 @@ fn the_toml_starts_it_beside_the_cores_with_the_lowest_priority() {
     );
     fs::write(site.path("sluice.toml"), config).expect("written");
     let explained = Process::run(&mut site.command(&["check", "--explain", "sluice.toml"])).stdout;
-    let is_budget = |line: &str| line.contains("ledgers of running answers") && line.contains("1024 MiB");
+    let is_budget = |line: &str| line.contains("ledgers of running answers") && line.contains(" 1 GiB");
     assert!(String::from_utf8_lossy(&explained).lines().any(is_budget));
     let server = site.start(&["run", "sluice.toml"]);
     server.control("/readyz", "200 OK");

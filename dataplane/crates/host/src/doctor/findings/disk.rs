@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::{Report, Rule, advice, bytes};
+use super::{Report, Rule, advice};
+use crate::config::Bytes;
 use crate::doctor::host::Directory;
+use crate::needs;
 use crate::needs::verdict::{self, Disk, DiskNeed, DiskSpace};
-use crate::needs::{self, shown as sum_of};
-use crate::units::quoted_path;
+use crate::units::{quoted_path, size_text};
 
 const FILE_SYSTEM: Rule = Rule {
     id: "disk.file_system",
@@ -92,28 +93,32 @@ fn space(report: &mut Report<'_>, directory: &Directory, wanted: &DiskNeed<'_>) 
     let key = wanted.section.as_str();
     let Some(free) = report.known(&SPACE, key, "free space", &directory.available_bytes).copied() else { return };
     let Some(total) = report.known(&SPACE, key, "its size", &directory.total_bytes).copied() else { return };
-    let seen = format!("{} free of {}", bytes(free), bytes(total));
+    let seen = format!("{} free of {}", size_text(free), size_text(total));
     let two = wanted.segment.saturating_mul(2);
     let verdict = verdict::disk(wanted, DiskSpace { free, total, own: directory.stored_bytes });
     if let Disk::Short { missing } = verdict {
         let why = match wanted.free_min {
-            0 => format!("two segments need {}", bytes(two)),
-            free_min => format!("two segments and free_min need {} + {}", bytes(two), bytes(free_min)),
+            0 => format!("two segments need {}", size_text(two)),
+            free_min => format!("two segments and free_min need {} + {}", size_text(two), size_text(free_min)),
         };
         let limits = if wanted.free_min == 0 { "" } else { " or free_min" };
         let remedy = advice(format!(
             "delete {} of files in the file system of {}, or lower {}{limits} in {}",
-            sum_of(missing),
+            size_text(missing),
             directory.existing.display(),
             wanted.segment_key,
             report.path
         ));
         report.fail(&SPACE, key, format!("{seen}; {why}"), remedy);
     } else if let Disk::LimitTooHigh { room } = verdict {
-        let seen = format!("{seen}; {} ({}) with two segments and 5 % needs more", wanted.keep_key, bytes(wanted.keep));
+        let seen =
+            format!("{seen}; {} ({}) with two segments and 5 % needs more", wanted.keep_key, size_text(wanted.keep));
+        // The user copies this value, so it is rounded down, to at least ten of its unit.
+        let unit = 1_024_u64.pow((room / 10).max(1).ilog(1_024));
+        let limit = Bytes(room / unit * unit);
         // A limit must have space for at least two segments.
         let remedy = match room >= two {
-            true => report.set(format!("lower {} to {} or less", wanted.keep_key, bytes(room))),
+            true => report.set(format!("lower {} to {limit} or less", wanted.keep_key)),
             false => report.set(format!("lower {} and {}", wanted.segment_key, wanted.keep_key)),
         };
         report.fail(&SPACE, key, seen, remedy);
@@ -165,7 +170,7 @@ fn shared_memory(report: &mut Report<'_>, key: &str, directory: &Directory, need
     let ours = directory.ring_bytes;
     let (missing, free) = (verdict::rings_lack(needed, free, ours), free.saturating_add(ours));
     let there = if ours > 0 { " (with the space of its old rings)" } else { "" };
-    let seen = format!("its rings need {}, {} free in {at}{there}", sum_of(needed), bytes(free));
+    let seen = format!("its rings need {}, {} free in {at}{there}", size_text(needed), size_text(free));
     if let Some(missing) = missing {
         let size = directory.total_bytes.unwrap_or(0).saturating_add(missing);
         report.fail(

@@ -1,9 +1,10 @@
 //! Limits of descriptors and pipes.
 
-use super::{Report, Rule, bytes};
+use super::{Report, Rule};
 use crate::config::{Config, LedgerSource};
 use crate::needs;
 use crate::needs::verdict::{self, Descriptors};
+use crate::units::size_text;
 
 const FILES: Rule = Rule {
     id: "limits.nofile",
@@ -61,7 +62,7 @@ fn pipe(report: &mut Report<'_>, config: &Config) {
         return report.ok(&PIPE, "", "this configuration does not read ledgers from a pipe");
     };
     let Some(max) = report.known(&PIPE, "", "fs.pipe-max-size", &host.kernel.pipe_bytes_max).copied() else { return };
-    let seen = format!("the configuration needs {}; the limit is {}", bytes(serve.pipe_size.0), bytes(max));
+    let seen = format!("the configuration needs {}; the limit is {}", size_text(serve.pipe_size.0), size_text(max));
     if max < serve.pipe_size.0 {
         report.warn(
             &PIPE,

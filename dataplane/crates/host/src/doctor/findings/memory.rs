@@ -1,11 +1,11 @@
 //! Memory for buffers: free memory, the limit for locked memory, huge pages, swap.
 
-use super::{Report, Rule, bytes};
+use super::{Report, Rule};
 use crate::config::Through;
 use crate::doctor::host::SharedTransparent;
 use crate::needs::verdict::{self, Locking, Memory};
-use crate::needs::{self, Kind, shown};
-use crate::units::quoted;
+use crate::needs::{self, Kind};
+use crate::units::{quoted, size_text};
 
 const ROOM: Rule = Rule {
     id: "memory.room",
@@ -45,15 +45,16 @@ fn room(report: &mut Report<'_>) {
     };
     let quotas = host.kernel.quotas;
     let has = match quotas.free_bytes.filter(|free| *free < available) {
-        Some(free) => format!("{} available below the memory limit of {}", bytes(free), report.process()),
-        None => format!("{} available", bytes(available)),
+        Some(free) => format!("{} available below the memory limit of {}", size_text(free), report.process()),
+        None => format!("{} available", size_text(available)),
     };
     let Some(config) = report.config else {
         return report.ok(&ROOM, "", has);
     };
     let rows = needs::memory(config, &report.links());
     let (needed, most) = (needs::total(&rows, Kind::is_at_start), needs::total(&rows, |_| true));
-    let seen = format!("sluice needs {} before the first packet, {} at most; {has}", shown(needed), shown(most));
+    let seen =
+        format!("sluice needs {} before the first packet, {} at most; {has}", size_text(needed), size_text(most));
     let look = format!("sluice run {} --explain   # shows the use of the memory", quoted(report.path));
     match verdict::memory(needed, available).max(quotas.memory(needed)) {
         Memory::Short => report.fail(&ROOM, "", seen, look),
@@ -165,10 +166,13 @@ fn memlock(report: &mut Report<'_>) {
         }
     };
     // The process raises its soft limit to the hard limit.
-    let allowed = if limit.hard == u64::MAX { "no limit".into() } else { bytes(limit.hard) };
+    let allowed = if limit.hard == u64::MAX { "no limit".into() } else { size_text(limit.hard) };
     let place = if report.is_service { "of sluice.service" } else { "here" };
-    let seen =
-        format!("sluice locks {}, and {} of it must be locked; limit {place}: {allowed}", shown(needed), shown(pinned));
+    let seen = format!(
+        "sluice locks {}, and {} of it must be locked; limit {place}: {allowed}",
+        size_text(needed),
+        size_text(pinned)
+    );
     let command = match report.is_service {
         true => "systemctl edit sluice.service   # [Service] LimitMEMLOCK=infinity",
         false => {

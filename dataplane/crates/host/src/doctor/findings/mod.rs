@@ -386,13 +386,3 @@ impl Report<'_> {
         self.host.programs.get(program) == Some(&true)
     }
 }
-
-/// An existing number of bytes, with a suitable unit. [`crate::needs::shown`] shows needed bytes and rounds up.
-fn bytes(count: u64) -> String {
-    match count {
-        0..1_024 => format!("{count} B"),
-        1_024..1_048_576 => format!("{} KiB", count >> 10),
-        1_048_576..10_737_418_240 => format!("{} MiB", count >> 20),
-        _ => format!("{} GiB", count >> 30),
-    }
-}

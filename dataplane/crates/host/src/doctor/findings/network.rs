@@ -2,8 +2,8 @@
 
 use core::net::SocketAddr;
 
-use super::{Report, Rule, bytes};
-use crate::units::counted;
+use super::{Report, Rule};
+use crate::units::{counted, size_text};
 
 const RP_FILTER: Rule = Rule {
     id: "net.rp_filter",
@@ -99,7 +99,7 @@ fn buffers(report: &mut Report<'_>) {
         // Only the first network namespace shows this value, but it is valid for all.
         let absent = "this network namespace does not show it";
         let Some(max) = report.known_or(rule, "", key, fact, absent).copied() else { continue };
-        let seen = format!("the configuration needs {}; the limit is {}", bytes(wanted), bytes(max));
+        let seen = format!("the configuration needs {}; the limit is {}", size_text(wanted), size_text(max));
         if max < wanted {
             report.warn(rule, "", seen, format!("sysctl -w {key}={wanted}   # add this to /etc/sysctl.d too"));
         } else {

@@ -2,7 +2,7 @@
 
 use core::net::SocketAddr;
 
-use super::{Captured, Report, Rule, bytes};
+use super::{Captured, Report, Rule};
 use crate::config::{AttachMode, Config, Through};
 use crate::doctor::drivers;
 use crate::doctor::host::{Nic, ReadError};
@@ -10,7 +10,7 @@ use crate::needs::reach::{self, QueueChoice, ShortRings};
 use crate::needs::steering::{self, Detour, Remedy};
 use crate::sys::net::steering::astray;
 use crate::sys::xdp::added_queues::adds_queues;
-use crate::units::{counted, quoted};
+use crate::units::{counted, quoted, size_text};
 
 const COUNT: Rule = Rule {
     id: "queue.count",
@@ -78,7 +78,7 @@ fn buffer(report: &mut Report<'_>, config: &Config, interface: &Captured<'_>, ha
             report.warn(&COUNT, name, seen, super::advice(format!("set ring = {ring}")));
         }
         None => {
-            let memory = bytes(report.umem_bytes(interface));
+            let memory = size_text(report.umem_bytes(interface));
             let lasts = reach::lasts(report.links().sized(config, section).ring);
             report.ok(&COUNT, name, format!("{layout}, {memory} locked; {lasts}"));
         }

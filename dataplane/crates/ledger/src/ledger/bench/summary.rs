@@ -5,8 +5,9 @@ use std::fmt;
 use serde_json::{Value, json};
 
 use super::sample::Sample;
-use super::text::{duration, milliseconds, rate, size};
+use super::text::{duration, milliseconds, rate};
 use crate::measure::percentiles::{Distribution, Percent};
+use crate::units::size_text;
 
 /// A larger difference between the clocks of two hosts makes a delivery time useless. It is a fifth of a delivery of a few
 /// milliseconds. With chrony two hosts of one network are much closer.
@@ -242,7 +243,7 @@ impl Summary {
                 _ => "0".into(),
             },
         )?;
-        line("bytes", format!("{} ({})", self.bytes, size(self.bytes)))?;
+        line("bytes", format!("{} ({})", self.bytes, size_text(self.bytes)))?;
         let elapsed_ns = self.elapsed_ns();
         line("throughput", format!("{} over {}", rate(self.bytes, elapsed_ns), duration(elapsed_ns)))?;
         if matches!(measured.mode, Mode::Loopback | Mode::Remote) {
@@ -414,7 +415,7 @@ mod tests {
         let expected = "\
 mode               loopback
 ledgers            4 (1 to 4)
-bytes              60784640 (57.97 MiB)
+bytes              60784640 (58 MiB)
 throughput         25.3 MB/s over 2.400 s
 compression        7.60x (8000000 bytes in chunks)
 checksum failures  0
@@ -448,7 +449,7 @@ inter-arrival         600.000 ms    600.000 ms    600.000 ms    600.000 ms
         let expected = "\
 mode               remote
 ledgers            3 (1 to 3)
-bytes              45588480 (43.48 MiB)
+bytes              45588480 (43.5 MiB)
 throughput         25.3 MB/s over 1.800 s
 compression        7.60x (6000000 bytes in chunks)
 checksum failures  1

@@ -1,4 +1,4 @@
-//! Durations, sizes and rates as text.
+//! Durations and rates as text.
 
 /// A duration with a unit of its size: `870 ns`, `12.3 µs`, `1.234 ms`, `2.500 s`.
 pub fn duration(ns: i64) -> String {
@@ -15,17 +15,6 @@ pub fn duration(ns: i64) -> String {
 /// Milliseconds with three decimals, for the columns of a table: `7.612 ms`, `-0.004 ms`.
 pub fn milliseconds(ns: i64) -> String {
     format!("{:.3} ms", ns as f64 / 1e6)
-}
-
-/// A size: `14.49 MiB`.
-pub fn size(bytes: u64) -> String {
-    let value = bytes as f64;
-    match bytes {
-        0..1_024 => format!("{bytes} B"),
-        1_024..1_048_576 => format!("{:.2} KiB", value / 1_024.0),
-        1_048_576..1_073_741_824 => format!("{:.2} MiB", value / 1_048_576.0),
-        _ => format!("{:.2} GiB", value / 1_073_741_824.0),
-    }
 }
 
 /// Megabytes a second: `25.3 MB/s`; `-` if no time has passed.
@@ -62,12 +51,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_and_rates_read_well() {
-        for (bytes, text) in
-            [(0, "0 B"), (1_023, "1023 B"), (204_800, "200.00 KiB"), (15_196_160, "14.49 MiB"), (3 << 30, "3.00 GiB")]
-        {
-            assert_eq!(size(bytes), text);
-        }
+    fn rates_read_well() {
         assert_eq!(rate(15_196_160, 600_000_000), "25.3 MB/s");
         assert_eq!(rate(15_196_160, 0), "-");
     }

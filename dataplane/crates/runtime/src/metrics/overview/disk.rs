@@ -4,8 +4,9 @@ use serde_json::Value;
 
 use super::{Advice, Answer, Level, Row};
 use crate::metrics::fields::{items, number, word};
-use crate::metrics::number_text::{bytes, lasting};
+use crate::metrics::number_text::lasting;
 use crate::metrics::text;
+use crate::units::size_text;
 
 /// A mean over a shorter time is mostly the start.
 const MEASURED_SECONDS_MIN: u64 = 10;
@@ -55,9 +56,10 @@ fn store(status: &Value, store: &Value) -> Row {
         None if is_live => (Level::Good, "no estimate yet".into()),
         None => (Level::Good, "no estimate without a live feed".into()),
     };
-    let mut detail = format!("{} of {} free", bytes(size("free_bytes")), bytes(size("total_bytes")));
+    let mut detail =
+        format!("{} of {} free", size_text(size("free_bytes") as u64), size_text(size("total_bytes") as u64));
     if let Some(rate) = rate {
-        detail += &format!(", writes {}/s", bytes(rate));
+        detail += &format!(", writes {}/s", size_text(rate as u64));
     }
     detail += &format!("; {}", word(&store["path"]));
     let advice = Advice("", "free some space, or set retain and free_min", "disk-full");
@@ -90,10 +92,10 @@ fn ledgers(status: &Value) -> Option<Row> {
     let (bounds, free, rate) = (&ledger["bounds"], ledger["free_bytes"].as_f64(), rate(status, ledger));
     let mut detail = text::ledger_bounds(ledger)?;
     if let Some(rate) = rate {
-        detail.insert_str(0, &format!("writes {}/s; ", bytes(rate)));
+        detail.insert_str(0, &format!("writes {}/s; ", size_text(rate as u64)));
     }
     if let Some(free) = free {
-        detail.insert_str(0, &format!("{} free; ", bytes(free)));
+        detail.insert_str(0, &format!("{} free; ", size_text(free as u64)));
     }
     let count = |key: &str| number(&ledger[key]) as f64;
     let (level, state) = match (rate, free) {

@@ -12,8 +12,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
 
-use indicatif::HumanBytes;
-
 use self::queries::{Numbered, Offered, Query};
 use self::slices::Slices;
 use super::{Access, Item, Request, Take, check_stop};
@@ -29,7 +27,7 @@ use crate::offline::segments::Frames;
 use crate::store::NO_TIME;
 use crate::store::repair::difference::runs::Times;
 use crate::sys::file;
-use crate::units::{CaptureClock, Side};
+use crate::units::{CaptureClock, Side, size_text};
 use crate::wire::framing::envelope::{Envelope, Envelopes};
 use crate::wire::framing::marks::Point;
 use crate::wire::framing::segment::{Segment, SegmentKind};
@@ -157,7 +155,7 @@ impl Server {
                     let Ok(()) = answers.send(Downloaded { query, file, bytes }) else { return Ok(()) };
                 } else if !slices.shorten() {
                     let remedy = if self.threads > Some(1) { ": give --threads 1" } else { "" };
-                    let size = HumanBytes(bytes_max);
+                    let size = size_text(bytes_max);
                     return Err(self
                         .failure(&format!("it sends more than {size} for a single time or sequence number{remedy}")));
                 }
