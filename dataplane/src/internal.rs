@@ -4,6 +4,8 @@
 pub use sluice_base::measure;
 #[cfg(any(feature = "ring", feature = "runtime"))]
 pub use sluice_base::sync;
+#[cfg(any(feature = "runtime", feature = "ledger-client"))]
+pub use sluice_base::text_file;
 pub use sluice_base::units;
 #[cfg(any(feature = "ring", feature = "runtime", feature = "ledger-client"))]
 pub use sluice_base::{sys, wire};

@@ -21,8 +21,8 @@ fuzz_target!(|bytes: &[u8]| {
     let _ = fs::remove_file(&path);
     let Ok(mut tokens) = loaded else { return };
     // Comments may hold anything.
-    let text = String::from_utf8_lossy(bytes);
-    let lines: Vec<&str> = text.trim_start_matches('\u{feff}').split('\n').map(str::trim_ascii).collect();
+    let text = sluice::internal::text_file::decode(bytes).lossy();
+    let lines: Vec<&str> = text.split('\n').map(str::trim_ascii).collect();
     let token =
         lines.iter().find(|line| line.len() >= TOKEN_BYTES_MIN && !line.starts_with('#')).expect("it holds one");
     assert!(tokens.authorized(Some(&format!("Bearer {token}")), None), "{token}");

@@ -156,7 +156,7 @@ fn copy_config(from: &Path, to: &Path) -> std::io::Result<()> {
     if !metadata.is_file() {
         return Err(std::io::Error::other(format!("{} cannot be read twice: name a regular file", from.display())));
     }
-    let text = without_secrets(&std::fs::read_to_string(from)?);
+    let text = without_secrets(&crate::text_file::read(from)?);
     File::options().write(true).create_new(true).mode(metadata.mode() & 0o666).open(to)?.write_all(text.as_bytes())
 }
 

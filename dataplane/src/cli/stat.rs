@@ -41,7 +41,7 @@ pub struct Args {
 
 pub fn run(args: Args) -> Outcome {
     if let Some(path) = &args.from {
-        let body = std::fs::read_to_string(path).map_err(|error| {
+        let body = crate::text_file::read(path).map_err(|error| {
             Failure::usage(format!(
                 "--from {}: {error}; give a status file, as written by run --report",
                 path.display()

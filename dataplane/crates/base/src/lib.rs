@@ -19,6 +19,8 @@ pub mod sys;
 #[cfg(test)]
 #[path = "../../../tests/support/wait.rs"]
 mod test_wait;
+#[cfg(any(feature = "runtime", feature = "ledger-client"))]
+pub mod text_file;
 pub mod units;
 #[cfg(any(feature = "ring", feature = "runtime", feature = "ledger-client"))]
 pub mod wire;

@@ -8,6 +8,6 @@
 
 pub mod capture;
 
-use sluice_base::{log, measure, sync, sys, units, wire};
+use sluice_base::{log, measure, sync, sys, text_file, units, wire};
 use sluice_feed::feed;
 use sluice_runtime::{config, disk, metrics, runtime, values};

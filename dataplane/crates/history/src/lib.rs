@@ -16,7 +16,7 @@ use sluice_base::sync;
 // For the examples.
 pub use sluice_base::units;
 #[cfg(feature = "ring")]
-use sluice_base::{sys, wire};
+use sluice_base::{sys, text_file, wire};
 #[cfg(feature = "cli")]
 use sluice_feed::feed;
 #[cfg(feature = "ring")]

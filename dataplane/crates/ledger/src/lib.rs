@@ -10,7 +10,7 @@ pub mod ledger;
 
 #[cfg(feature = "ledger")]
 use sluice_base::{log, measure, sync};
-use sluice_base::{sys, units, wire};
+use sluice_base::{sys, text_file, units, wire};
 #[cfg(feature = "ledger")]
 use sluice_runtime::{access, config, disk, metrics, runtime};
 

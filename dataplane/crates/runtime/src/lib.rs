@@ -15,7 +15,7 @@ pub mod metrics;
 pub mod runtime;
 pub mod values;
 
-use sluice_base::{log, measure, sync, sys, units, wire};
+use sluice_base::{log, measure, sync, sys, text_file, units, wire};
 
 #[cfg(test)]
 #[path = "../../../tests/support/wait.rs"]

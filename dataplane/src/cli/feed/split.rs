@@ -207,8 +207,8 @@ fn channels(files: &CaptureList, protocol: Transport) -> Result<Channels, Failur
 
 /// Whether a file without a mark is an output of this command: a truth file, or a side with as many packets as the truth file says.
 fn written_before(path: &Path) -> bool {
-    let truth = std::fs::read(path.with_file_name(TRUTH)).ok();
-    let truth: Option<ExpectedLoss> = truth.and_then(|text| serde_json::from_slice(&text).ok());
+    let truth = crate::text_file::read(&path.with_file_name(TRUTH)).ok();
+    let truth: Option<ExpectedLoss> = truth.and_then(|text| serde_json::from_str(&text).ok());
     let Some(truth) = truth.filter(|truth| truth.format == TRUTH_FORMAT) else { return false };
     let Some(side) = SIDES.iter().position(|name| path.ends_with(name)) else { return true };
     let as_ours = |bytes: &[u8]| {

@@ -11,7 +11,7 @@ const HEAD: &str = "# Configuration\n\n\
     `cargo xtask docs` writes this page from the program. For working examples, see \
     [install.md](../install.md#write-your-configuration). Editors with the TOML language server can use \
     [sluice.schema.json](sluice.schema.json): begin your file with the line `#:schema ./sluice.schema.json`.\n\n\
-    The file is UTF-8 text of at most 4 MiB. It needs a `[[core]]`, and a feed, a ring section or `[ledger.serve]`. \
+    The file has at most 4 MiB of UTF-8, or of UTF-16 with a byte order mark. It needs a `[[core]]`, and a feed, a ring section or `[ledger.serve]`. \
     A setting is optional unless its row says `required`. Unknown settings are errors.\n\n\
     The TOML and the command line accept the same forms of values. An ambiguous value is an error.\n\n\
     | value | forms |\n\

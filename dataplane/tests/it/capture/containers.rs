@@ -48,7 +48,7 @@ fn every_compression_is_read_and_other_formats_are_named() {
     for (file, what) in [
         ("day.zip", "this is a zip archive: unpack it with \"unzip "),
         ("01302020.NASDAQ_ITCH50", "this is a file of NASDAQ ITCH messages"),
-        ("utf-16.toml", "this is text in UTF-16"),
+        ("utf-16.toml", "this is text: record packets"),
         ("raw.toml", "this is text: record packets"),
     ] {
         let message = open(&day.with_file_name(file)).expect_err(file);

@@ -16,5 +16,6 @@ pub mod outside;
 mod paths;
 pub mod released_data;
 pub mod slow_clients;
+mod text_files;
 mod url_secrets;
 pub mod values;

@@ -72,8 +72,7 @@ fn sizes_and_durations_are_those_of_the_command_line() {
 fn a_wrong_character_is_named_with_its_line_and_column() {
     let Some(data) = data() else { return };
     let at = data.join("reported/captures");
-    refused(&at, "latin-1.toml", &["line 1, column 11", "0xfc is not UTF-8", "Latin-1"]);
-    refused(&at, "utf-16.toml", &["line 1, column 1", "UTF-16 (little-endian)", "iconv"]);
+    refused(&at, "latin-1.toml", &["line 1, column 11", "is not UTF-8", "Latin-1"]);
     refused(&at, "no-break-space.toml", &["line 8, column 7", "U+00A0", "write a plain space", "1 finding"]);
     refused(&at, "curly-quotes.toml", &["line 8, column 8", "U+201C", "typographic quote", "1 finding"]);
 }

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::store::parts::PARTS_MAX;
 use crate::sys::durable::{self, Durability};
+use crate::text_file;
 
 /// Largest file: 9,216 streams with keys of 256 bytes.
 const FILE_BYTES_MAX: u64 = 4 << 20;
@@ -228,8 +229,11 @@ impl Position {
             }
             metadata => metadata.and_then(|_| fs::read(path))?,
         };
-        let position: Position = serde_json::from_slice(&bytes)
-            .map_err(|error| invalid(format!("is not a cursor file ({error}): choose another name, or delete it")))?;
+        let no_cursor =
+            |why: String| invalid(format!("is not a cursor file ({why}): choose another name, or delete it"));
+        let text =
+            text_file::decode(&bytes).exact().map_err(|error| no_cursor(format!("invalid text at {}", error.place)))?;
+        let position: Position = serde_json::from_str(&text).map_err(|error| no_cursor(error.to_string()))?;
         match position.version {
             _ if position.parts.iter().any(|part| part.part >= Some(PARTS_MAX)) => {
                 Err(invalid(format!("is not a cursor file: a store has at most {PARTS_MAX} parts")))

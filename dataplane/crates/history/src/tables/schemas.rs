@@ -7,6 +7,7 @@ use std::sync::{Arc, LazyLock};
 use super::schema::{self, Rules, Schema};
 use crate::store::{StoreError, StreamInfo, parse_key};
 use crate::sys::file::read_small;
+use crate::text_file;
 use crate::wire::framing::iextp;
 use crate::wire::framing::segment::Protocol;
 
@@ -93,11 +94,8 @@ impl Schemas {
 
     /// Adds a schema. With `gives_way`, a schema with the same id, version and owner stays instead.
     pub(super) fn add(&mut self, name: &str, bytes: &[u8], owner: Owner, gives_way: bool) -> Result<(), StoreError> {
-        if bytes.starts_with(&[0xff, 0xfe]) || bytes.starts_with(&[0xfe, 0xff]) {
-            return Err(refusal(name, "the file is UTF-16: save it as UTF-8"));
-        }
         // Some venues have other encodings in their descriptions.
-        let text = String::from_utf8_lossy(bytes);
+        let text = text_file::decode(bytes).lossy();
         let (schema, warnings) = Schema::read(&text, Rules::Current)
             .map_err(|bad| refusal(name, format!("line {}: {}", bad.line, bad.what)))?;
         let (id, version) = (schema.id, schema.version);

@@ -140,11 +140,6 @@ impl Access {
     }
 }
 
-/// Editors on Windows put this mark before the first line.
-fn without_byte_order_mark(text: &[u8]) -> &[u8] {
-    text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text)
-}
-
 /// A warning if every user of the host may read or write a secret's file.
 pub fn open_secret(path: &Path) -> Option<String> {
     let mode = open_to_all(path)?;

@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 
 use sha2::{Digest, Sha256};
 
-use super::without_byte_order_mark;
 use crate::sync::latest::Latest;
 use crate::sys::file::{SmallFileError, read_small};
+use crate::text_file;
 use crate::units::counted;
 
 /// Largest file of tokens: it holds over a thousand.
@@ -163,17 +163,19 @@ fn holds(hashes: &[Hash], token: &str) -> bool {
     black_box(found) == 1
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, TokensError> {
-    read_small(path, FILE_BYTES_MAX).map_err(|error| TokensError::Read { path: path.to_path_buf(), error })
+/// A comment can have any bytes. [`parse`] refuses a token with an invalid one.
+fn read(path: &Path) -> Result<String, TokensError> {
+    let bytes = read_small(path, FILE_BYTES_MAX).map_err(|error| TokensError::Read { path: path.into(), error })?;
+    Ok(text_file::decode(&bytes).lossy().into_owned())
 }
 
 /// The lines that are neither empty nor a comment, with their numbers.
-fn lines(text: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
-    let all = without_byte_order_mark(text).split(|&byte| byte == b'\n').map(<[u8]>::trim_ascii);
+fn lines(text: &str) -> impl Iterator<Item = (usize, &[u8])> {
+    let all = text.lines().map(|line| line.as_bytes().trim_ascii());
     (1..).zip(all).filter(|(_, line)| !line.is_empty() && !line.starts_with(b"#"))
 }
 
-fn parse(path: &Path, text: &[u8]) -> Result<Vec<Hash>, TokensError> {
+fn parse(path: &Path, text: &str) -> Result<Vec<Hash>, TokensError> {
     let mut hashes = Vec::new();
     for (line, token) in lines(text) {
         let path = path.to_path_buf();
@@ -221,7 +223,7 @@ mod tests {
 
     #[test]
     fn a_token_is_known_in_a_header_and_in_a_query() {
-        let (_folder, path) = file(format!("# ours\n\n  {ONE}\r\n{OTHER}"));
+        let (_folder, path) = file([b"# f\xfcr uns", format!("\n\n  {ONE}\r\n{OTHER}").as_bytes()].concat());
         let mut tokens = Tokens::load(&path).expect("loads");
         for (authorization, query, right) in [
             (Some(format!("Bearer {ONE}")), None, true),

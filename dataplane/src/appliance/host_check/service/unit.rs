@@ -1,6 +1,7 @@
 //! The settings of a systemd unit with its drop-ins. systemd is asked for them. If it does not answer, its files are read: without
 //! D-Bus it answers only root.
 
+use crate::text_file;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -77,7 +78,7 @@ impl Unit {
 
     fn of_files(name: &str, directories: &[PathBuf]) -> Option<Unit> {
         let kind = name.rsplit('.').next()?;
-        let main = directories.iter().find_map(|directory| fs::read_to_string(directory.join(name)).ok());
+        let main = directories.iter().find_map(|directory| text_file::read(&directory.join(name)).ok());
         // Of two drop-ins with one name, only the first counts. All are applied in the order of their names.
         let mut drop_ins = BTreeMap::new();
         for folder in [name, kind].iter().flat_map(|of| directories.iter().map(move |at| at.join(format!("{of}.d")))) {
@@ -94,7 +95,7 @@ impl Unit {
             Some(text) if text.is_empty() => unit.add("LoadState", "masked"),
             _ => {}
         }
-        for text in main.into_iter().chain(drop_ins.values().filter_map(|path| fs::read_to_string(path).ok())) {
+        for text in main.into_iter().chain(drop_ins.values().filter_map(|path| text_file::read(path).ok())) {
             unit.apply(name, &text);
         }
         Some(unit)

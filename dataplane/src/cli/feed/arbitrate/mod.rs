@@ -228,7 +228,7 @@ fn nothing_found(args: &Args, mut nothing: Vec<Nothing>) -> Outcome {
 }
 
 fn read_truth(path: &Path) -> Result<ExpectedLoss, Failure> {
-    let text = std::fs::read_to_string(path).map_err(|e| match e.kind() {
+    let text = crate::text_file::read(path).map_err(|e| match e.kind() {
         ErrorKind::InvalidData => Failure::usage(format!("{}: not a truth.json file of feed split", path.display())),
         _ => Failure::host(format!("{}: {e}", path.display())),
     })?;

@@ -10,6 +10,7 @@ use super::output::FileOffset;
 use crate::cli::Failure;
 use crate::sys::durable::{self, Durability};
 use crate::sys::file::read_small;
+use crate::text_file;
 
 const VERSION: u32 = 1;
 /// Far more than a cursor has.
@@ -90,8 +91,10 @@ fn read(path: &Path) -> Result<Option<Cursor>, Failure> {
     }
     let refused = |what: &dyn std::fmt::Display| Failure::usage(failed(path, what).message);
     let bytes = read_small(path, BYTES_MAX).map_err(|error| refused(&error))?;
-    let text = String::from_utf8_lossy(&bytes);
-    match serde_json::from_str::<Cursor>(text.trim_start_matches('\u{feff}')) {
+    let text = text_file::decode(&bytes).exact();
+    let text =
+        text.map_err(|error| refused(&format!("it is no cursor of this command: invalid text at {}", error.place)))?;
+    match serde_json::from_str::<Cursor>(&text) {
         _ if bytes.is_empty() => Ok(None),
         Ok(cursor) if cursor.events_cursor == VERSION && cursor.next > 0 => {
             Ok(Some(Cursor { closed: cursor.closed.or_else(|| written_by(path)), ..cursor }))

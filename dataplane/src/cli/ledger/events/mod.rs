@@ -22,6 +22,7 @@ use crate::ledger::transfer::in_order::{InOrder, Unread};
 use crate::ledger::{EventError, EventFilter, EventId};
 use crate::sys::clock;
 use crate::sys::file::read_small;
+use crate::text_file;
 use crate::units::NANOS_PER_MILLI;
 use crate::values;
 use crate::wire::ledger::SEQUENCE_MAX;
@@ -159,14 +160,16 @@ pub(super) fn run(args: Args) -> Outcome {
 fn filters(args: &Args) -> Result<Vec<EventFilter>, Failure> {
     let of = |flag: &'static str| move |error: EventError| Failure::usage(format!("{flag}: {error}"));
     if let Some(given) = &args.filters {
-        let read = |path: PathBuf| read_small(&path, FILTERS_BYTES_MAX).map_err(|error| format!("{given}: {error}"));
+        let read = |path: PathBuf| {
+            let bytes = read_small(&path, FILTERS_BYTES_MAX).map_err(|error| format!("{given}: {error}"))?;
+            text_file::decode(&bytes).exact().map(String::from).map_err(|error| format!("{given}: {error}"))
+        };
         let json = match given.trim_start().starts_with(['[', '{']) {
-            true => Ok(given.clone().into_bytes()),
+            true => Ok(given.clone()),
             false => values::path(given).and_then(read),
         };
         let json = json.map_err(|what| Failure::usage(format!("--filters: {what}")))?;
-        let json = String::from_utf8_lossy(&json);
-        return EventFilter::list_from_json(json.trim_start_matches('\u{feff}')).map_err(of("--filters"));
+        return EventFilter::list_from_json(&json).map_err(of("--filters"));
     }
     let filter =
         args.kind.iter().try_fold(EventFilter::default(), |filter, text| filter.kind(text)).map_err(of("--type"))?;

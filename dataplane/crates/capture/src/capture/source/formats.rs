@@ -63,16 +63,13 @@ fn by_content(bytes: &[u8]) -> Option<(&'static str, &'static str)> {
              \"sluice store tables FILE --out lake --feed itch --box files\" writes the tables for the SQL view \"trades\"",
         ));
     }
-    let text = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
-    if text.starts_with(b"\xff\xfe") || text.starts_with(b"\xfe\xff") {
-        return Some(("text in UTF-16", "give a capture file"));
-    }
-    let visible = text.trim_ascii_start();
+    let text = crate::text_file::decode(bytes).lossy();
     // The last character may be cut.
-    let readable = std::str::from_utf8(text).map_or_else(|error| error.error_len().is_none(), |_| true);
-    let is_text = readable
+    let text = text.strip_suffix(char::REPLACEMENT_CHARACTER).unwrap_or(&text);
+    let visible = text.as_bytes().trim_ascii_start();
+    let is_text = !text.contains(char::REPLACEMENT_CHARACTER)
         && !visible.is_empty()
-        && text.iter().all(|byte| !byte.is_ascii_control() || b"\t\r\n\x0c\x1b".contains(byte));
+        && text.bytes().all(|byte| !byte.is_ascii_control() || b"\t\r\n\x0c\x1b".contains(&byte));
     if !is_text {
         return None;
     }

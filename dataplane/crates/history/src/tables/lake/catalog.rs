@@ -101,6 +101,7 @@ mod writing {
     use crate::tables::columns::Column;
     use crate::tables::layout::header_names;
     use crate::tables::schemas::{Given, protocols};
+    use crate::text_file;
 
     /// The tables of one conversion.
     pub struct Declared {
@@ -165,7 +166,7 @@ mod writing {
                 let key = self.own(&format!("schemas/{}", file_name(given)));
                 // Comments and descriptions can differ.
                 let is_alike =
-                    |stored: &[u8]| Schema::parse(&String::from_utf8_lossy(stored)).as_ref() == Ok(&*given.schema);
+                    |stored: &[u8]| Schema::parse(&text_file::decode(stored).lossy()).as_ref() == Ok(&*given.schema);
                 match self.place.get(&key)? {
                     Some(stored) if stored == given.text.as_bytes() => {}
                     Some(stored) if !force && !is_alike(&stored) => {

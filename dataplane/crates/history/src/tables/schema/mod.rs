@@ -42,7 +42,7 @@ impl Schema {
 
     /// Also returns warnings, each with its line.
     pub fn read(text: &str, rules: Rules) -> Result<(Schema, Vec<String>), Refusal> {
-        let (root, mut warnings) = (xml::parse(text.trim_start_matches('\u{feff}'))?, Vec::new());
+        let (root, mut warnings) = (xml::parse(text)?, Vec::new());
         root.warn(&mut warnings);
         Ok((messages::schema(&root, rules)?, warnings))
     }

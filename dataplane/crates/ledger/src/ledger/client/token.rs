@@ -3,6 +3,8 @@
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
+use crate::text_file;
+
 /// Longest token file. A token is one line, and a signed one has a few KiB.
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
@@ -34,15 +36,15 @@ pub enum BearerError {
 pub fn read(path: &Path) -> Result<String, BearerError> {
     let failed = |source| BearerError::Read { path: path.into(), source };
     let wrong = |what| BearerError::Content { path: path.into(), what };
-    let mut text = String::new();
+    let mut bytes = Vec::new();
     let mut file = std::fs::File::open(path).map_err(failed)?.take(FILE_BYTES_MAX + 1);
-    file.read_to_string(&mut text).map_err(failed)?;
-    if text.len() as u64 > FILE_BYTES_MAX {
+    file.read_to_end(&mut bytes).map_err(failed)?;
+    if bytes.len() as u64 > FILE_BYTES_MAX {
         return Err(wrong("it is longer than 64 KiB"));
     }
 
-    // Editors on Windows put a byte order mark before the first line.
-    let text = text.trim_start_matches('\u{feff}');
+    // A comment can have any bytes. A token with an invalid one is not ASCII.
+    let text = text_file::decode(&bytes).lossy();
     let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
     let token = lines.next().ok_or_else(|| wrong("it is empty"))?;
     match token.bytes().all(|byte| byte.is_ascii_graphic()) {

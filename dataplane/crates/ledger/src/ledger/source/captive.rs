@@ -2,7 +2,6 @@
 //! them.
 
 use std::ffi::{OsStr, OsString};
-use std::fs;
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
@@ -22,6 +21,7 @@ use crate::ledger::node::{NodeHealth, marks};
 use crate::sys::durable::{AtomicFile, Durability};
 use crate::sys::modes;
 use crate::sys::process::privilege::Identity;
+use crate::text_file;
 
 mod needs;
 mod trial;
@@ -101,7 +101,7 @@ pub fn prepare(settings: &CaptiveSettings) -> Result<Prepared, SourceError> {
     let config = config.ok_or_else(|| refused("core_config is missing: the path of stellar-core's configuration"))?;
     let binary = find_binary(settings.binary.as_deref())?;
     let text =
-        fs::read_to_string(config).map_err(|error| refused(format!("core_config {}: {error}", config.display())))?;
+        text_file::read(config).map_err(|error| refused(format!("core_config {}: {error}", config.display())))?;
     let mut table: Table = text
         .parse()
         .map_err(|error| refused(format!("core_config {} is not valid TOML: {error}", config.display())))?;
@@ -125,7 +125,7 @@ pub fn prepare(settings: &CaptiveSettings) -> Result<Prepared, SourceError> {
 
 /// The keys of `core_config`. Another check reports a file that cannot be read.
 fn own_keys(settings: &CaptiveSettings) -> Table {
-    let text = settings.config.as_ref().filter(|path| path.is_file()).and_then(|path| fs::read_to_string(path).ok());
+    let text = settings.config.as_ref().filter(|path| path.is_file()).and_then(|path| text_file::read(path).ok());
     text.and_then(|text| text.parse().ok()).unwrap_or_default()
 }
 
@@ -176,7 +176,7 @@ pub fn check_host(settings: &CaptiveSettings, path_variable: &OsStr, user: Optio
 pub fn description(settings: &CaptiveSettings) -> Option<(String, String)> {
     let binary = find_binary(settings.binary.as_deref()).ok()?;
     let config = settings.config.as_ref()?;
-    let table: Table = fs::read_to_string(config).ok()?.parse().ok()?;
+    let table: Table = text_file::read(config).ok()?.parse().ok()?;
     let passphrase = passphrase(&table, settings.passphrase.as_deref(), config).ok()?;
     Some((described("captive", &binary.to_string_lossy()), passphrase))
 }
@@ -188,7 +188,7 @@ pub fn check(settings: &CaptiveSettings) -> Vec<(&'static str, SourceError)> {
     refusals.extend(find_binary(settings.binary.as_deref()).err().map(|error| ("core_binary", error)));
     let Some(path) = &settings.config else { return refusals };
     let read = |error: &dyn std::fmt::Display| ("core_config", refused(format!("{}: {error}", path.display())));
-    let mut table = match fs::read_to_string(path) {
+    let mut table = match text_file::read(path) {
         Err(error) => return [refusals, vec![read(&error)]].concat(),
         Ok(text) => match text.parse::<Table>() {
             Err(error) => return [refusals, vec![read(&format!("is not valid TOML: {error}"))]].concat(),
@@ -380,6 +380,7 @@ fn write_config(path: &Path, config: &str) -> std::io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;

@@ -23,6 +23,7 @@ use rustls::{ServerConfig, version};
 
 use crate::sync::latest::Latest;
 use crate::sys::file::{SmallFileError, read_small};
+use crate::text_file;
 
 /// Largest file of certificates or of a key. A chain of ten with keys of 4,096 bits is below 32 KiB.
 pub const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -187,10 +188,8 @@ impl TlsServer {
     }
 }
 
-/// The parser would skip a section that begins with a byte order mark. Files that were joined can have several.
 fn read_pem(path: &Path) -> Result<Vec<u8>, SmallFileError> {
-    let text = read_small(path, FILE_BYTES_MAX)?;
-    Ok(text.split_inclusive(|&byte| byte == b'\n').flat_map(super::without_byte_order_mark).copied().collect())
+    Ok(text_file::decode(&read_small(path, FILE_BYTES_MAX)?).pem().into_bytes())
 }
 
 fn server_config(cert: &Path, key: &Path) -> Result<Loaded, TlsLoadError> {

@@ -1,4 +1,4 @@
-//! Reads the text of a configuration. Finds wrong encodings, and characters that only look like those of TOML.
+//! Reads the text of a configuration. Finds characters that only look like those of TOML.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read};
@@ -6,6 +6,7 @@ use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 
 use crate::config::finding::Finding;
+use crate::text_file::{self, InvalidText, place};
 
 /// Longest configuration in bytes: enough for thousands of feeds.
 pub(crate) const TEXT_MAX: u64 = 4 << 20;
@@ -26,7 +27,7 @@ pub fn read(path: &Path) -> Result<String, Unread> {
         true => limited(io::stdin().lock()),
         false => file(path),
     };
-    text(bytes.map_err(Unread::Io)?)
+    text(&bytes.map_err(Unread::Io)?)
 }
 
 fn file(path: &Path) -> io::Result<Vec<u8>> {
@@ -55,52 +56,24 @@ fn limited(from: impl Read) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-fn text(mut bytes: Vec<u8>) -> Result<String, Unread> {
-    if let Some(name) = utf_16(&bytes) {
-        let what = format!(
-            "the text is in {name}, but TOML is in UTF-8: save it as UTF-8, or convert it (iconv -f UTF-16 -t UTF-8)"
-        );
-        return Err(Unread::Encoding(Finding { key: "line 1, column 1".into(), what }));
-    }
-    if bytes.starts_with(b"\xef\xbb\xbf") {
-        bytes.drain(..3);
-    }
-    String::from_utf8(bytes).map_err(|error| {
-        let (good, bytes) = (error.utf8_error().valid_up_to(), error.as_bytes());
+fn text(bytes: &[u8]) -> Result<String, Unread> {
+    text_file::decode(bytes).exact().map(String::from).map_err(|InvalidText { place, what }| {
+        let text = text_file::decode(bytes).lossy();
         // pcapng begins with line breaks only.
-        let control = |byte: &u8| *byte < b' ' && !b"\t\n\r".contains(byte);
-        if bytes.starts_with(b"\n\r\r\n") || bytes.iter().any(control) {
+        if text.starts_with("\n\r\r\n") || text.bytes().any(|byte| byte < b' ' && !b"\t\n\r".contains(&byte)) {
             return Unread::Io(io::Error::new(ErrorKind::InvalidData, "is not a text file"));
         }
-        let before = String::from_utf8_lossy(&bytes[..good]);
-        let what = format!(
-            "the byte 0x{:02x} is not UTF-8, but perhaps Latin-1 or Windows-1252: save the file as UTF-8, or convert it (iconv -f WINDOWS-1252 -t UTF-8)",
-            bytes[good]
-        );
-        Unread::Encoding(Finding { key: place(&before, before.len()), what })
+        Unread::Encoding(Finding { key: place, what: what.into() })
     })
-}
-
-/// Whether a text is in UTF-16: by its mark, or because every other byte of its beginning is 0.
-fn utf_16(bytes: &[u8]) -> Option<&'static str> {
-    match bytes {
-        [0xff, 0xfe, ..] => Some("UTF-16 (little-endian)"),
-        [0xfe, 0xff, ..] => Some("UTF-16 (big-endian)"),
-        [1..=0x7f, 0, 1..=0x7f, 0, ..] => Some("UTF-16 (little-endian)"),
-        [0, 1..=0x7f, 0, 1..=0x7f, ..] => Some("UTF-16 (big-endian)"),
-        _ => None,
-    }
-}
-
-/// `line 4, column 7`, both from 1, in characters.
-fn place(text: &str, at: usize) -> String {
-    let before = &text[..at];
-    let begin = before.rfind('\n').map_or(0, |newline| newline + 1);
-    format!("line {}, column {}", before.matches('\n').count() + 1, before[begin..].chars().count() + 1)
 }
 
 /// Wrong characters outside of quotes and comments, at most one in each line, with their positions.
 pub fn foreign(text: &str) -> Vec<(usize, Finding)> {
+    if let Some(at) = text.find('\0') {
+        let what = "there is a zero byte, as in UTF-16 without a byte order mark: save the file as UTF-8".into();
+        return vec![(at, Finding { key: place(text, at), what })];
+    }
+
     let mut found: Vec<(usize, Finding)> = Vec::new();
     let mut reported_line = None;
     let (mut at, mut line) = (0, 0);
@@ -213,21 +186,20 @@ mod tests {
         assert!(message("# a\rb = 2\r")[0].contains("line 1, column 4: the line ends with a carriage return only"));
         assert_eq!(message("# a\r\nb = 2 # b\r\n"), Vec::<String>::new());
         assert!(message("a = 1\rb = 2\r")[0].contains("line 1, column 6: the line ends with a carriage return only"));
+        assert!(message("#\0\r\0\n\0")[0].contains("line 1, column 2: there is a zero byte"));
         assert_eq!(message("a = \"open\nb = ü\n").len(), 1);
         assert_eq!(message(&"ü\n".repeat(100)).len(), FOREIGN_MAX);
     }
 
     #[test]
     fn an_encoding_is_named_with_its_place() {
-        let refused = |bytes: &[u8]| match text(bytes.to_vec()) {
+        let refused = |bytes: &[u8]| match text(bytes) {
             Err(Unread::Encoding(finding)) => finding.to_string(),
             Err(Unread::Io(error)) => error.to_string(),
             Ok(text) => text,
         };
         assert_eq!(refused(b"\xef\xbb\xbfa = 1"), "a = 1");
-        assert!(refused(b"a = 1\n# f\xfcr").starts_with("config line 2, column 4: the byte 0xfc is not UTF-8"));
-        assert!(refused(b"\xff\xfea\0").contains("UTF-16 (little-endian)"));
-        assert!(refused(b"\0a\0 \0=").contains("UTF-16 (big-endian)"));
+        assert!(refused(b"a = 1\n# f\xfcr").starts_with("config line 2, column 4: the text is not UTF-8"));
         assert!(refused(b"\xd4\xc3\xb2\xa1\x02\0").contains("not a text file"));
     }
 }

@@ -54,6 +54,7 @@ mod with {
     use rustls::{CertificateError, ClientConfig, ClientConnection, Error, InvalidMessage, RootCertStore};
 
     use super::{Path, TlsError};
+    use crate::text_file;
 
     const UNTRUSTED: &str =
         "no trusted authority has signed the server's certificate: name its authority (--ca, upstream_ca)";
@@ -133,8 +134,7 @@ mod with {
             return Err(wrong("it is longer than 16 MiB".into()));
         }
 
-        // The parser would skip a certificate that begins with a byte order mark. Files that were joined can have several.
-        let text = String::from_utf8_lossy(&bytes).replace('\u{feff}', "");
+        let text = text_file::decode(&bytes).pem();
         for certificate in CertificateDer::pem_slice_iter(text.as_bytes()) {
             // Errors of this parser quote the file's lines, which can have a key.
             let certificate = certificate.map_err(|_| wrong("it is not valid PEM; check its line breaks".into()))?;
