@@ -1,5 +1,7 @@
 //! All modules of the internal crates, for the program, its tests and its bindings. They can change in each release.
 
+#[cfg(feature = "cli")]
+pub use sluice_base::http_get;
 #[cfg(feature = "runtime")]
 pub use sluice_base::measure;
 #[cfg(any(feature = "ring", feature = "runtime"))]

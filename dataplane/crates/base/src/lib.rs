@@ -5,6 +5,8 @@
 // A library for one job does not use all of the shared code.
 #![cfg_attr(not(feature = "cli"), allow(dead_code))]
 
+#[cfg(feature = "ledger-client")]
+pub mod http_get;
 #[cfg(feature = "runtime")]
 pub mod log;
 #[cfg(feature = "runtime")]

@@ -8,9 +8,9 @@
 
 pub mod ledger;
 
+use sluice_base::{http_get, sys, text_file, units, wire};
 #[cfg(feature = "ledger")]
 use sluice_base::{log, measure, sync};
-use sluice_base::{sys, text_file, units, wire};
 #[cfg(feature = "ledger")]
 use sluice_runtime::{access, config, disk, metrics, runtime};
 

@@ -15,6 +15,8 @@ pub mod metrics;
 pub mod runtime;
 pub mod values;
 
+#[cfg(feature = "cli")]
+use sluice_base::http_get;
 use sluice_base::{log, measure, sync, sys, text_file, units, wire};
 
 #[cfg(test)]

@@ -8,6 +8,17 @@ pub fn monotonic_ns() -> i64 {
     read(libc::CLOCK_MONOTONIC)
 }
 
+/// The time until a deadline of [`monotonic_ns`], never zero.
+///
+/// # Errors
+/// `TimedOut` from the deadline on.
+pub fn time_left(deadline_ns: i64) -> std::io::Result<Duration> {
+    match u64::try_from(deadline_ns - monotonic_ns()) {
+        Ok(left) if left > 0 => Ok(Duration::from_nanos(left)),
+        _ => Err(std::io::ErrorKind::TimedOut.into()),
+    }
+}
+
 /// `CLOCK_MONOTONIC_COARSE` in ms: as old as the last timer tick (at most 10 ms), read in a few ns.
 #[inline]
 pub fn monotonic_coarse_ms() -> i64 {

@@ -83,6 +83,33 @@ pub struct Response<'a> {
     pub bytes: usize,
 }
 
+impl Response<'_> {
+    /// The body in the bytes after the head (RFC 9112, 6.3); `None` while it is incomplete.
+    pub(crate) fn body(&self, rest: &[u8], is_closed: bool) -> Option<Vec<u8>> {
+        if self.fields.has_token("transfer-encoding", "chunked") {
+            return rest.ends_with(b"\r\n\r\n").then(|| joined_chunks(rest))?;
+        }
+        match self.fields.first("content-length") {
+            Some(length) => rest.get(..length.parse().ok()?).map(Vec::from),
+            None => is_closed.then(|| rest.to_vec()),
+        }
+    }
+}
+
+/// The data of all chunks; `None` without the last one.
+fn joined_chunks(mut rest: &[u8]) -> Option<Vec<u8>> {
+    let mut body = Vec::new();
+    while let Ok(httparse::Status::Complete((line_bytes, data_bytes))) = httparse::parse_chunk_size(rest) {
+        if data_bytes == 0 {
+            return Some(body);
+        }
+        let (data, after) = rest[line_bytes..].split_at_checked(usize::try_from(data_bytes).ok()?)?;
+        body.extend_from_slice(data);
+        rest = after.strip_prefix(b"\r\n")?;
+    }
+    None
+}
+
 /// Reads a request's head; `None` while it is incomplete.
 ///
 /// # Errors

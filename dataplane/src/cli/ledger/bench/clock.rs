@@ -1,12 +1,13 @@
 //! Reads `/healthz` of the server: its counters, and its clock compared with ours.
 
-use std::io::{self, Read, Write};
-use std::net::{IpAddr, TcpStream, ToSocketAddrs};
+use std::io;
+use std::net::IpAddr;
 use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
 
+use crate::http_get::{self, TimedStream};
 use crate::ledger::bench::summary::Clock;
 use crate::ledger::client::url::Url;
 use crate::measure::clock_offset::Offset;
@@ -14,41 +15,21 @@ use crate::sys::clock;
 
 /// Round trips of one measurement. The shortest one gives the smallest error, and on a network that is not full one of 16 is short.
 const ROUND_TRIPS: usize = 16;
-/// Longest time of one round trip.
+/// Longest time of one round trip, with its connection.
 const PATIENCE: Duration = Duration::from_secs(2);
 /// Longest answer: a head and one line.
-const ANSWER_BYTES_MAX: u64 = 16 << 10;
+const ANSWER_BYTES_MAX: usize = 16 << 10;
 
 /// Reads `/healthz` once. Returns our time before the request and after the answer, and the answer.
 fn health_once(url: &Url) -> io::Result<(i64, i64, Value)> {
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "the host has no address");
-    for address in (url.host.as_str(), url.port).to_socket_addrs()? {
-        match TcpStream::connect_timeout(&address, PATIENCE) {
-            Ok(stream) => return ask(stream, url),
-            Err(error) => last = error,
-        }
-    }
-    Err(last)
-}
+    let stream = TimedStream::connect((url.host.as_str(), url.port), PATIENCE)?;
+    let host = url.authority();
 
-fn ask(mut stream: TcpStream, url: &Url) -> io::Result<(i64, i64, Value)> {
-    stream.set_nodelay(true)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
-    let request = format!("GET /healthz HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n\r\n", url.authority());
     let before = clock::utc_ns();
-    stream.write_all(request.as_bytes())?;
-    let mut answer = Vec::new();
-    let mut part = [0; 4096];
-    // The answer is short, so its first bytes show when the server sent it.
-    let bytes = stream.read(&mut part)?;
+    let answer = http_get::get(stream, &host, "/healthz", ANSWER_BYTES_MAX)?;
     let after = clock::utc_ns();
-    answer.extend_from_slice(&part[..bytes]);
-    stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer)?;
-    let text = String::from_utf8_lossy(&answer);
-    let body = text.split_once("\r\n\r\n").map_or("", |(_, body)| body);
-    let object =
-        serde_json::from_str(body.trim()).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
-    Ok((before, after, object))
+
+    Ok((before, after, serde_json::from_slice(&answer.body)?))
 }
 
 /// The answer of `/healthz`; `None` if the server does not answer.

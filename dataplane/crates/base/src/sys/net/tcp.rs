@@ -2,7 +2,7 @@
 //! system calls, which are faster.
 
 use std::io;
-use std::net::{Shutdown, SocketAddr, SocketAddrV4};
+use std::net::{Shutdown, SocketAddr, SocketAddrV4, TcpStream, ToSocketAddrs};
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
@@ -19,6 +19,21 @@ const KEEPALIVE_PROBES: libc::c_int = 3;
 const BIND_TIMEOUT_NS: i64 = 2_000_000_000;
 /// Pause between two attempts.
 const BIND_PAUSE: Duration = Duration::from_millis(20);
+
+/// Connects to the first address of a host that answers. Blocks until the monotonic time `deadline_ns` at most.
+pub fn dial(host: impl ToSocketAddrs, deadline_ns: i64) -> io::Result<TcpStream> {
+    let mut last = io::Error::new(io::ErrorKind::NotFound, "the host has no address");
+    let addresses: Vec<_> = host.to_socket_addrs()?.collect();
+    for (at, address) in addresses.iter().enumerate() {
+        // An address that does not answer must leave time for the others.
+        let share = clock::time_left(deadline_ns)? / (addresses.len() - at) as u32;
+        match TcpStream::connect_timeout(address, share.max(Duration::from_millis(1))) {
+            Ok(stream) => return Ok(stream),
+            Err(error) => last = error,
+        }
+    }
+    Err(last)
+}
 
 /// The next step if a server cannot listen on an address.
 pub fn unbound(error: &io::Error) -> &'static str {

@@ -82,17 +82,6 @@ impl Connection {
         self.state = State::Answer;
     }
 
-    /// Begins a connection for a request without an upgrade. [`Connection::unread`] has the answer.
-    pub(crate) fn ask(&mut self, request: Vec<u8>) {
-        self.reader.reset();
-        self.out = request;
-    }
-
-    /// The received bytes that no call has taken.
-    pub(crate) fn unread(&self) -> &[u8] {
-        self.reader.unread()
-    }
-
     /// Bytes to send. Report them with [`Connection::sent`].
     pub fn output(&self) -> &[u8] {
         &self.out

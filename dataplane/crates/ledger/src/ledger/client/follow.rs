@@ -11,7 +11,7 @@ use super::assemble::{Ledger, Limits};
 use super::continuity::Continuity;
 use super::query::Range;
 use super::socket::tls::{ClientTls, TlsError};
-use super::socket::{Socket, SocketError, SocketRead, nanos, time_left};
+use super::socket::{Socket, SocketError, SocketRead, nanos};
 use super::token;
 use super::upstreams;
 use super::url::{Url, UrlError};
@@ -406,7 +406,7 @@ impl<F: FnMut(Notice<'_>)> Follower<F> {
             // Wake up only for a complete chunk: a part of it is of no use.
             socket.wake_from(line.missing())?;
         }
-        let late = deadline_ns.map(time_left).transpose().map_err(|late| self.broken(late.into()))?;
+        let late = deadline_ns.map(clock::time_left).transpose().map_err(|late| self.broken(late.into()))?;
         let left = [late, most].into_iter().flatten().min();
         let sockets = self.sockets.iter().enumerate();
         let ready = poll::wait(

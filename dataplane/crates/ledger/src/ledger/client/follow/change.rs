@@ -7,8 +7,8 @@ use std::time::Duration;
 use super::{FollowError, Follower, Notice};
 use crate::ledger::client::continuity::{ASK_AGAIN_NS, Answered, Foreign};
 use crate::ledger::client::query::Range;
+use crate::ledger::client::socket::nanos;
 use crate::ledger::client::socket::tls::ClientTls;
-use crate::ledger::client::socket::{nanos, time_left};
 use crate::ledger::client::upstreams::watch::Watch;
 use crate::ledger::client::upstreams::{CHECK_NS, Outrun, Progress, SILENCE, Trouble, Upstreams};
 use crate::ledger::client::url::Url;
@@ -422,7 +422,7 @@ impl<F: FnMut(Notice<'_>)> Follower<F> {
 
     fn pause(&self, wait_ns: i64) -> Result<(), FollowError> {
         let until = clock::monotonic_ns().saturating_add(wait_ns);
-        while let Ok(left) = time_left(until) {
+        while let Ok(left) = clock::time_left(until) {
             if self.cancel.is_asked() {
                 return Err(FollowError::Cancelled);
             }

@@ -3,14 +3,14 @@
 pub mod tls;
 
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{Shutdown, TcpStream, ToSocketAddrs};
+use std::net::{Shutdown, TcpStream};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::time::Duration;
 
 use super::connection::Connection;
 use super::socket::tls::{ClientTls, TlsError, TlsSession};
 use super::url::Url;
-use crate::sys::clock;
+use crate::sys::clock::{self, time_left};
 use crate::sys::net::tcp;
 use crate::sys::poll::{self, PollEvents};
 
@@ -63,22 +63,10 @@ impl Socket {
     /// Tries each address of the host until one answers.
     pub(crate) fn dial(url: &Url, tls: Option<&ClientTls>, deadline_ns: i64) -> Result<Socket, SocketError> {
         let tls = tls.map(|tls| tls.session(&url.host)).transpose()?;
-        let mut last = io::Error::new(ErrorKind::NotFound, "the host has no address");
-        let addresses: Vec<_> = (url.host.as_str(), url.port).to_socket_addrs()?.collect();
-        for (at, address) in addresses.iter().enumerate() {
-            // An address that does not answer must leave time for the others.
-            let share = time_left(deadline_ns)? / (addresses.len() - at) as u32;
-            match TcpStream::connect_timeout(address, share.max(Duration::from_millis(1))) {
-                Ok(stream) => {
-                    tcp::tune(stream.as_fd(), DEAD_AFTER)?;
-                    stream.set_nonblocking(true)?;
-                    let since_ns = clock::monotonic_ns();
-                    return Ok(Socket { stream, tls, cipher: Vec::new(), low_water: 1, since_ns });
-                }
-                Err(error) => last = error,
-            }
-        }
-        Err(last.into())
+        let stream = tcp::dial((url.host.as_str(), url.port), deadline_ns)?;
+        tcp::tune(stream.as_fd(), DEAD_AFTER)?;
+        stream.set_nonblocking(true)?;
+        Ok(Socket { stream, tls, cipher: Vec::new(), low_water: 1, since_ns: clock::monotonic_ns() })
     }
 
     /// A second handle of the socket, to end it from another thread.
@@ -199,14 +187,6 @@ fn write_all(stream: &mut TcpStream, mut bytes: &[u8]) -> io::Result<()> {
         }
     }
     Ok(())
-}
-
-/// The time until a deadline, never zero.
-pub(crate) fn time_left(deadline_ns: i64) -> io::Result<Duration> {
-    match u64::try_from(deadline_ns - clock::monotonic_ns()) {
-        Ok(left) if left > 0 => Ok(Duration::from_nanos(left)),
-        _ => Err(ErrorKind::TimedOut.into()),
-    }
 }
 
 pub(crate) fn nanos(duration: Duration) -> i64 {

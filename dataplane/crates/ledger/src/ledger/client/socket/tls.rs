@@ -184,6 +184,11 @@ mod with {
     pub struct TlsSession(Box<ClientConnection>);
 
     impl TlsSession {
+        /// The session as a stream that blocks.
+        pub(crate) fn over(self, stream: impl Read + Write) -> impl Read + Write {
+            rustls::StreamOwned::new(*self.0, stream)
+        }
+
         /// Takes received bytes. `plain` gets the decrypted data in parts.
         ///
         /// # Errors
@@ -266,6 +271,11 @@ mod without {
     pub struct TlsSession(Infallible);
 
     impl TlsSession {
+        /// Never called.
+        pub(crate) fn over<Stream>(self, _stream: Stream) -> Stream {
+            match self.0 {}
+        }
+
         /// Never called.
         ///
         /// # Errors

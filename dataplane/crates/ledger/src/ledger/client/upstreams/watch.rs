@@ -5,18 +5,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use crate::ledger::client::connection::Connection;
+use crate::http_get::{self, TimedStream};
 use crate::ledger::client::socket::tls::ClientTls;
-use crate::ledger::client::socket::{Socket, SocketRead, time_left};
 use crate::ledger::client::url::Url;
 use crate::sys::clock;
-use crate::sys::poll::{self, PollEvents};
 use crate::wire::http;
 
 /// The pause between two questions: a tenth of the usual time between two ledgers.
 const PAUSE: Duration = Duration::from_millis(500);
 /// Longest time for a question, with the connection and TLS: several round trips around the world.
-const ANSWER_NS_MAX: i64 = 3_000_000_000;
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Most bytes of an answer: its head, and one line.
 const ANSWER_BYTES_MAX: usize = 2 * http::HEAD_BYTES_MAX;
 /// No answer. No ledger has the highest number.
@@ -53,9 +51,8 @@ fn watch(url: &Url, tls: Option<&ClientTls>, answer: &Weak<AtomicU64>) {
     if crate::sys::process::privilege::renounce().is_err() {
         return;
     }
-    let mut line = Connection::new(0);
     loop {
-        let stored = ask(url, tls, &mut line).map(|(oldest, latest)| u64::from(oldest) << 32 | u64::from(latest));
+        let stored = ask(url, tls).map(|(oldest, latest)| u64::from(oldest) << 32 | u64::from(latest));
         let Some(answer) = answer.upgrade() else { return };
         answer.store(stored.unwrap_or(UNKNOWN), Ordering::Relaxed);
         drop(answer);
@@ -64,27 +61,16 @@ fn watch(url: &Url, tls: Option<&ClientTls>, answer: &Weak<AtomicU64>) {
 }
 
 /// Requests `/healthz`. The reason of a failure is not needed: a connection for the stream would report it.
-fn ask(url: &Url, tls: Option<&ClientTls>, line: &mut Connection) -> Option<(u32, u32)> {
-    let deadline_ns = clock::monotonic_ns() + ANSWER_NS_MAX;
-    let mut socket = Socket::dial(url, tls, deadline_ns).ok()?;
-    let (path, host) = (url.health_path(), url.authority());
-    line.ask(format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n").into_bytes());
-    while line.unread().len() < ANSWER_BYTES_MAX {
-        socket.flush(line).ok()?;
-        poll::wait([(socket.descriptor(), PollEvents::Readable)], Some(time_left(deadline_ns).ok()?)).ok()?;
-        let read = socket.read(line);
-        if let Some(stored) = stored_of(line.unread()) {
-            return Some(stored);
-        }
-        read.ok().filter(|&read| read != SocketRead::End)?;
-    }
-    None
-}
+fn ask(url: &Url, tls: Option<&ClientTls>) -> Option<(u32, u32)> {
+    let (host, path) = (url.authority(), url.health_path());
+    let stream = TimedStream::connect((url.host.as_str(), url.port), ANSWER_TIMEOUT).ok()?;
+    let answer = match tls {
+        Some(tls) => http_get::get(tls.session(&url.host).ok()?.over(stream), &host, &path, ANSWER_BYTES_MAX),
+        None => http_get::get(stream, &host, &path, ANSWER_BYTES_MAX),
+    };
+    let answer = answer.ok().filter(|answer| answer.status == 200)?;
 
-/// The two ledgers in an answer, when both numbers are complete.
-fn stored_of(answer: &[u8]) -> Option<(u32, u32)> {
-    let response = http::parse_response(answer).ok()?.filter(|response| response.status == 200)?;
-    let body = String::from_utf8_lossy(&answer[response.bytes..]);
-    let number = |key: &str| body.split_once(key)?.1.split_once([',', '}'])?.0.trim().parse().ok();
-    Some((number("\"oldest\":")?, number("\"latest\":")?))
+    let health: serde_json::Value = serde_json::from_slice(&answer.body).ok()?;
+    let ledger = |key: &str| u32::try_from(health[key].as_u64()?).ok();
+    Some((ledger("oldest")?, ledger("latest")?))
 }
