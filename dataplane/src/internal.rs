@@ -1,9 +1,13 @@
 //! All modules of the internal crates, for the program, its tests and its bindings. They can change in each release.
 
+#[cfg(feature = "cli")]
+pub use sluice_base::http_get;
 #[cfg(feature = "runtime")]
 pub use sluice_base::measure;
 #[cfg(any(feature = "ring", feature = "runtime"))]
 pub use sluice_base::sync;
+#[cfg(any(feature = "runtime", feature = "ledger-client"))]
+pub use sluice_base::text_file;
 pub use sluice_base::units;
 #[cfg(any(feature = "ring", feature = "runtime", feature = "ledger-client"))]
 pub use sluice_base::{sys, wire};

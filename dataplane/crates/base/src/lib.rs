@@ -5,6 +5,8 @@
 // A library for one job does not use all of the shared code.
 #![cfg_attr(not(feature = "cli"), allow(dead_code))]
 
+#[cfg(feature = "ledger-client")]
+pub mod http_get;
 #[cfg(feature = "runtime")]
 pub mod log;
 #[cfg(feature = "runtime")]
@@ -19,6 +21,8 @@ pub mod sys;
 #[cfg(test)]
 #[path = "../../../tests/support/wait.rs"]
 mod test_wait;
+#[cfg(any(feature = "runtime", feature = "ledger-client"))]
+pub mod text_file;
 pub mod units;
 #[cfg(any(feature = "ring", feature = "runtime", feature = "ledger-client"))]
 pub mod wire;
