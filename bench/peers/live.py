@@ -39,10 +39,6 @@ KEYS = (200_000, 460_000)
 COMPILERS = (400_000, 920_000)
 # The search for the highest rate ends when a rate without loss is so near to one with loss.
 SEARCH_NEAR, SEARCH_STEPS_MAX = 0.9, 5
-# The end of a tool's name, if it is measured in the older store format beside the newer one.
-FORMAT_1 = ", format 1"
-# The costs of `--explain` are fitted to these cases, in each store format.
-FITTED = ("sluice", "sluice, itch", "sluice, opra", "sluice, cboe", "sluice, miax")
 # A store that has skipped the compressor for more of its blocks has saved time that it must pay.
 UNCOMPRESSED_PERCENT_MAX = 2
 
@@ -122,7 +118,7 @@ def add_costs(trials: dict[str, Trial]) -> None:
 
 def dpdk_beside(tool: str) -> str:
     """Return the name that DPDK's trial has if it gets the same frames as this tool."""
-    return tool.removesuffix(FORMAT_1).removesuffix(" again").replace("sluice", "DPDK")
+    return tool.removesuffix(" again").replace("sluice", "DPDK")
 
 
 def shuffled(tools: list[str], table: str) -> list[str]:
@@ -203,9 +199,6 @@ class Session:
         rig = sustained.Sustained(self.wire, self.args.packets, tunes_host=True)
         loads = {f"sluice, {name}": load for name, load in sustained.LOADS.items()}
         loads |= dict.fromkeys(("sluice", "sluice again"), loads.pop("sluice, clean"))
-        if capture.default_format(self.args.sluice) > 1:
-            for name in FITTED:
-                loads[name + FORMAT_1] = sustained.Load(replace(loads[name].case, store_format=1))
 
         measures: dict[str, Callable[[], dict[str, float]]] = {"floor": rig.floor}
         measures |= {name: functools.partial(rig.sluice, self.args.sluice, load) for name, load in loads.items()}

@@ -1,4 +1,4 @@
-"""Makes the stores of night.py. Each has format 1 and zstd 1, and an invented feed in the framing of OPRA."""
+"""Makes the stores of night.py. Each has zstd 1, and an invented feed in the framing of OPRA."""
 
 import os
 import shutil

@@ -31,7 +31,7 @@ def measure(program: Path, folder: Path, messages: int) -> dict[str, float]:
     commands.cache(folder / "day.pcapng")
     lines = {
         "check": "day.pcapng",
-        "write": "feed arbitrate day.pcapng --out store --store-format 2",
+        "write": "feed arbitrate day.pcapng --out store",
         "verify": "store verify store",
         "query": f"store query store --sequence {messages // 2}..{messages // 2}",
     }

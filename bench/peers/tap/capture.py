@@ -2,7 +2,6 @@
 
 import contextlib
 import ctypes
-import functools
 import json
 import os
 import shutil
@@ -52,8 +51,6 @@ class Case:
     # The groups are divided between so many feeds.
     feeds: int = 1
     zstd: int = 0
-    # Without this, the store has the format of `default_format`.
-    store_format: int | None = None
     record: str = "merged"
     segment_mib: int = 64
     store: Path = STORE
@@ -77,17 +74,8 @@ CASES = {
 }
 
 
-@functools.cache
-def default_format(program: Path) -> int:
-    """Return the newest store format of a program, unless SLUICE_BENCH_FORMAT names an older one."""
-    asked = os.environ.get("SLUICE_BENCH_FORMAT", "2")
-    if asked not in ("1", "2"):
-        raise SystemExit(f'SLUICE_BENCH_FORMAT is "{asked}": set it to 1 or 2')
-    return int(asked) if "--store-format" in run(program, "feed", "arbitrate", "--help") else 1
-
-
-def configuration(case: Case, store_format: int) -> str:
-    """Return a configuration. With format 1, 4b3a5073 accepts it too."""
+def configuration(case: Case) -> str:
+    """Return a configuration."""
     core = {worker: "other" if worker in case.apart else "main" for worker in WORKERS}
     lines = []
     for name, cpu in CPU_OF_CORE.items():
@@ -97,7 +85,6 @@ def configuration(case: Case, store_format: int) -> str:
         lines += ["[[interface]]", f'name = "{INTERFACES[port]}"', f'cores = ["{core[QUEUES[port]]}"]', case.interface]
     lines += ["[[store]]", 'name = "main"', f'path = "{case.store}"', f'core = "{core["store"]}"']
     lines += [f'segment = "{case.segment_mib}MiB"', f"zstd = {case.zstd}", case.store_keys]
-    lines += [f"format = {store_format}"] if store_format > 1 else []
     for feed in range(case.feeds):
         lines += ["[[feed]]", f'name = "bench{feed or ""}"', f'protocol = "{case.feed.protocol}"']
         lines += [f'core = "{core["arbiter"]}"', 'store = "main"', f'record = "{case.record}"']
@@ -124,7 +111,7 @@ def segment_mib(wire: Wire) -> int:
 def sluice_command(program: Path, case: Case) -> list[str | Path]:
     """Write the configuration, and return the command that runs it."""
     path = MEMORY / "run.toml"
-    path.write_text(configuration(case, case.store_format or default_format(program)))
+    path.write_text(configuration(case))
     return [program, "run", path, "--report", REPORT]
 
 

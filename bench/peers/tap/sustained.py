@@ -247,8 +247,7 @@ class Sustained:
         sent = Digest(frames.protocol)
         frames.add_to(sent, FIRST_LAP, SIDE_B)
         frames.add_to(sent, self.laps, SIDE_B if has_both_sides else SIDE_A)
-        store_format = case.store_format or capture.default_format(program)
-        return found | {"lost_messages": lost_messages(sent, export), "store_format": store_format}
+        return found | {"lost_messages": lost_messages(sent, export)}
 
     def _peer(self, command: list[str | Path], file: Path, ports: Ports, feed: Feed) -> Figures:
         frames = self.frames_of(feed)

@@ -54,7 +54,7 @@ fn forge(input: &[u8]) -> Vec<u8> {
             chunk.encode(&mut block[index_at + number * CHUNK_ENTRY_BYTES..]);
         }
     }
-    header.seal_as(format, &mut block[..header.block_bytes()]);
+    header.seal(format, &mut block[..header.block_bytes()]);
     block
 }
 
@@ -96,7 +96,7 @@ fn pack_and_unpack(input: &[u8]) {
     restore_changed(&records, &input[valid..]);
 
     let mut stored = Vec::new();
-    if valid > 0 && Packer::new(1, Format::V2).expect("a context").pack(&records, &mut stored) {
+    if valid > 0 && Packer::new(1).expect("a context").pack(&records, &mut stored) {
         assert_eq!(unpacked(&stored, records.len()).as_ref(), Some(&records));
         if stored.starts_with(COLUMNS_MARK) {
             note_datagram("a datagram record through compressed columns", &records);
@@ -125,7 +125,7 @@ fn restore_changed(records: &[u8], changes: &[u8]) -> Option<()> {
 }
 
 fn unpacked(stored: &[u8], raw_bytes: usize) -> Option<Vec<u8>> {
-    let any = BlockHeader::parse(&INFO.encode()).expect("a header");
+    let any = BlockHeader::parse(&INFO.encode(Format::NEW)).expect("a header");
     let header = BlockHeader {
         codec: Codec::Zstd,
         records_bytes: stored.len() as u32,
@@ -165,7 +165,7 @@ fuzz_target!(|input: &[u8]| {
             let _ = check_records(&header, &index, records);
         }
     }
-    let mut segment = INFO.encode().to_vec();
+    let mut segment = INFO.encode(Format::NEW).to_vec();
     segment.extend_from_slice(&block);
     segment.extend_from_slice(&vec![0; SECTOR_BYTES]);
     segment.extend_from_slice(&block);

@@ -15,7 +15,6 @@ use crate::sys::process::stop;
 use crate::tables::DayMessages;
 use crate::units::{NANOS_PER_SECOND, Side, StreamId};
 use crate::wire::framing::marks::{Marks, Point};
-use crate::wire::tri::Format;
 
 /// The rule of New York since 2007. ITCH 5.0 is younger.
 const NEW_YORK: &str = "EST5EDT,M3.2.0,M11.1.0";
@@ -224,7 +223,7 @@ pub(crate) struct Stored {
 }
 
 /// Adds a day to a store's directory, or writes it as one `.tri` file. `zstd` is a level, or 0.
-pub(crate) fn store(path: &Path, out: &Path, zstd: i32, format: Option<Format>) -> Result<Stored, Failure> {
+pub(crate) fn store(path: &Path, out: &Path, zstd: i32) -> Result<Stored, Failure> {
     let mut day = Day::open(path)?;
     day.show_progress();
     listen_for_stop()?;
@@ -243,8 +242,7 @@ pub(crate) fn store(path: &Path, out: &Path, zstd: i32, format: Option<Format>) 
     if let (_, Some(bytes)) = day.file.progress() {
         settings.segment_bytes = bytes.saturating_mul(8).clamp(SEGMENT_BYTES_MIN, settings.segment_bytes);
     }
-    let format = format.unwrap_or_else(|| crate::store::newest_format(out));
-    let mut store = SyncStore::create_as(out, settings, format).map_err(failure)?;
+    let mut store = SyncStore::create(out, settings).map_err(failure)?;
     if std::thread::available_parallelism().is_ok_and(|cpus| cpus.get() >= 2) {
         day.file.read_ahead();
         store.pack_on_thread();

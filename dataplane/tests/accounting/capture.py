@@ -47,7 +47,6 @@ class Settings:
     retain_seconds: int = RETAIN_SECONDS
     nap: str = "5ms"
     zstd: int = 0
-    store_format: int = 2
     # The feed gets the program's own sizes, and not small ones.
     has_default_sizes: bool = False
     side_timeout: str = "10s"
@@ -76,8 +75,6 @@ class Settings:
             rotate="50ms" if self.rotates else "1h",
             # An earlier release refuses zstd on the core of an arbiter.
             zstd=0 if self.release else self.zstd,
-            # An earlier release refuses the key.
-            **({} if self.store_format == 1 else {"format": self.store_format}),
             **one_core,
             **({} if self.retains_all else {"retain_age": f"{self.retain_seconds}s"}),
             **({"upload": UPLOAD, "upload_manifest": True} if self.uploads else {}),

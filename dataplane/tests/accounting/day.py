@@ -3,8 +3,6 @@
 import shutil
 import signal
 from collections.abc import Iterable
-from dataclasses import replace
-from itertools import cycle
 from pathlib import Path
 
 from archive import Archive
@@ -29,7 +27,6 @@ class Day:
         self.settings = self.first_settings = settings
         self.release = release
         # The format of each start in turn.
-        self.formats = cycle([settings.store_format])
         # Each store, with what was sent to it.
         self.stores: dict[str, Exchange] = {}
         # One for each disk. They have files only if the capture uploads.
@@ -67,7 +64,7 @@ class Day:
             self.stores[STORE] = self.exchange
             self.sending |= set(self.settings.channels)
             self._sent_before_start = len(self.exchange.messages)
-            self._capture = Capture(self.host, replace(self.settings, store_format=next(self.formats)))
+            self._capture = Capture(self.host, self.settings)
             self.burst()
         return self._capture
 

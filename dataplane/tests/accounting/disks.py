@@ -161,7 +161,7 @@ def _each_kind(host: Host, protocol: str, **changes: Any) -> None:  # noqa: ANN4
         try:
             site.job()
             site.require_whole()
-            if changes["store_format"] == 1 and (release := os.environ.get("SLUICE_RELEASED_PROGRAM")):
+            if release := os.environ.get("SLUICE_RELEASED_PROGRAM"):
                 program, host.program = host.program, release
                 stored, host.program = site.labels(codes=CODES), program
                 require(stored == site.labels(), "the last release reads other messages")
@@ -366,8 +366,8 @@ def _lost_marks(host: Host) -> None:
 
 
 DISK_CASES: dict[str, Callable[[Host], None]] = {
-    "kinds:1": partial(_each_kind, protocol="moldudp64", store_format=1),
-    "kinds:2": partial(_each_kind, protocol="cboe-pitch", store_format=2, zstd=1),
+    "kinds:plain": partial(_each_kind, protocol="moldudp64"),
+    "kinds:zstd": partial(_each_kind, protocol="cboe-pitch", zstd=1),
     **{
         f"{cause}:{protocol}:{name}": partial(_absent_blocks, protocol=protocol, times=times, is_named=cause == "rot")
         for cause in ("rot", "hole")

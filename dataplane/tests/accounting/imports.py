@@ -35,14 +35,13 @@ class _Archive:
         self.packets = [self.exchange.packet(*pair, large=large) for pair in zip(channels, times, strict=True)]
         self.exchange.rests_ns.append(random.choice(times) - SIDE_NS)
         self._files = 0
-        self._formats = day.formats
 
     def command(self, packets: list[Packet]) -> list[str]:
         """Write a file with both sides of these packets, and give the command that imports it."""
         self._files += 1
         name = f"{self.store}-{self._files}.pcap"
         (self.host.folder / name).write_bytes(capture_file(packets, SIDES))
-        flags = "--protocol", self.exchange.protocol.name, "--store-format", str(next(self._formats))
+        flags = "--protocol", self.exchange.protocol.name
         return ["feed", "arbitrate", name, *flags, "--out", self.store]
 
     def has_messages(self) -> bool:

@@ -12,7 +12,7 @@ import sys
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
-from itertools import cycle, groupby, product
+from itertools import groupby, product
 from pathlib import Path
 from random import Random
 from typing import NamedTuple
@@ -159,9 +159,8 @@ class Site:
         self._days = DAYS[story.days]
         self._night_ns = feed.at(self._days[-1], "23:00")
         # The capture and each import take the next format.
-        self._formats = cycle(Random(str(story)).choice(([1], [2], [1, 2], [2, 1])))
         settings = fast_settings(feed.venue.name, CHANNELS, feed.hours())
-        self._settings = replace(settings, store_format=next(self._formats))
+        self._settings = settings
 
         self._sent = traffic(feed, self._days, [0] * len(CHANNELS), step_ns)
         if story.protocol == SAME_NAME:
@@ -172,7 +171,7 @@ class Site:
     def _import(self, store: str, packets: Sequence[Packet], *more: object) -> None:
         (self._host.folder / "in.pcap").write_bytes(capture_file(packets))
         pairs = (f"--pair={group(channel, 'A')},{group(channel, 'B')}" for channel in CHANNELS)
-        flags = "--protocol", self._feed.venue.name, *pairs, "--store-format", next(self._formats)
+        flags = "--protocol", self._feed.venue.name, *pairs
         self._host.run("feed", "arbitrate", "in.pcap", *flags, *more, "--out", store, codes=CODES)
 
     def _make_parts(self) -> None:

@@ -1,4 +1,4 @@
-//! The same frames through the whole capture, in each layout and format, and without lanes. Stores, rings, reports and counters must be equal.
+//! The same frames through the whole capture, in each layout, and without lanes. Stores, rings, reports and counters must be equal.
 
 mod every_protocol;
 mod late_line;
@@ -23,7 +23,6 @@ use sluice::internal::units::{CaptureClock, NANOS_PER_MILLI};
 use sluice::internal::wire::framing::segment::{Protocol, SessionKey};
 use sluice::internal::wire::framing::{iextp, write};
 use sluice::internal::wire::packet::{UdpHeader, VLAN_NONE};
-use sluice::internal::wire::tri::Format;
 
 use self::witness::Witness;
 use crate::support::feed::{EPOCH_NS, session};
@@ -33,8 +32,8 @@ use crate::support::pipeline::{ByHand, with_layout};
 const PROTOCOLS: [&str; 5] = ["iex-tp", "moldudp64", "cme-mdp3", "sola", "t7-fast"];
 /// The cores of one or two ports, of the arbiters and of the store. Each seed runs two ports on one core, and one of these.
 const LAYOUTS: [&str; 6] = ["aabb", "aaab", "abcc", "aabc", "abcd", "aaa"];
-const FORMATS: [Format; 2] = [Format::V1, Format::V2];
-const WITHOUT_LANES: Option<Format> = None;
+const WITH_LANES: bool = true;
+const WITHOUT_LANES: bool = false;
 const GROUPS: u8 = 3;
 const PACKETS: usize = 2_500;
 /// The clock stands still during a batch of frames, so a batch ends at a long pause.
@@ -232,8 +231,7 @@ fn add_records(store: &Path, lines: &mut Lines) {
 }
 
 /// Returns all results, and the frames that lanes have taken.
-fn capture(world: &World, seed: u64, layout: &str, lanes: Option<Format>) -> (Lines, u64) {
-    let has_lanes = lanes.is_some();
+fn capture(world: &World, seed: u64, layout: &str, has_lanes: bool) -> (Lines, u64) {
     let (folder, published) = (tempfile::tempdir().expect("a directory"), Arc::<Mutex<Lines>>::default());
     let ports = layout.len() - 2;
     let queue = |port| {
@@ -248,7 +246,6 @@ fn capture(world: &World, seed: u64, layout: &str, lanes: Option<Format>) -> (Li
     let facts: Vec<_> = queues.iter().map(MemoryQueue::facts).collect();
     let mut config = with_layout(configuration(world, folder.path(), ports), layout);
     config.stores[0].zstd = config.filling_core(&config.stores[0]).is_some().into();
-    config.stores[0].format = lanes.unwrap_or_default().version().into();
     let mut hand = ByHand::start(&config, queues, witness);
     let (mut random, mut released, start_ns) = (Pcg64Mcg::seed_from_u64(seed), 0, clock::monotonic_ns());
     hand.has_lanes = has_lanes;
@@ -280,11 +277,8 @@ fn capture(world: &World, seed: u64, layout: &str, lanes: Option<Format>) -> (Li
     (lines, in_lanes)
 }
 
-/// The layouts and formats of a seed. Each seed runs both formats, which change places after each round of layouts.
-fn variants(seed: u64) -> [(&'static str, Format); 2] {
-    let turn = seed as usize;
-    let format = |place: usize| FORMATS[(place + turn / LAYOUTS.len()) % FORMATS.len()];
-    [("aaaa", format(1)), (LAYOUTS[turn % LAYOUTS.len()], format(0))]
+fn layouts(seed: u64) -> [&'static str; 2] {
+    ["aaaa", LAYOUTS[seed as usize % LAYOUTS.len()]]
 }
 
 /// Compares each result with that of the first run that had it. Only the counters of queues depend on the number of ports.
@@ -310,9 +304,9 @@ fn lanes_store_publish_and_count_the_same_as_the_other_paths() {
         // One queue has all frames in the order of their times, so this run merges no queues.
         let (mut known, none) = capture(&world, seed, "aaa", WITHOUT_LANES);
         assert_eq!(none, 0);
-        for (layout, format) in variants(seed) {
-            let (found, taken) = capture(&world, seed, layout, Some(format));
-            let run = format!("SLUICE_SEED={seed}, layout {layout}, {format:?}");
+        for layout in layouts(seed) {
+            let (found, taken) = capture(&world, seed, layout, WITH_LANES);
+            let run = format!("SLUICE_SEED={seed}, layout {layout}");
             compare(&mut known, found, &run);
             assert!(taken > 0, "{run}: no frame in a lane");
             eprintln!("{run}: {:?}, {taken} of {} frames in lanes", world.protocols, world.frames.len());

@@ -80,11 +80,10 @@ struct Sim {
     offered: Vec<Offered>,
     next_sequence: [u64; STREAMS],
     segment_bytes: u64,
-    format: Format,
     earlier: Earlier,
 }
 
-/// What a writer of the other format has left.
+/// What an earlier writer has left.
 #[derive(Default)]
 struct Earlier {
     found: BTreeSet<u64>,
@@ -95,8 +94,8 @@ fn key(stream: usize) -> String {
     format!("iex-tp/0x8004/1/0x43810000/r{stream}")
 }
 
-fn new_writer(settings: WriterSettings, blocks: usize, format: Format) -> StoreWriter<Vec<u8>> {
-    let mut writer = StoreWriter::new(settings, vec![vec![0; settings.block_bytes]; blocks]).with_format(format);
+fn new_writer(settings: WriterSettings, blocks: usize) -> StoreWriter<Vec<u8>> {
+    let mut writer = StoreWriter::new(settings, vec![vec![0; settings.block_bytes]; blocks]);
     for stream in 0..STREAMS {
         writer.stream_begin(StreamId(stream as u32), &key(stream));
     }
@@ -123,8 +122,7 @@ impl Sim {
             retry_ns: 20_000_000,
             ..WriterSettings::default()
         };
-        let format = if seed.is_multiple_of(2) { Format::V1 } else { Format::V2 };
-        let writer = new_writer(settings, random.random_range(2..7), format);
+        let writer = new_writer(settings, random.random_range(2..7));
         Sim {
             seed,
             random,
@@ -141,7 +139,6 @@ impl Sim {
             offered: Vec::new(),
             next_sequence: [1; STREAMS],
             segment_bytes,
-            format,
             earlier: Earlier::default(),
         }
     }
@@ -184,7 +181,7 @@ impl Sim {
             block.extend_from_slice(&body);
             bodies.push(body);
         }
-        if self.format == Format::V1 || self.append_datagram(&meta, count as u8, &block).is_none() {
+        if self.chance(2) || self.append_datagram(&meta, count as u8, &block).is_none() {
             let _told = self.writer.append_run(&meta, count, Framing::U16Be, &block, self.now);
         }
         for body in bodies {
@@ -295,7 +292,7 @@ impl Sim {
             stamp_source: StampSource::Software,
         };
         let mut durable = vec![0; self.segment_bytes as usize];
-        durable[..SECTOR_BYTES].copy_from_slice(&info.encode_as(self.format));
+        durable[..SECTOR_BYTES].copy_from_slice(&info.encode(Format::NEW));
         self.segments.insert(number, SimSegment { durable, written: Vec::new(), sealed: false });
         self.writer.segment_ready(SegmentGrant { info, begin: SECTOR_BYTES as u64 }, self.now);
     }
@@ -397,16 +394,15 @@ impl Sim {
         }
 
         self.close()?;
-        if self.earlier.arrival_next == 0 && self.chance(2) { self.continue_in_other_format() } else { Ok(()) }
+        if self.earlier.arrival_next == 0 && self.chance(2) { self.continue_with_new_writer() } else { Ok(()) }
     }
 
-    fn continue_in_other_format(&mut self) -> Result<(), String> {
+    fn continue_with_new_writer(&mut self) -> Result<(), String> {
         self.earlier = Earlier { found: self.read(self.save().path())?, arrival_next: self.writer.arrival_next() };
-        self.format = if self.format == Format::V1 { Format::V2 } else { Format::V1 };
         self.flights.clear();
 
         let settings = WriterSettings { arrival_first: self.earlier.arrival_next, ..*self.writer.settings() };
-        self.writer = new_writer(settings, self.writer.blocks(), self.format);
+        self.writer = new_writer(settings, self.writer.blocks());
         self.run()
     }
 

@@ -8,7 +8,6 @@ use crate::config::{Config, Feed, Interface, Record, Store};
 use crate::metrics::fields::counted;
 use crate::needs::steering::{self, Flow};
 use crate::needs::{Links, compressor};
-use crate::wire::tri::Format;
 
 /// The costs were measured with so many sides.
 const MEASURED_SIDES: f64 = 2.0;
@@ -43,30 +42,23 @@ struct Load {
     ns: f64,
 }
 
-/// The format of the feed's store. Without a store, the costs of format 1 are on the safe side.
-fn format_of(config: &Config, feed: &Feed) -> Format {
-    let store = config.stores.iter().find(|store| feed.store.as_ref() == Some(&store.name));
-    store.map_or(Format::V1, Store::segment_format)
-}
-
 /// The steps of one packet, with their cores and costs. The arbiter takes `factor` times as long as with clean lines.
 fn steps<'a>(config: &'a Config, flow: &Flow<'a>, queue_core: &'a str, factor: f64) -> Vec<(&'a str, Role, f64)> {
     let Flow { feed, core, .. } = *flow;
     let packet = AssumedPacket::of(feed.protocol.name());
-    let format = format_of(config, feed);
     let (queue, arbiter) = match queue_core == core {
-        true => (cost::XDP, packet.capture_ns(format)),
-        false => (cost::XDP + cost::QUEUE, packet.scaled_by_time(cost::ARBITER, format)),
+        true => (cost::XDP, packet.capture_ns()),
+        false => (cost::XDP + cost::QUEUE, packet.scaled_by_time(cost::ARBITER)),
     };
     let factor = if feed.sides.len() > 1 { factor } else { 1.0 };
     let mut steps = vec![(queue_core, Role::Queue, queue.into()), (core, Role::Arbiter, factor * f64::from(arbiter))];
     if let Some(store) = config.stores.iter().find(|store| feed.store.as_ref() == Some(&store.name)) {
         // The arbiter's core fills the blocks, also for a store on another core.
         let has_raw = feed.record != Record::Merged;
-        steps.extend(has_raw.then_some((core, Role::Arbiter, packet.scaled_by_time(RAW, format).into())));
+        steps.extend(has_raw.then_some((core, Role::Arbiter, packet.scaled_by_time(RAW).into())));
         steps.push(match store.core.is_empty() || store.core == core {
             true => (core, Role::Store, 0.0),
-            false => (&store.core, Role::Store, packet.scaled_by_bytes(cost::STORE, format).into()),
+            false => (&store.core, Role::Store, packet.scaled_by_bytes(cost::STORE).into()),
         });
     }
     if feed.publish.is_some() {
@@ -137,11 +129,7 @@ pub(super) fn rate(config: &Config) -> Vec<String> {
     );
     lines.extend(compressor::stores(config).filter_map(|store| compressor_line(config, store)));
     for feed in config.feeds.iter().filter(|feed| !feed.is_files()) {
-        lines.push(format!(
-            "feed {}: {}",
-            feed.name,
-            AssumedPacket::of(feed.protocol.name()).description(format_of(config, feed))
-        ));
+        lines.push(format!("feed {}: {}", feed.name, AssumedPacket::of(feed.protocol.name()).description()));
     }
     lines.push(
         "this is arithmetic, not a measurement: evenly busy groups, on the queues that sluice steer gives them".into(),
@@ -176,10 +164,9 @@ fn compressor_line(config: &Config, store: &Store) -> Option<String> {
     let feeds = config.feeds.iter().filter(|feed| !feed.is_files() && feed.store.as_ref() == Some(&store.name));
     let ns = |feed: &Feed| {
         let packet = AssumedPacket::of(feed.protocol.name());
-        let format = format_of(config, feed);
-        let messages = f64::from(packet.scaled_by_bytes(cost::ZSTD, format)) * MEASURED_SIDES / feed.sides.len() as f64;
+        let messages = f64::from(packet.scaled_by_bytes(cost::ZSTD)) * MEASURED_SIDES / feed.sides.len() as f64;
         let raw = if feed.record == Record::Merged { 0 } else { cost::ZSTD_WITH_RAW.saturating_sub(cost::ZSTD) };
-        messages + f64::from(packet.scaled_by_bytes(raw, format))
+        messages + f64::from(packet.scaled_by_bytes(raw))
     };
     let million = 1e3 / feeds.map(ns).max_by(f64::total_cmp)?;
     let Store { name, zstd, .. } = store;
@@ -222,9 +209,9 @@ mod tests {
     #[test]
     fn each_step_counts_for_its_core() {
         let packet = AssumedPacket::of("opra");
-        let [together, publish] = [packet.capture_ns(Format::V1), packet.publish_ns()];
-        let [arbiter, raw] = [ARBITER, RAW].map(|ns| packet.scaled_by_time(ns, Format::V1));
-        let store = packet.scaled_by_bytes(STORE, Format::V1);
+        let [together, publish] = [packet.capture_ns(), packet.publish_ns()];
+        let [arbiter, raw] = [ARBITER, RAW].map(|ns| packet.scaled_by_time(ns));
+        let store = packet.scaled_by_bytes(STORE);
 
         let named = |times: &[(&str, u32)]| Vec::from_iter(times.iter().map(|(core, ns)| (core.to_string(), *ns)));
         let (both, parts, half) = ("[\"x\", \"y\"]", "cores = [\"x\", \"y\"]", 4 * (XDP + together));
@@ -240,12 +227,5 @@ mod tests {
         let one_ring = format!("{parts}\npublish = \"/r\"\npublish_core = \"p\"");
         let published = [("p", 8 * publish), ("x", half + 4 * publish), ("y", half + 4 * publish)];
         assert_eq!(times(both, &one_ring, ""), named(&published));
-    }
-
-    #[test]
-    fn format_2_costs_both_cores_less() {
-        let [one, two] =
-            [1, 2].map(|format| times("[\"x\"]", "core = \"x\"", &format!(", core = \"s\", format = {format}")));
-        assert!(one.iter().zip(&two).all(|(one, two)| two.1 < one.1), "{one:?}, {two:?}");
     }
 }

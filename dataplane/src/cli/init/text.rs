@@ -121,7 +121,6 @@ pub fn sections(plan: &Plan, host: &Host, storing: &[Storing]) -> String {
         if !plan.has_parts {
             text.key("core", &string(&core_name(index)), "");
         }
-        text.key("format", "2", "faster and smaller than 1; its readers need sluice 0.7.0 or later");
         if let Some(own) = storing.get(index) {
             text.key("zstd", &own.zstd.to_string(), &own.why_zstd);
             text.key("blocks_in_flight", &own.blocks.to_string(), &own.why_blocks);

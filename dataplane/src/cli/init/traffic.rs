@@ -176,7 +176,7 @@ impl Reading {
         let mut record_bytes = 0;
         let mut datagram = None;
         frames.datagram(packet.data, packet.link, transport, true, |segment, view| {
-            // Format 2 needs fewer headers, but only in its lane. A burst after a gap has a record for each message there too.
+            // Datagram records need fewer headers, but a burst after a gap has a record for each message.
             record_bytes += segment.block.len() as u64 + u64::from(segment.count) * RECORD_HEADER_BYTES as u64;
             self.segment(segment, view, packet, input);
             datagram = Some(*view);

@@ -114,9 +114,7 @@ impl Source {
         let named = folder.join(format!(".sluice-{}.tri", uuid::Uuid::new_v4().simple()));
         let merged = match kind {
             // A whole day would take 25 GB without compression.
-            Some(Kind::DayFile) => {
-                day_file::store(path, &named, 1, None).map(|stored| (stored.exit, FileNotes::default()))
-            }
+            Some(Kind::DayFile) => day_file::store(path, &named, 1).map(|stored| (stored.exit, FileNotes::default())),
             _ => store_captures(files.clone(), &named, decoding.protocol),
         };
         let store = File::open(&named);

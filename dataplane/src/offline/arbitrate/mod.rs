@@ -127,8 +127,7 @@ fn merge_inputs(
         .flat_map(|files| files.iter())
         .map(|input| std::fs::metadata(input).ok().filter(Metadata::is_file));
     let input_bytes = files.map(|file| Some(file?.len())).sum();
-    let mut output =
-        open_output(out, settings.zstd, settings.format, input_bytes, Mornings::OwnRun).map_err(MergeError::Store)?;
+    let mut output = open_output(out, settings.zstd, input_bytes, Mornings::OwnRun).map_err(MergeError::Store)?;
     begin_import(settings, &mut inputs, &mut import, &mut output).map_err(MergeError::Store)?;
     doubts.into_iter().for_each(|doubt| output.add_doubt(doubt));
 

@@ -24,7 +24,6 @@ use crate::units::{CaptureClock, Side, StreamId};
 use crate::wire::framing::envelope::Envelope;
 use crate::wire::framing::marks::Marks;
 use crate::wire::framing::segment::{Segment, SessionKey};
-use crate::wire::tri::Format;
 use crate::wire::tri::fill::loan::Loan;
 
 /// Smallest segment of a stored result.
@@ -98,12 +97,11 @@ impl LastPacket {
 pub fn open_output(
     path: Option<&Path>,
     zstd: i32,
-    format: Option<Format>,
     input_bytes: Option<u64>,
     mornings: Mornings,
 ) -> Result<Output, StoreError> {
     let settings = store_settings(zstd, input_bytes);
-    Ok(output_of(path.map(|path| Target::open_for(path, settings, format, mornings)).transpose()?))
+    Ok(output_of(path.map(|path| Target::open_for(path, settings, mornings)).transpose()?))
 }
 
 /// The settings of [`open_output`].

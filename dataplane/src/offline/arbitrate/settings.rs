@@ -12,7 +12,6 @@ use crate::offline::gap_rows::RANGES_MAX;
 use crate::offline::inputs::is_pipe;
 use crate::offline::protocol::Transport;
 use crate::offline::segments::STREAMS_MAX;
-use crate::wire::tri::Format;
 
 /// Slots of 128 bytes for the packets with which a new run repeats the old one: 8 MiB.
 const REPEAT_SLOTS: u32 = 1 << 16;
@@ -27,8 +26,6 @@ pub struct Settings {
     pub out: Option<PathBuf>,
     /// A level, or 0.
     pub zstd: i32,
-    /// Without it, that of the store's newest segment.
-    pub format: Option<Format>,
     /// A capture with only one side is no mistake, although there is no `out`.
     pub takes_one_side: bool,
     /// The losses with which the result is compared.
@@ -56,7 +53,6 @@ impl Settings {
             named: Named::default(),
             out: None,
             zstd: 0,
-            format: None,
             takes_one_side: false,
             truth: None,
             keeps_gap_times: false,

@@ -1,4 +1,5 @@
-//! Formats 1 and 2 give a reader the same, apart from arrival indexes. `sim lanes` shows that for live captures and their rings.
+//! Datagram records give a reader the same as a record for each message, apart from arrival indexes. `sim lanes` shows that for live
+//! captures and their rings. A released store of format 1 continues in format 2.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -6,6 +7,7 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 use sluice::internal::config::capture::protocols;
 use sluice::internal::history::answer::RequestServer;
+use sluice::internal::store::SyncSettings;
 use sluice::internal::store::scan::unpack;
 use sluice::internal::wire::tri::{BlockHeader, BlockKind, HEADER_BYTES, Records, record_bytes};
 
@@ -15,7 +17,7 @@ use crate::tables::lake::batches;
 /// Protocols whose generated packets have several messages, with each kind of length.
 const WITH_DATAGRAMS: [&str; 4] = ["moldudp64", "cboe-pitch", "nyse-pillar", "opra"];
 
-/// A folder for the inputs, with a folder for each format in it.
+/// A folder for the inputs, with two folders in it. Only the stores of the second one have datagram records.
 struct Pair(tempfile::TempDir);
 
 /// The standard output of a command that must not fail. Code 3 only says that messages are missing.
@@ -41,20 +43,28 @@ impl Pair {
     }
 
     fn folders(&self) -> [PathBuf; 2] {
-        ["1", "2"].map(|format| self.0.path().join(format))
+        ["messages", "datagrams"].map(|name| self.0.path().join(name))
     }
 
+    /// Only lanes write datagram records, and they take no frame of a big-endian file.
     fn import(&self, words: &str) {
-        for (folder, format) in self.folders().iter().zip(1..) {
-            run(folder, &format!("feed arbitrate {words} --fingerprints 65536 --store-format {format}"));
+        let [messages, datagrams] = self.folders();
+        for input in words.split(' ').filter(|word| word.ends_with(".pcap")) {
+            let input = messages.join(input);
+            fs::write(input.with_extension("big.pcap"), big_endian(fs::read(&input).expect("a capture")))
+                .expect("room");
         }
+
+        let line = format!("feed arbitrate {words} --fingerprints 65536");
+        run(&messages, &line.replace(".pcap", ".big.pcap"));
+        run(&datagrams, &line);
     }
 
     /// What `read` gives in both folders.
     #[track_caller]
     fn same<T: PartialEq>(&self, what: &str, read: impl Fn(&Path) -> T) -> T {
         let [one, two] = self.folders().map(|folder| read(&folder));
-        assert!(one == two, "the formats differ: {what}");
+        assert!(one == two, "the stores differ: {what}");
         two
     }
 
@@ -68,6 +78,21 @@ impl Pair {
             self.same(&format!("{what}: rows of {selection}"), |folder| without_arrivals(&export(folder, "csv")));
         rows.iter().filter(|row| row.iter().any(|cell| cell == "message")).count()
     }
+}
+
+/// Turns the numbers of a little-endian pcap file.
+fn big_endian(mut pcap: Vec<u8>) -> Vec<u8> {
+    for field in [0..4, 4..6, 6..8, 8..12, 12..16, 16..20, 20..24] {
+        pcap[field].reverse();
+    }
+
+    let mut at = 24;
+    while let Some(header) = pcap.get_mut(at..at + 16) {
+        let (words, _) = header.as_chunks_mut();
+        at += 16 + u32::from_le_bytes(words[2]) as usize;
+        words.iter_mut().for_each(|word| word.reverse());
+    }
+    pcap
 }
 
 fn without_arrivals(csv: &[u8]) -> Vec<Vec<String>> {
@@ -138,6 +163,7 @@ fn each_protocol_gives_the_same_exports_verdicts_and_tables() {
 
         let datagrams = inner_sequences(&pair.folders()[1].join("s")).len();
         assert!(datagrams > 50 || !WITH_DATAGRAMS.contains(&name), "{name}: only {datagrams} datagram records");
+        assert_eq!(inner_sequences(&pair.folders()[0].join("s")).len(), 0, "{name}");
         assert!(pair.same_exports(name, "s") > 300, "{name}");
         pair.same(name, |folder| sluice_line(folder, "s --check"));
         let tables = pair.same(name, |folder| {
@@ -164,11 +190,19 @@ fn real_captures_come_back_the_same_from_fewer_bytes() {
     ] {
         let pair = Pair::new();
         fs::copy(data.join(capture), pair.0.path().join("capture")).expect("a capture");
-        pair.import("../capture --zstd 1 --out s");
+        run(pair.0.path(), "feed arbitrate capture --out merged");
+        run(pair.0.path(), "store export merged --out merged.pcap");
+        pair.import("../merged.pcap --zstd 1 --out s");
 
         assert!(pair.same_exports(capture, "s") > 1_000, "{capture}");
-        let [one, two] = pair.folders().map(|folder| records(&folder.join("s")).0 as f64);
-        assert!(two <= ratio_max * one, "{capture}: {two} bytes, and {one} in format 1");
+        let [messages, datagrams] = pair.folders().map(|folder| records(&folder.join("s")));
+        let blocks = messages.1.chunks(SyncSettings::default().block_bytes);
+        let in_rows: usize = blocks.map(|block| zstd::bulk::compress(block, 1).expect("memory").len()).sum();
+        let stored = datagrams.0;
+        assert!(
+            stored as f64 <= ratio_max * in_rows as f64,
+            "{capture}: {stored} bytes, and {in_rows} with plain zstd"
+        );
     }
 }
 
@@ -198,7 +232,6 @@ fn selections_cursors_and_repairs_begin_and_end_inside_a_datagram() {
         assert!(pair.same_exports(name, "lacking") < 1_500, "{name}");
         pair.folders().iter().for_each(|folder| drop(run(folder, "store repair lacking s")));
         assert_eq!(pair.same_exports(name, "lacking"), 1_500, "{name}");
-        assert_eq!(pair.folders().map(|folder| versions(&folder.join("lacking"))), [[1, 1], [2, 2]]);
     }
 }
 
@@ -241,33 +274,84 @@ fn a_walk_continues_at_each_of_its_positions() {
     }
 }
 
-#[test]
-fn an_import_keeps_the_newest_format_and_a_crashed_segment_keeps_its_own() {
+/// A folder with copies of a store that a release has written, as `s` and `original`. Also returns the folder of that release.
+fn released(commit: &str, store: &str) -> Option<(tempfile::TempDir, PathBuf)> {
+    let release = crate::support::data()?.join("released").join(commit);
     let folder = tempfile::tempdir().expect("a directory");
-    let store = folder.path().join("s");
-    let import = |session: u32, flags: &str| {
-        run(
-            folder.path(),
-            &format!("feed generate --protocol moldudp64 --messages 300 --session {session} --out day.pcap"),
-        );
-        run(folder.path(), &format!("feed arbitrate day.pcap --fingerprints 65536 --out s{flags}"));
-    };
-    import(1, "");
-    import(2, " --store-format 2");
-    import(3, "");
+    for copy in ["s", "original"].map(|name| folder.path().join(name)) {
+        fs::create_dir(&copy).expect("a directory");
+        for file in fs::read_dir(release.join(store)).expect("a released store").map(|file| file.expect("a file")) {
+            fs::write(copy.join(file.file_name()), fs::read(file.path()).expect("readable")).expect("room");
+        }
+    }
+    Some((folder, release))
+}
 
-    let newest = segments(&store).pop().expect("a segment");
-    let bytes = fs::read(&newest).expect("a segment");
-    let (_, footer) = blocks(&bytes).last().expect("a footer");
-    fs::write(newest.with_extension("tri.partial"), &bytes[..bytes.len() - footer.len()]).expect("room");
-    fs::remove_file(newest).expect("a segment");
+fn messages_in(folder: &Path, store: &str) -> usize {
+    text(&run(folder, &format!("store export {store} --format csv --out -"))).matches(",message,").count()
+}
 
-    import(4, " --store-format 1");
-    import(5, "");
-    assert_eq!(versions(&store), [1, 2, 2, 1, 1]);
-    assert!(sluice_line(folder.path(), "store verify s").status.success());
-    assert_eq!(text(&run(folder.path(), "store export s --format csv --out -")).matches(",message,").count(), 1_500);
+#[test]
+fn a_crashed_segment_keeps_format_1_and_a_capture_and_an_import_continue_in_format_2() {
+    let Some((folder, _)) = released("39fc011", "store-killed") else { return };
+    let folder = folder.path();
+    let config = format!(
+        "core = [{{ name = 'all', cpu = 0 }}]
+         store = [{{ name = 'main', path = 's', core = 'all', segment = '4MiB', format = 1 }}]
+         [[feed]]
+         name = 'deep'
+         protocol = 'iex-tp'
+         core = 'all'
+         store = 'main'
+         side = [{{ name = 'A', source = 'file', file = 'deep.pcap', core = 'all' }}]
+         {}",
+        crate::support::control("listen = '127.0.0.1:0'")
+    );
+    fs::write(folder.join("run.toml"), config).expect("room");
+    run(folder, "feed generate --protocol deep --messages 200 --out deep.pcap");
+    run(folder, "feed generate --protocol moldudp64 --messages 300 --out mold.pcap");
 
-    let refused = sluice_line(folder.path(), "feed arbitrate day.pcap --out s --store-format 3");
-    assert!(text(&refused.stderr).contains("the formats are 1 and 2"), "{refused:?}");
+    for line in ["check run.toml", "run run.toml", "feed arbitrate mold.pcap --out s --store-format 1"] {
+        let output = sluice_line(folder, line);
+        let printed = text(&output.stdout) + &text(&output.stderr);
+        assert!(output.status.success() && printed.contains("is 1, but format 2 is written"), "{line}: {printed}");
+    }
+    assert_eq!(versions(&folder.join("s")), [1, 2, 2]);
+    assert!(sluice_line(folder, "store verify s").status.success());
+    assert_eq!(messages_in(folder, "s"), messages_in(folder, "original") + 500);
+
+    assert!(sluice_line(folder, "feed arbitrate mold.pcap --out new --store-format 2").stderr.is_empty());
+    assert_eq!(sluice_line(folder, "feed arbitrate mold.pcap --out s --store-format 3").status.code(), Some(2));
+}
+
+#[test]
+fn a_repair_continues_a_released_store_in_format_2() {
+    let Some((folder, release)) = released("a4590974", "store-lapped") else { return };
+    let folder = folder.path();
+    fs::copy(release.join("whole.pcap.gz"), folder.join("whole.pcap.gz")).expect("a capture");
+
+    run(folder, "store repair s whole.pcap.gz");
+    assert_eq!(versions(&folder.join("s")), [1, 2]);
+    assert_eq!(messages_in(folder, "s"), messages_in(folder, "original") + 141);
+    assert!(sluice_line(folder, "s --check").status.success());
+}
+
+#[test]
+fn a_salvaged_segment_keeps_format_1() {
+    // In the segment's header, and in the first records.
+    for (offset, expected) in [(40, &[1, 1][..]), (4_300, &[1, 1, 2])] {
+        let Some((folder, _)) = released("46c544ff", "store-repaired") else { return };
+        let folder = folder.path();
+        let first = segments(&folder.join("s")).remove(0);
+        let mut bytes = fs::read(&first).expect("a segment");
+        bytes[offset] ^= 4;
+        fs::write(&first, bytes).expect("room");
+
+        let repair =
+            "store repair s original --time 2024-03-15T13:29:50.000266204Z..2024-03-15T13:29:58.080260912Z --check";
+        assert!(sluice_line(folder, repair).status.success(), "{offset}");
+        assert!(sluice_line(folder, "store verify s").status.success(), "{offset}");
+        assert_eq!(versions(&folder.join("s")), expected);
+        assert_eq!(messages_in(folder, "s"), messages_in(folder, "original"));
+    }
 }

@@ -82,10 +82,7 @@ fn run(folder: &Path, line: &str) -> Vec<u8> {
 
 fn import(folder: &Path, sent: &[Sent], store: &str) {
     write_capture(&folder.join("in.pcap"), sent);
-    run(
-        folder,
-        &format!("feed arbitrate in.pcap --protocol moldudp64 --fingerprints 65536 --store-format 2 --out {store}"),
-    );
+    run(folder, &format!("feed arbitrate in.pcap --protocol moldudp64 --fingerprints 65536 --out {store}"));
 }
 
 /// The payloads of an export, and the records that it reports.

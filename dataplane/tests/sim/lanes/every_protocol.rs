@@ -199,17 +199,11 @@ fn lanes_take_the_packets_of_each_protocol_with_the_same_results() {
 
         let (mut known, _) = capture(&world, seed, "aaaa", WITHOUT_LANES);
         assert!(known["f0"].len() > BURSTS as usize, "{run}: the ring has the messages");
-        for format in FORMATS {
-            let run = format!("{run}, {format:?}");
-            let (found, taken) = capture(&world, seed, "aaaa", Some(format));
-            compare(&mut known, found, &run);
+        let (found, taken) = capture(&world, seed, "aaaa", WITH_LANES);
+        compare(&mut known, found, &run);
 
-            let frames = world.frames.len() as u64;
-            eprintln!("{run}: {taken} of {frames} frames in lanes");
-            assert!(
-                10 * taken >= 9 * frames || network == Network::Faults,
-                "{run}: lanes took {taken} of {frames} frames"
-            );
-        }
+        let frames = world.frames.len() as u64;
+        eprintln!("{run}: {taken} of {frames} frames in lanes");
+        assert!(10 * taken >= 9 * frames || network == Network::Faults, "{run}: lanes took {taken} of {frames} frames");
     }
 }

@@ -139,9 +139,9 @@ fn lanes_continue_behind_holes_with_the_same_results() {
             let has_counted = |line: &String| line.contains(counter) && !line.ends_with(": 0,");
             assert!(known["reports"].iter().any(has_counted), "SLUICE_SEED={seed}: {counter} is 0");
         }
-        for (layout, format) in variants(seed) {
-            let (found, taken) = capture(&world, seed, layout, Some(format));
-            let run = format!("SLUICE_SEED={seed}, {trouble:?}, layout {layout}, {format:?}");
+        for layout in layouts(seed) {
+            let (found, taken) = capture(&world, seed, layout, WITH_LANES);
+            let run = format!("SLUICE_SEED={seed}, {trouble:?}, layout {layout}");
             compare(&mut known, found, &run);
             let frames = world.frames.len() as u64;
             eprintln!("{run}: {:?}, {taken} of {frames} frames in lanes", world.protocols);

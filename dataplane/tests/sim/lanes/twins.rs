@@ -1,4 +1,4 @@
-//! Both lines carry the same datagrams, so format 2 compares bytes. A copy that is only nearly a twin must not pass as one.
+//! Both lines carry the same datagrams, so a lane compares bytes. A copy that is only nearly a twin must not pass as one.
 
 use super::*;
 
@@ -71,7 +71,7 @@ fn a_copy_with_a_wrong_checksum_or_other_bytes_is_no_twin() {
     for name in ["moldudp64", "cboe-pitch", "nyse-pillar", "opra", "miax-mach"] {
         let world = world(name);
         let (mut known, _) = capture(&world, 0, "aaaa", WITHOUT_LANES);
-        let (found, taken) = capture(&world, 0, "aaaa", Some(Format::V2));
+        let (found, taken) = capture(&world, 0, "aaaa", WITH_LANES);
 
         assert!(4 * taken > 3 * world.frames.len() as u64, "{name}: lanes took {taken} frames");
         compare(&mut known, found, name);

@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::bench::stats::{self, Verdict};
 
 /// The figures of a trial that a record keeps.
-const FIGURES: [&str; 33] = [
+const FIGURES: [&str; 32] = [
     "frames_per_second",
     "messages_per_second",
     "frame_bytes",
@@ -17,7 +17,6 @@ const FIGURES: [&str; 33] = [
     "process_ns",
     "core_ns",
     "dpdk_ratio",
-    "store_format",
     "receive_ns",
     "rate_ratio",
     "cost_ratio",

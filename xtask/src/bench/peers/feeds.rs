@@ -6,8 +6,6 @@ use super::summary::{RATE, Table};
 pub const TABLE: &str = "sustained";
 pub const MESSAGE_RATE: &str = "messages_per_second";
 pub const CONSTANTS: &str = "dataplane/crates/capture/src/capture/packet_cost/measured.rs";
-/// The end of a tool's name, if it was measured in the older store format beside the newer one.
-pub const FORMAT_1: &str = ", format 1";
 
 const SIDES: f64 = 2.0;
 /// The recorded packets are random, so their averages can differ from [`FEEDS`] by this share.
@@ -47,12 +45,6 @@ impl Feed {
 
     fn publishing_tool(&self) -> String {
         self.case.map_or("sluice, publish".into(), |case| format!("sluice, {case}_publish"))
-    }
-
-    /// A record with a single format has no separate cell for format 1.
-    fn format_1_tool(&self, table: &Table<'_>) -> String {
-        let separate = self.tool("sluice") + FORMAT_1;
-        if table.median(&separate, "core_ns").is_some() { separate } else { self.tool("sluice") }
     }
 
     fn amounts(&self) -> Terms {
@@ -135,7 +127,7 @@ pub fn constants(records: &[Record]) -> Result<String, String> {
     let again = "run \"cargo xtask bench peers --only sustained\" on an idle host";
     let table = Table::newest(records, TABLE).ok_or_else(|| format!("no record has a sustained rate: {again}"))?;
     for feed in &FEEDS {
-        let tools = [feed.tool("sluice"), feed.tool("sluice") + FORMAT_1, feed.tool("DPDK"), feed.publishing_tool()];
+        let tools = [feed.tool("sluice"), feed.tool("DPDK"), feed.publishing_tool()];
         if let Some(tool) = tools.iter().find(|tool| table.has_only_invalid_trials(tool)) {
             return Err(format!("{} has no valid trial of \"{tool}\": delete it, and {again}", table.record.name));
         }
@@ -145,7 +137,6 @@ pub fn constants(records: &[Record]) -> Result<String, String> {
     }
 
     let capture = fitted(&table, Terms::default(), |feed| feed.tool("sluice"));
-    let capture_format_1 = fitted(&table, Terms::default(), |feed| feed.format_1_tool(&table));
     let publish = fitted(&table, capture, Feed::publishing_tool);
     Ok(format!(
         "//! The feeds of the sustained benchmark, and the costs that fit their times.\n//!\n\
@@ -153,13 +144,11 @@ pub fn constants(records: &[Record]) -> Result<String, String> {
          use super::{{AssumedPacket, Costs, MeasuredFeed}};\n\n\
          pub(super) const CPU: &str = {:?};\n\
          pub(super) const CAPTURE: Costs = {};\n\
-         #[rustfmt::skip]\npub(super) const CAPTURE_FORMAT_1: Costs = {};\n\
          pub(super) const PUBLISH: Costs = {};\n\n\
          #[rustfmt::skip]\npub(super) const FEEDS: &[MeasuredFeed] = &[\n{}];\n",
         table.record.name,
         table.record.word("cpu"),
         costs_source(capture),
-        costs_source(capture_format_1),
         costs_source(publish),
         FEEDS.iter().filter_map(|feed| feed_source(&table, feed)).collect::<String>()
     ))
@@ -186,14 +175,11 @@ mod tests {
         for feed in &FEEDS {
             let ns = total_ns(costs, feed.amounts());
             cells.push(cell(&feed.tool("sluice"), 1, json!({"core_ns": ([ns; 3])})));
-            cells.push(cell(&(feed.tool("sluice") + FORMAT_1), 1, json!({"core_ns": ([2.0 * ns; 3])})));
             cells.push(cell(&feed.publishing_tool(), 1, json!({"core_ns": ([0.9 * ns; 3])})));
         }
 
         let text = constants_of(&cells).expect("constants");
         assert!(text.contains(&format!("CAPTURE: Costs = {};", costs_source(costs))), "{text}");
-        let doubled = costs_source(costs.map(|cost| 2.0 * cost));
-        assert!(text.contains(&format!("CAPTURE_FORMAT_1: Costs = {doubled};")), "{text}");
         assert!(text.contains(&format!("PUBLISH: Costs = {};", costs_source(Terms::default()))), "{text}");
     }
 

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::feeds::{FEEDS, FORMAT_1, MESSAGE_RATE, TABLE};
+use super::feeds::{FEEDS, MESSAGE_RATE, TABLE};
 use super::page::{Record, grouped, rows, wrapped};
 use super::summary::{RATE, Table};
 
@@ -57,10 +57,6 @@ fn dpdk_ratio(table: &Table<'_>, tool: &str) -> String {
     format!("{median:.1} ({lowest:.1} to {highest:.1})")
 }
 
-fn store_format(table: &Table<'_>) -> f64 {
-    table.median("sluice", "store_format").unwrap_or(1.0)
-}
-
 pub fn readme(records: &[Record]) -> String {
     let Some(table) = Table::newest(records, TABLE) else { return String::new() };
     let heads = ["feed", "merged messages a second on one core", "CPU time, DPDK ÷ sluice (range)"];
@@ -89,11 +85,10 @@ fn origin(table: &Table<'_>) -> String {
     format!("{}\n{}", wrapped(&conditions), table.origin())
 }
 
-/// Each feed in both store formats and with DPDK, for docs/benchmarks.md.
+/// Each feed with sluice and with DPDK, for docs/benchmarks.md.
 pub fn feeds(records: &[Record]) -> String {
     let Some(table) = Table::newest(records, TABLE) else { return String::new() };
-    let sluice = format!("sluice, format {}", store_format(&table));
-    let heads = ["feed", "sluice's core", sluice.as_str(), DPDK_HEAD, RATIO_HEAD, "the same with format 1"];
+    let heads = ["feed", "sluice's core", "sluice", DPDK_HEAD, RATIO_HEAD];
     let lines = compared().map(|(tool, name)| {
         vec![
             name.to_string(),
@@ -101,7 +96,6 @@ pub fn feeds(records: &[Record]) -> String {
             time(&table, &tool, "process_ns"),
             dpdk_time(&table, &tool),
             dpdk_ratio(&table, &tool),
-            dpdk_ratio(&table, &format!("{tool}{FORMAT_1}")),
         ]
     });
     format!("\n{}{}\n\n", rows(&heads, lines), origin(&table))
@@ -198,7 +192,7 @@ mod tests {
 
     fn cell(tool: &str, process_ns: f64, ratio: [f64; 3]) -> Value {
         let figures = json!({RATE: ([1e7; 3]), MESSAGE_RATE: ([4e7; 3]), "core_ns": ([100; 3]), "message_bytes": ([20; 3]),
-                             "process_ns": ([process_ns; 3]), "dpdk_ratio": ratio, "store_format": ([2; 3])});
+                             "process_ns": ([process_ns; 3]), "dpdk_ratio": ratio});
         json!({"table": TABLE, "case": "tops", "tool": tool, "command": "", "trials": 1, "valid": 1, "figures": figures})
     }
 
@@ -215,7 +209,6 @@ mod tests {
             cell("sluice", 140.0, [1.0; 3]),
             cell("sluice, zstd", 350.0, [1.0; 3]),
             cell("sluice, opra", 600.0, [2.0, 1.5, 2.4]),
-            cell("sluice, opra, format 1", 1_500.0, [0.8, 0.7, 1.1]),
             cell("sluice, cboe", 600.0, [1.0; 3]),
             cell("sluice, cboe_two_feeds", 900.0, [1.0; 3]),
             cell("DPDK, opra", 1_200.0, [1.0; 3]),
@@ -223,9 +216,9 @@ mod tests {
 
         let text = text_of(&cells, json!({}));
         for part in [
-            "| sluice, format 2 | DPDK's pcapng capture |",
+            "| sluice | DPDK's pcapng capture |",
             "| OPRA | 40.0 million | 2.0 (1.5 to 2.4) |",
-            "| OPRA | 100 ns | 600 ns | 1,200 ns | 2.0 (1.5 to 2.4) | 0.8 (0.7 to 1.1) |",
+            "| OPRA | 100 ns | 600 ns | 1,200 ns | 2.0 (1.5 to 2.4) |",
             "| MIAX | – | – | – | – |",
             "| clean sides, with `zstd = 1` | 10.0 million | 100 ns (1.00 ×) | 350 ns (2.50 ×) |",
             "takes 1.5 times as long as with one.",

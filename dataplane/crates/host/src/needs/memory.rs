@@ -92,9 +92,8 @@ pub fn memory(config: &Config, links: &Links) -> Vec<Memory> {
         row(name.clone(), "copies for the compressor", compressor::copies_bytes(config, store), Kind::Reserved);
         let context = compressor::context_bytes(store.zstd, store.block.0);
         row(name.clone(), "zstd context", context, Kind::AtMost);
-        if let buffers @ 1.. = Packer::buffers(store.segment_format()) * compressor::threads_max(config, store) as u64 {
-            row(name.clone(), "columns for the compressor", store.block.0.saturating_mul(buffers), Kind::AtMost);
-        }
+        let buffers = Packer::BUFFERS * compressor::threads_max(config, store) as u64;
+        row(name.clone(), "columns for the compressor", store.block.0.saturating_mul(buffers), Kind::AtMost);
         if let further @ 1.. = compressor::threads_max(config, store) as u64 - 1 {
             row(
                 name,

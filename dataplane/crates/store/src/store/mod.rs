@@ -54,7 +54,6 @@ pub use headers::{count_envelopes, is_header};
 pub use parts::has_parts;
 pub use parts::later_format::refuse_later_format;
 pub use parts::list as parts_of;
-pub use parts::newest_format;
 #[doc(inline)]
 pub use read::answer::{Answer, Selection};
 pub use read::answer::{LateWatch, RepairedRuns, Tally, UsualRecord};

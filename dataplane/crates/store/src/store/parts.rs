@@ -8,12 +8,11 @@ use std::path::{Path, PathBuf};
 use crate::store::StoreError;
 use crate::store::segments::file_list::{self, MANIFEST_NAME};
 use crate::store::segments::holes::whole_file;
-use crate::store::segments::scan::{Damage, ScanMode, read_footer, read_info, read_info_and_format, scan};
+use crate::store::segments::scan::{Damage, ScanMode, read_footer, read_info, scan};
 use crate::store::segments::segment::retry_on_shortage;
 use crate::sys::file;
 use crate::units::quoted;
 use crate::wire::parts::store_name;
-use crate::wire::tri::Format;
 
 const PREFIX: &str = "part-";
 /// The file with the most parts that the store ever had.
@@ -126,18 +125,6 @@ pub(crate) fn nothing_in(store: &Path, missing: &[Damage]) -> StoreError {
         Some(damage) => StoreError::Unsupported(format!("{}; {damage}", StoreError::NoStore(store.into()))),
         None => StoreError::NoStore(store.into()),
     }
-}
-
-/// The format of the newest readable segment in all parts of a store; 1 without one. A stopped store is repaired in it.
-pub fn newest_format(store: &Path) -> Format {
-    let newest_of_part = |part: &PathBuf| {
-        let files = file_list::list(part).ok()?;
-        files.iter().rev().find_map(|file| read_info_and_format(&fs::File::open(&file.path).ok()?, &file.path).ok())
-    };
-
-    let (parts, _) = list(store).unwrap_or_default();
-    let newest = parts.iter().filter_map(newest_of_part).max_by_key(|(info, _)| info.created_ns);
-    newest.map_or(Format::V1, |(_, format)| format)
 }
 
 /// Whether the newest segment of any part has compressed blocks. A stopped store is then repaired with zstd too.

@@ -23,7 +23,6 @@ use crate::offline::protocol::{self, Transport};
 use crate::offline::{arbitrate, day_file};
 use crate::units::counted;
 use crate::values;
-use crate::wire::tri::Format;
 
 /// The most fingerprints, as in a configuration: 2.3 GB.
 const FINGERPRINTS_MAX: i64 = 1 << 28;
@@ -60,11 +59,9 @@ pub struct Args {
     /// Compress the store with this zstd level, 1 to 19; 0: no compression.
     #[arg(long, value_name = "LEVEL", default_value_t = 0, requires = "out", value_parser = clap::value_parser!(i32).range(0..=19))]
     pub(crate) zstd: i32,
-    /// The format of the new segments: 1, the default of a new store, or 2. Format 2 is usually smaller, but releases before 0.7.0 cannot read it.
-    ///
-    /// Without this flag, a store keeps the format of its newest segment. A running capture writes its own `format`.
-    #[arg(long, value_name = "FORMAT", requires = "out", value_parser = store_format)]
-    pub(crate) store_format: Option<Format>,
+    /// Has no effect: new segments always get format 2. The value 1 gives a warning.
+    #[arg(long, value_name = "FORMAT", requires = "out", value_parser = clap::value_parser!(u16).range(1..=2))]
+    pub(crate) store_format: Option<u16>,
     /// Most messages between the next message and the last one that waits for it. It must cover the delay between the sides.
     #[arg(long, default_value_t = WINDOW_MESSAGES_DEFAULT,
           value_parser = clap::value_parser!(u32).range(1..=i64::from(WINDOW_MESSAGES_MAX)))]
@@ -102,10 +99,6 @@ pub struct Args {
     pub(crate) named: NamedGroups,
 }
 
-fn store_format(text: &str) -> Result<Format, &'static str> {
-    text.parse().ok().and_then(Format::from_version).ok_or("the formats are 1 and 2")
-}
-
 impl Args {
     /// The paths of each side. Side B has none if A has both sides.
     fn paths(&self) -> [Vec<String>; 2] {
@@ -132,7 +125,6 @@ impl Args {
             named: self.named.checked()?,
             out: self.out.clone(),
             zstd: self.zstd,
-            format: self.store_format,
             takes_one_side: false,
             keeps_gap_times: self.csv,
             keeps_whole_streams: self.json,
@@ -147,10 +139,16 @@ impl Args {
 }
 
 pub fn run(args: Args) -> Outcome {
+    if args.store_format == Some(1) {
+        eprintln!(
+            "sluice: --store-format is 1, but format 2 is written, which needs readers of 0.7.0 or later: remove the flag"
+        );
+    }
+
     let out = args.out.as_deref();
     out.iter().try_for_each(|out| arbitrate::check_target(out, "--out"))?;
     if let Some((file, out)) = args.day_file().zip(out) {
-        return import_day(&file, out, args.zstd, args.store_format, args.json);
+        return import_day(&file, out, args.zstd, args.json);
     }
 
     let settings = args.settings()?;
@@ -190,8 +188,8 @@ pub fn run(args: Args) -> Outcome {
 }
 
 /// `sluice feed arbitrate DAYFILE --out STORE`.
-pub(crate) fn import_day(path: &Path, out: &Path, zstd: i32, format: Option<Format>, json: bool) -> Outcome {
-    let day_file::Stored { read, appended, exit } = day_file::store(path, out, zstd, format)?;
+pub(crate) fn import_day(path: &Path, out: &Path, zstd: i32, json: bool) -> Outcome {
+    let day_file::Stored { read, appended, exit } = day_file::store(path, out, zstd)?;
     if read > appended {
         eprintln!("sluice: the store already had {}", counted(read - appended, "message"));
     }

@@ -63,36 +63,34 @@ fn assert_whole(folder: &Path) {
 
 #[test]
 fn damage_costs_one_chunk_also_for_open_readers_and_without_the_other_host() {
-    for format in ["--store-format 1", "--store-format 2"] {
-        let (folder, segment) = stores(format);
-        let (folder, store) = (folder.path(), folder.path().join("own"));
-        flip_bit(&segment, INSIDE);
-        let damaged = fs::read(&segment).unwrap();
-        let [mut early, mut unread] = [(); 2].map(|()| Reader::open(&store).unwrap());
-        let readable = read(&mut early);
-        let server = Server::start(&store, &[]);
-        let served = || bodies(&server.curl("?format=jsonl&partial=1", &[]).2);
-        let before = served();
+    let (folder, segment) = stores("");
+    let (folder, store) = (folder.path(), folder.path().join("own"));
+    flip_bit(&segment, INSIDE);
+    let damaged = fs::read(&segment).unwrap();
+    let [mut early, mut unread] = [(); 2].map(|()| Reader::open(&store).unwrap());
+    let readable = read(&mut early);
+    let server = Server::start(&store, &[]);
+    let served = || bodies(&server.curl("?format=jsonl&partial=1", &[]).2);
+    let before = served();
 
-        expect(folder, &format!("store repair own other {TIME} --no-verify"), 0);
-        let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-        assert!(expect(folder, &format!("store repair own http://{closed} {TIME}"), 4).contains("Incomplete"));
+    expect(folder, &format!("store repair own other {TIME} --no-verify"), 0);
+    let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    assert!(expect(folder, &format!("store repair own http://{closed} {TIME}"), 4).contains("Incomplete"));
 
-        assert!(expect(folder, "store verify own", 3).contains("next: sluice store repair own SOURCE"));
+    assert!(expect(folder, "store verify own", 3).contains("next: sluice store repair own SOURCE"));
 
-        let copy = fs::read(&segment).unwrap();
-        assert!(copy[..4_096] == damaged[..4_096] && copy.len() != damaged.len());
-        assert!(fs::read(segment.with_extension("tri.damaged")).unwrap() == damaged);
-        assert!(read(&mut unread) == readable && served() == before);
-        early.refresh().unwrap();
-        assert!(read(&mut early) == readable);
+    let copy = fs::read(&segment).unwrap();
+    assert!(copy[..4_096] == damaged[..4_096] && copy.len() != damaged.len());
+    assert!(fs::read(segment.with_extension("tri.damaged")).unwrap() == damaged);
+    assert!(read(&mut unread) == readable && served() == before);
+    early.refresh().unwrap();
+    assert!(read(&mut early) == readable);
 
-        expect(folder, &format!("store repair own other {TIME}"), 0);
-        assert_whole(folder);
-        assert!(served() == messages(folder, "other"));
-        unread.refresh().unwrap();
-        assert_eq!(read(&mut unread).1, 0);
-    }
+    expect(folder, &format!("store repair own other {TIME}"), 0);
+    assert_whole(folder);
+    assert!(served() == messages(folder, "other"));
+    unread.refresh().unwrap();
+    assert_eq!(read(&mut unread).1, 0);
 }
 
 /// Imports each range of packets into a segment of its own.
@@ -375,7 +373,7 @@ fn a_day_that_has_lost_a_segment_and_its_spans_stays_incomplete_and_says_why() {
 
 #[test]
 fn the_command_that_verify_prints_mends_each_place_and_a_copy_again() {
-    for (flags, places) in [("", &[24, 100_000, 4_300, 4_100][..]), ("--store-format 2 --zstd 1", &[4_300])] {
+    for (flags, places) in [("", &[24, 100_000, 4_300, 4_100][..]), ("--zstd 1", &[4_300])] {
         let (folder, segment) = stores(flags);
         let folder = folder.path();
         for &offset in places {

@@ -164,7 +164,9 @@ fn random_bytes_are_refused_without_a_panic() {
 /// Writes the checksums of the block at `begin` again, so that only what its fields say is wrong; false where that
 /// cannot even be parsed.
 fn forge(bytes: &mut [u8], begin: usize, chunks_too: bool) -> bool {
-    use sluice::internal::wire::tri::{BlockHeader, BlockIndex, CHUNK_ENTRY_BYTES, HEADER_BYTES, chunk_checksum};
+    use sluice::internal::wire::tri::{
+        BlockHeader, BlockIndex, CHUNK_ENTRY_BYTES, Format, HEADER_BYTES, chunk_checksum,
+    };
     let block = &mut bytes[begin..];
     let Ok(header) = BlockHeader::parse(block) else { return false };
     if header.block_bytes() > block.len() {
@@ -180,7 +182,7 @@ fn forge(bytes: &mut [u8], begin: usize, chunks_too: bool) -> bool {
             chunk.encode(&mut block[index_at + number * CHUNK_ENTRY_BYTES..]);
         }
     }
-    header.seal(&mut block[..header.block_bytes()]);
+    header.seal(Format::of_block(block).expect("it has parsed"), &mut block[..header.block_bytes()]);
     true
 }
 

@@ -34,14 +34,14 @@ fn bytes_read(process: &Process) -> u64 {
 
 #[test]
 fn the_start_after_a_crash_reads_no_reserved_space() {
-    for (format, cores) in [(1, "core = 'x'"), (2, "cores = ['x', 'y']")] {
+    for (store_core, cores) in [("core = 'x',", "core = 'x'"), ("", "cores = ['x', 'y']")] {
         netns::run(move || {
             let (folder, port) = (workspace(), Veth::new("a", 1, 1500));
-            let (directory, store_core) = (folder.path(), if format == 1 { "core = 'x'," } else { "" });
+            let directory = folder.path();
             let config = format!(
                 "core = [{{ name = 'x' }}, {{ name = 'y' }}]
                  interface = [{{ name = 'ai', cores = ['x'], ring = 1024 }}]
-                 store = [{{ name = 'main', path = 'store', {store_core} format = {format}, segment = '128MiB', blocks_in_flight = 8 }}]
+                 store = [{{ name = 'main', path = 'store', {store_core} segment = '128MiB', blocks_in_flight = 8 }}]
                  [[feed]]
                  name = 'deep'
                  protocol = 'iex-tp'
@@ -69,7 +69,7 @@ fn the_start_after_a_crash_reads_no_reserved_space() {
             let run = start();
             wait("the segments are recovered", || left.iter().all(|path| !path.exists()));
             let read = bytes_read(&run);
-            assert!(read < 16 << 20, "format {format}: {read} bytes");
+            assert!(read < 16 << 20, "{cores}: {read} bytes");
             run.stop();
             assert_eq!(stored(directory, "store").values().map(|bodies| bodies.len()).sum::<usize>(), 10);
         });

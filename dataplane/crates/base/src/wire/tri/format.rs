@@ -6,16 +6,18 @@ use super::{BlockError, BlockHeader, CHECKED_FROM, HEADER_BYTES, MAGIC};
 const INDEX_BYTES_AT: usize = 80;
 
 /// The version of a segment. Each of its blocks names it, so an earlier release misreads none of them.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Format {
-    /// A record for each message. Every release reads it.
-    #[default]
+    /// A record for each message. Only a segment that already has it keeps it, when it is sealed after a crash or salvaged.
     V1 = 1,
     /// Also [datagram records](super::datagram), and blocks in [columns](super::columns).
     V2 = 2,
 }
 
 impl Format {
+    /// The format of each new segment.
+    pub const NEW: Format = Format::V2;
+
     pub fn from_version(version: u16) -> Option<Format> {
         [Format::V1, Format::V2].into_iter().find(|format| format.version() == version)
     }

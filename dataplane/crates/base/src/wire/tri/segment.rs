@@ -38,12 +38,7 @@ pub struct SegmentInfo {
 
 impl SegmentInfo {
     /// The segment's first [`SECTOR_BYTES`] bytes.
-    pub fn encode(&self) -> [u8; SECTOR_BYTES] {
-        self.encode_as(Format::V1)
-    }
-
-    /// As [`SegmentInfo::encode`], for a segment of any format.
-    pub fn encode_as(&self, format: Format) -> [u8; SECTOR_BYTES] {
+    pub fn encode(&self, format: Format) -> [u8; SECTOR_BYTES] {
         let mut out = [0; SECTOR_BYTES];
         let mut put = Put { bytes: &mut out[HEADER_BYTES..HEADER_BYTES + SEGMENT_BODY_BYTES], at: 0 };
         put.u64(self.created_ns as u64);
@@ -53,7 +48,7 @@ impl SegmentInfo {
         put.bytes(&version[..version.len().min(32)]);
         let mut header = plain_header(BlockKind::Segment, self.uuid, self.number, 0, SEGMENT_BODY_BYTES as u32);
         header.stamp_source = self.stamp_source;
-        header.seal_as(format, &mut out);
+        header.seal(format, &mut out);
         out
     }
 
@@ -263,12 +258,7 @@ impl SegmentIndex {
     }
 
     /// The footer: a block to be written at byte `offset`, padded, with the trailer as its last bytes.
-    pub fn encode_footer(&self, info: &SegmentInfo, offset: u64) -> Vec<u8> {
-        self.encode_footer_as(Format::V1, info, offset)
-    }
-
-    /// As [`SegmentIndex::encode_footer`], for a segment of any format.
-    pub fn encode_footer_as(&self, format: Format, info: &SegmentInfo, offset: u64) -> Vec<u8> {
+    pub fn encode_footer(&self, format: Format, info: &SegmentInfo, offset: u64) -> Vec<u8> {
         let keys: usize = self.streams.iter().map(|key| STREAM_ENTRY_BYTES + key.len()).sum();
         let body =
             FOOTER_HEAD_BYTES + self.blocks.len() * BLOCK_ENTRY_BYTES + self.ranges.len() * SEGMENT_RANGE_BYTES + keys;
@@ -299,10 +289,10 @@ impl SegmentIndex {
             put.at += encode_stream(id as u32, key, &mut put.bytes[put.at..]);
         }
         assert!(put.at == body, "the footer's parts fill it");
-        header.seal_as(format, &mut out);
+        header.seal(format, &mut out);
         let at = out.len() - TRAILER_BYTES;
         Trailer { uuid: info.uuid, footer_offset: offset, footer_bytes: (HEADER_BYTES + body) as u32 }
-            .encode_as(format, &mut out[at..]);
+            .encode(format, &mut out[at..]);
         out
     }
 
@@ -412,11 +402,7 @@ pub struct Trailer {
 
 impl Trailer {
     /// Writes the trailer's [`TRAILER_BYTES`].
-    pub fn encode(&self, out: &mut [u8]) {
-        self.encode_as(Format::V1, out);
-    }
-
-    fn encode_as(&self, format: Format, out: &mut [u8]) {
+    fn encode(&self, format: Format, out: &mut [u8]) {
         let mut put = Put { bytes: out, at: 0 };
         put.bytes(&TRAILER_MAGIC);
         put.bytes(&self.uuid);

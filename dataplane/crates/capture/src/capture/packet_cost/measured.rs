@@ -6,8 +6,6 @@ use super::{AssumedPacket, Costs, MeasuredFeed};
 
 pub(super) const CPU: &str = "AMD EPYC, family 23 model 49";
 pub(super) const CAPTURE: Costs = Costs { packet_ns: 111.6, message_ns: 11.6, byte_ns: 0.00, pieces_ns: 41.3 };
-#[rustfmt::skip]
-pub(super) const CAPTURE_FORMAT_1: Costs = Costs { packet_ns: 26.6, message_ns: 0.7, byte_ns: 0.67, pieces_ns: 211.3 };
 pub(super) const PUBLISH: Costs = Costs { packet_ns: 0.0, message_ns: 0.0, byte_ns: 0.16, pieces_ns: 0.0 };
 
 #[rustfmt::skip]

@@ -4,8 +4,7 @@
 
 mod measured;
 
-use self::measured::{CAPTURE, CAPTURE_FORMAT_1, FEEDS, PUBLISH};
-use crate::wire::tri::Format;
+use self::measured::{CAPTURE, FEEDS, PUBLISH};
 
 /// The CPU of the benchmark that the costs are fitted to.
 pub const CPU: &str = measured::CPU;
@@ -54,8 +53,8 @@ impl AssumedPacket {
     }
 
     /// The time of one core with queues, arbiter and store.
-    pub fn capture_ns(self, format: Format) -> u32 {
-        self.ns(capture_costs(format))
+    pub fn capture_ns(self) -> u32 {
+        self.ns(CAPTURE)
     }
 
     /// The time that `publish` adds.
@@ -64,24 +63,23 @@ impl AssumedPacket {
     }
 
     /// Converts a time that was measured with IEX TOPS, for work that grows with the core's time.
-    pub fn scaled_by_time(self, tops_ns: u32, format: Format) -> u32 {
-        tops_ns * self.capture_ns(format) / FEEDS[0].packet.capture_ns(format)
+    pub fn scaled_by_time(self, tops_ns: u32) -> u32 {
+        tops_ns * self.capture_ns() / FEEDS[0].packet.capture_ns()
     }
 
     /// Converts a time that was measured with IEX TOPS, for work that grows with the stored bytes.
-    pub fn scaled_by_bytes(self, tops_ns: u32, format: Format) -> u32 {
-        (f64::from(tops_ns) * self.stored_bytes(format) / FEEDS[0].packet.stored_bytes(format)).round() as u32
+    pub fn scaled_by_bytes(self, tops_ns: u32) -> u32 {
+        (f64::from(tops_ns) * self.stored_bytes() / FEEDS[0].packet.stored_bytes()).round() as u32
     }
 
     /// The assumption and its costs, so that a user can calculate with another packet.
-    pub fn description(self, format: Format) -> String {
+    pub fn description(self) -> String {
         let AssumedPacket { feed, messages, frame_bytes, .. } = self;
-        let costs @ Costs { message_ns, byte_ns, .. } = capture_costs(format);
+        let Costs { message_ns, byte_ns, .. } = CAPTURE;
         format!(
             "assumes {messages:.1} messages in a frame of {frame_bytes:.0} bytes, as in the benchmark of {feed}; \
-             in format {}, the costs are {:.0} ns a packet + {message_ns:.1} ns a message + {byte_ns:.2} ns a byte",
-            format.version(),
-            self.fixed_ns(costs)
+             the costs are {:.0} ns a packet + {message_ns:.1} ns a message + {byte_ns:.2} ns a byte",
+            self.fixed_ns(CAPTURE)
         )
     }
 
@@ -93,17 +91,10 @@ impl AssumedPacket {
         (self.fixed_ns(costs) + self.messages * costs.message_ns + self.frame_bytes * costs.byte_ns).round() as u32
     }
 
-    fn stored_bytes(self, format: Format) -> f64 {
-        // IEX TOPS has a record for each message in both formats.
-        let records = if format == Format::V2 && self.feed != FEEDS[0].packet.feed { 1.0 } else { self.messages };
+    fn stored_bytes(self) -> f64 {
+        // IEX TOPS has a record for each message.
+        let records = if self.feed == FEEDS[0].packet.feed { self.messages } else { 1.0 };
         self.frame_bytes - FRAME_HEADER_BYTES + records * RECORD_HEADER_BYTES
-    }
-}
-
-fn capture_costs(format: Format) -> Costs {
-    match format {
-        Format::V1 => CAPTURE_FORMAT_1,
-        Format::V2 => CAPTURE,
     }
 }
 
@@ -120,9 +111,9 @@ mod tests {
             };
 
             let packet = AssumedPacket::of(feed.protocol);
-            check(packet.capture_ns(Format::V2), feed.core_ns);
+            check(packet.capture_ns(), feed.core_ns);
             if let Some(recorded_ns) = feed.with_publish_ns {
-                check(packet.capture_ns(Format::V2) + packet.publish_ns(), recorded_ns);
+                check(packet.capture_ns() + packet.publish_ns(), recorded_ns);
             }
         }
     }
@@ -130,7 +121,7 @@ mod tests {
     #[test]
     fn a_protocol_without_a_benchmark_gets_the_packet_of_iex() {
         let packet = AssumedPacket::of("my-own");
-        assert!(packet.description(Format::V2).contains("in the benchmark of IEX TOPS;"), "{packet:?}");
-        assert_eq!([packet.scaled_by_time(100, Format::V2), packet.scaled_by_bytes(100, Format::V2)], [100, 100]);
+        assert!(packet.description().contains("in the benchmark of IEX TOPS;"), "{packet:?}");
+        assert_eq!([packet.scaled_by_time(100), packet.scaled_by_bytes(100)], [100, 100]);
     }
 }

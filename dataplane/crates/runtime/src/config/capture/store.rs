@@ -6,8 +6,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::fields;
 use crate::values::{Bytes, Span};
-#[cfg(feature = "store")]
-use crate::wire::tri::Format;
 
 /// When a store makes written data durable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize, Serialize)]
@@ -56,10 +54,9 @@ pub struct Store {
     /// The interval of `fsync = "interval"`.
     #[serde(default = "Store::fsync_interval_default")]
     pub fsync_interval: Span,
-    /// The format of new segments. 2 is faster in a burst, and smaller. Releases before 0.7.0 call its segments damaged, so first upgrade
-    /// each reader of the store and of its archive. To go back to such a release, remove this key and choose a new `path`.
-    #[serde(default = "Store::format_default", skip_serializing_if = "Store::is_default_format")]
-    pub format: u32,
+    /// Has no effect: new segments always get format 2. The value 1 gives a warning.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub format: Option<u32>,
     /// zstd level; 0: no compression. A live store writes blocks uncompressed while its compressor is behind, or has no free CPU.
     #[serde(default)]
     pub zstd: i32,
@@ -109,19 +106,6 @@ pub struct Store {
 }
 
 impl Store {
-    /// The key `format`. The check of a configuration refuses an unknown one.
-    #[cfg(feature = "store")]
-    pub fn segment_format(&self) -> Format {
-        self.format.try_into().ok().and_then(Format::from_version).unwrap_or_default()
-    }
-
-    fn format_default() -> u32 {
-        1
-    }
-    /// A printed configuration leaves it out, because earlier releases refuse the key.
-    fn is_default_format(format: &u32) -> bool {
-        *format == Store::format_default()
-    }
     fn segment_default() -> Bytes {
         Bytes(1 << 30)
     }

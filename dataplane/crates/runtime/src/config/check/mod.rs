@@ -300,7 +300,7 @@ fn check_store(config: &Config, store: &Store, findings: &mut Findings) {
         ("blocks_in_flight", store.blocks_in_flight.into()),
         ("flush", store.flush.into()),
         ("fsync_interval", store.fsync_interval.into()),
-        ("format", store.format.into()),
+        ("format", store.format.unwrap_or(2).into()),
         ("zstd", store.zstd.into()),
     ];
     findings.limits("store", &format!("store \"{}\"", store.name), &values);

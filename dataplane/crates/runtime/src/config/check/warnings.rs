@@ -116,6 +116,10 @@ fn warn_capture(config: &Config, warnings: &mut Findings) {
                 "no feed writes to it: set it as store of a [[feed]], or remove it",
             );
         }
+        if store.format == Some(1) {
+            let key = format!("store \"{}\": format", store.name);
+            warnings.add(key, "is 1, but format 2 is written, which needs readers of 0.7.0 or later: remove the key");
+        }
     }
     for interface in &config.interfaces {
         let libpcap = interface.through == Through::Libpcap;

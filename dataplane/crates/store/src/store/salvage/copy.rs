@@ -21,7 +21,7 @@ pub(super) struct SegmentWriter<'a> {
 impl<'a> SegmentWriter<'a> {
     pub fn begin(mut file: &'a File, remains: &Remains<'_>) -> io::Result<SegmentWriter<'a>> {
         let Remains { info, format, .. } = *remains;
-        file.write_all(&info.encode_as(format))?;
+        file.write_all(&info.encode(format))?;
 
         // The streams keep their ids, also behind those that are lost.
         let index =
@@ -90,7 +90,7 @@ impl<'a> SegmentWriter<'a> {
             range_count: index.ranges.len() as u32,
             ..header
         };
-        header.seal_as(self.format, &mut bytes);
+        header.seal(self.format, &mut bytes);
         bytes.resize(header.padded_bytes(), 0);
 
         self.index.add(&header, self.end, index).map_err(io::Error::other)?;
@@ -100,7 +100,7 @@ impl<'a> SegmentWriter<'a> {
 
     /// Writes the footer, and pads it until the file has none of these sizes.
     pub fn finish(mut self, taken_sizes: &[u64]) -> io::Result<()> {
-        let mut footer = self.index.encode_footer_as(self.format, &self.info, self.end);
+        let mut footer = self.index.encode_footer(self.format, &self.info, self.end);
         let trailer_at = footer.len() - TRAILER_BYTES;
         while taken_sizes.contains(&(self.end + footer.len() as u64)) {
             footer.splice(trailer_at..trailer_at, [0; SECTOR_BYTES]);

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::path::Path;
 
 use super::{Condition, MustStop, check_stop};
+use crate::store::StoreError;
 use crate::store::coverage::manifest::part::{Name, name_of};
 use crate::store::coverage::manifest::segment_facts::tag_of;
 use crate::store::segments::bad_sectors::read_around;
@@ -12,7 +13,6 @@ use crate::store::segments::index_file::IndexedSegments;
 use crate::store::segments::recover::holds_nothing;
 use crate::store::segments::scan::{Scan, ScanMode, find_footer, read_block, read_info_and_format, unpack};
 use crate::store::segments::segment::open;
-use crate::store::{StoreError, parts};
 use crate::wire::tri::{
     BLOCK_BYTES_MAX, BlockEntry, BlockError, BlockHeader, BlockIndex, Codec, Format, HEADER_BYTES, SECTOR_BYTES,
     SegmentIndex, SegmentInfo, StampSource,
@@ -167,5 +167,5 @@ fn rebuilt_header(path: &Path, (number, tag): Name, block: Option<(BlockHeader, 
         block_bytes: BLOCK_BYTES_MAX as u32,
         stamp_source: header.map_or(StampSource::Unknown, |header| header.stamp_source),
     };
-    (indexed.map_or(rebuilt, |entry| entry.info), format.unwrap_or_else(|| parts::newest_format(part)))
+    (indexed.map_or(rebuilt, |entry| entry.info), format.unwrap_or(Format::NEW))
 }

@@ -1,11 +1,11 @@
-//! Compresses the records of a block, and restores them: as one zstd frame, or in format 2 also [in columns](crate::wire::tri::columns).
+//! Compresses the records of a block, and restores them: as one zstd frame, or [in columns](crate::wire::tri::columns).
 
 use std::io::{self, Cursor};
 
 use zstd::bulk::{Compressor, decompress_to_buffer};
 
+use crate::wire::tri::BlockError;
 use crate::wire::tri::columns::{self, Columns, SECTIONS};
-use crate::wire::tri::{BlockError, Format};
 
 /// The first bytes of records in columns. No zstd frame begins so (RFC 8878, sections 3.1.1 and 3.1.2).
 const COLUMNS_MARK: &[u8] = b"COLS";
@@ -16,7 +16,6 @@ const BYTES_PER_TRIAL_BYTE: usize = 32;
 /// Compresses the blocks of one store.
 pub struct Packer {
     context: Compressor<'static>,
-    format: Format,
     columns: Columns,
     /// The result of the last trial, and the bytes of records until the next one.
     prefers_columns: bool,
@@ -25,11 +24,13 @@ pub struct Packer {
 }
 
 impl Packer {
-    pub fn new(level: i32, format: Format) -> io::Result<Packer> {
+    /// Besides the zstd context, it needs at most the memory of so many blocks.
+    pub const BUFFERS: u64 = Columns::BUFFERS + 1;
+
+    pub fn new(level: i32) -> io::Result<Packer> {
         let context = Compressor::new(level)?;
         Ok(Packer {
             context,
-            format,
             columns: Columns::default(),
             prefers_columns: false,
             bytes_until_trial: 0,
@@ -37,19 +38,8 @@ impl Packer {
         })
     }
 
-    /// Besides the zstd context, it needs at most the memory of so many blocks.
-    pub fn buffers(format: Format) -> u64 {
-        match format {
-            Format::V1 => 0,
-            Format::V2 => Columns::BUFFERS + 1,
-        }
-    }
-
     /// Replaces `out` with the compressed records. Returns false if they are not shorter; `out` then has no meaning.
     pub fn pack(&mut self, records: &[u8], out: &mut Vec<u8>) -> bool {
-        if self.format == Format::V1 {
-            return self.pack_rows(records, out);
-        }
         let Some(left) = self.bytes_until_trial.checked_sub(records.len()) else { return self.try_both(records, out) };
 
         self.bytes_until_trial = left;

@@ -82,23 +82,16 @@ fn open(
         snapshot.iter_mut().for_each(|snapshot| snapshot.add(&settings.path, files));
     };
     let mut delivery = None;
-    let (files, arrival_first) = Files::start_guarded(
-        files_settings(settings),
-        settings.segment_format(),
-        notify,
-        share.clone(),
-        read,
-        |lock| {
-            if destinations.is_empty() {
-                delivery::retire(&settings.name, &settings.path);
-                return Ok(None);
-            }
-            let late_ns = Some(settings.deliver_within.nanos()).filter(|&late| late > 0).unwrap_or(i64::MAX);
-            let rules = delivery::Settings { late_ns, from_files, is_watched: true };
-            let started = Handover::start_all(&settings.name, &settings.path, destinations, rules, lock)?;
-            Ok(Some(delivery.insert(Arc::new(started)).backlog() as Arc<dyn Deliveries>))
-        },
-    )?;
+    let (files, arrival_first) = Files::start_guarded(files_settings(settings), notify, share.clone(), read, |lock| {
+        if destinations.is_empty() {
+            delivery::retire(&settings.name, &settings.path);
+            return Ok(None);
+        }
+        let late_ns = Some(settings.deliver_within.nanos()).filter(|&late| late > 0).unwrap_or(i64::MAX);
+        let rules = delivery::Settings { late_ns, from_files, is_watched: true };
+        let started = Handover::start_all(&settings.name, &settings.path, destinations, rules, lock)?;
+        Ok(Some(delivery.insert(Arc::new(started)).backlog() as Arc<dyn Deliveries>))
+    })?;
     Ok(Opened { files, arrival_first, delivery, share })
 }
 

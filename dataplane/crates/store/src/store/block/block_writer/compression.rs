@@ -24,9 +24,9 @@ impl<B: BlockBuffer> StoreWriter<B> {
         true
     }
 
-    /// A packer for its level and its format.
+    /// A packer for its level.
     pub(in crate::store) fn new_packer(&self) -> std::io::Result<Packer> {
-        Packer::new(self.settings.zstd_level, self.format)
+        Packer::new(self.settings.zstd_level)
     }
 
     /// Whether a sealed block waits for [`StoreWriter::compress_step`].

@@ -16,8 +16,7 @@ impl<B: BlockBuffer> StoreWriter<B> {
         let watched = self.watched(flags);
         let Slot { fill, buffer, .. } = &mut self.slots[self.filling?];
         let totals = [&mut self.arrival_next, &mut self.counters.appended_data];
-        let block =
-            Block { fill, headers: &mut self.headers, buffer, serial: self.block_serial, format: self.format, totals };
+        let block = Block { fill, headers: &mut self.headers, buffer, serial: self.block_serial, totals };
         Some(Loan::new(block, &mut self.streams[streams.start.min(known)..streams.end.min(known)], flags, watched))
     }
 

@@ -31,8 +31,8 @@ use crate::wire::framing::segment::{Framing, Messages};
 use crate::wire::tri::fill::{BLOCK_OVERHEAD_BYTES, ClockState, Fill, Run, Stream, StreamName};
 use crate::wire::tri::headers::Headers;
 use crate::wire::tri::{
-    BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, Codec, Extent, FLAG_LATE_FILL, Format, KEY_BYTES_MAX, RECORD_HEADER_BYTES,
-    RecordKind, SECTOR_BYTES, StampSource,
+    BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, Codec, Extent, FLAG_LATE_FILL, KEY_BYTES_MAX, RECORD_HEADER_BYTES, RecordKind,
+    SECTOR_BYTES, StampSource,
 };
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -131,7 +131,6 @@ pub struct StoreWriter<B> {
     repairs: Option<Box<Repairs>>,
     counters: Counters,
     scratch: Vec<u8>,
-    format: Format,
     /// Only a writer that compresses its own blocks makes one.
     packer: Option<Box<Packer>>,
 }
@@ -205,21 +204,12 @@ impl<B: BlockBuffer> StoreWriter<B> {
                 Codec::None => Vec::new(),
                 Codec::Zstd => Vec::with_capacity(settings.block_bytes),
             },
-            format: Format::V1,
             packer: None,
             slots,
             settings,
         };
         writer.ask_segment();
         writer
-    }
-
-    /// Sets the format before the first record. The header of each granted segment must name it.
-    #[must_use]
-    pub fn with_format(mut self, format: Format) -> StoreWriter<B> {
-        assert_eq!(self.block_serial, 0, "a segment has one format");
-        self.format = format;
-        self
     }
 
     /// Registers a stream. Call it before the stream's first record, or that record is lost as unregistered. Allocates memory.

@@ -68,9 +68,9 @@ impl OpenSegment {
     }
 
     /// The footer, without the blocks whose write failed.
-    pub fn footer(&mut self, format: Format) -> Vec<u8> {
+    pub fn footer(&mut self) -> Vec<u8> {
         self.drop_failed_blocks();
-        self.index.encode_footer_as(format, &self.info, self.next_offset)
+        self.index.encode_footer(Format::NEW, &self.info, self.next_offset)
     }
 
     fn drop_failed_blocks(&mut self) {

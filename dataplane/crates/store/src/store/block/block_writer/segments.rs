@@ -7,7 +7,7 @@ use super::{BlockPosition, Progress, Slot, SlotState, StoreWriter};
 use crate::store::block::block_loss::LostCause;
 use crate::store::segments::codec::unpack;
 use crate::wire::tri::{
-    BLOCK_STREAMS_MAX, BlockEntry, BlockHeader, BlockKind, CHUNK_ENTRY_BYTES, Codec, Extent, FLAG_LATE_FILL,
+    BLOCK_STREAMS_MAX, BlockEntry, BlockHeader, BlockKind, CHUNK_ENTRY_BYTES, Codec, Extent, FLAG_LATE_FILL, Format,
     HEADER_BYTES, RANGE_ENTRY_BYTES, RecordKind, Records, SECTOR_BYTES, STREAM_ENTRY_BYTES, SegmentIndex, SegmentInfo,
     encode_stream, pad,
 };
@@ -116,7 +116,7 @@ impl<B: BlockBuffer> StoreWriter<B> {
         let padded = pad(end);
         slot.buffer[end..padded].fill(0);
         let header = slot_header(slot, &segment.info, segment.next_index, end);
-        header.seal_as(self.format, &mut slot.buffer[..end]);
+        header.seal(Format::NEW, &mut slot.buffer[..end]);
         let ordinal = segment.index.blocks.len() as u32;
         segment.index.add_block(BlockEntry::of(&header, segment.next_offset), &slot.fill.ranges, |local| ids[local]);
         slot.place = BlockPosition {
@@ -375,7 +375,7 @@ impl<B: BlockBuffer> StoreWriter<B> {
             }
             if segment.seal_due(now) {
                 segment.sealing = true;
-                let footer = segment.footer(self.format);
+                let footer = segment.footer();
                 self.ops.push_back(Op::Seal { segment: segment.info.number, footer, end: segment.next_offset });
             }
         }
@@ -400,7 +400,7 @@ impl<B: BlockBuffer> StoreWriter<B> {
         if let Some(grant) = self.next.take() {
             if self.settings.single && self.closing.is_empty() && self.counters.sealed_segments == 0 {
                 // The user has asked for a file, so it must exist even without a record.
-                let footer = SegmentIndex::default().encode_footer_as(self.format, &grant.info, grant.begin);
+                let footer = SegmentIndex::default().encode_footer(Format::NEW, &grant.info, grant.begin);
                 let segment = OpenSegment::new(&grant, SegmentIndex::default());
                 self.closing.push(OpenSegment { closing: true, sealing: true, ..segment });
                 self.ops.push_back(Op::Seal { segment: grant.info.number, footer, end: grant.begin });

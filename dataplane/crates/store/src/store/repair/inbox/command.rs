@@ -187,7 +187,7 @@ fn append_alone(part: &Path, file_bytes: u64) -> Result<(), StoreError> {
     let codec = if parts::is_compressed(part) { Codec::Zstd } else { Codec::None };
     let mut settings = SyncSettings { uring: false, codec, ..SyncSettings::default() };
     settings.segment_bytes = file_bytes.saturating_mul(2).clamp(SEGMENT_BYTES_MIN, settings.segment_bytes);
-    let mut store = SyncStore::create_as(part, settings, parts::newest_format(part))?;
+    let mut store = SyncStore::create(part, settings)?;
     let mut inbox = Inbox::of(&mut store, 0)?.expect("a part is a directory");
     let path = part.join(NAME);
     while path.symlink_metadata().is_ok() && inbox.is_open() {

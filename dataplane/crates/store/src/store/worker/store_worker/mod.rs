@@ -181,7 +181,7 @@ impl StoreWorker {
         let (counted, compression_counters) = counter::counters();
         Ok(StoreWorker {
             name: format!("store {}", parts.settings.name),
-            writer: StoreWriter::new(settings, pool).with_loss_records().with_format(parts.settings.segment_format()),
+            writer: StoreWriter::new(settings, pool).with_loss_records(),
             compression: Compression::new(counted),
             compression_counters,
             marks: RunMarks::new(streams.len(), files.notes()),

@@ -157,24 +157,22 @@ impl Files {
     /// Locks the directory, finds the last numbers in use, and starts the thread. The thread first seals segments of an earlier crash.
     /// Returns the arrival index of the first new record.
     pub fn start(settings: FilesSettings, notify: Notify) -> Result<(Files, u64), StoreError> {
-        Files::start_after(settings, Format::V1, notify, |_| ())
+        Files::start_after(settings, notify, |_| ())
     }
 
     /// As [`Files::start`]. `read` can read the segments before the thread renames or deletes any.
     pub(super) fn start_after(
         settings: FilesSettings,
-        format: Format,
         notify: Notify,
         read: impl FnOnce(&KnownFiles),
     ) -> Result<(Files, u64), StoreError> {
-        Files::start_guarded(settings, format, Some(notify), None, read, |_| Ok(None))
+        Files::start_guarded(settings, Some(notify), None, read, |_| Ok(None))
     }
 
     /// As [`Files::start_after`]. `deliveries` gets the directory's lock, and returns what retention must ask before a deletion.
     /// Without `notify` there is no worker, and the reports go to the log.
     pub(crate) fn start_guarded(
         settings: FilesSettings,
-        format: Format,
         notify: Option<Notify>,
         share: Option<Share>,
         read: impl FnOnce(&KnownFiles),
@@ -233,7 +231,6 @@ impl Files {
             retention_task,
             retention: retention.clone(),
             settings,
-            format,
             next_number,
             open: Vec::new(),
             wanted: None,
@@ -342,7 +339,6 @@ struct Worker {
     /// Dropped before the lock.
     manifest_writer: Option<manifest_writer::ManifestThread>,
     settings: FilesSettings,
-    format: Format,
     next_number: u64,
     open: Vec<OpenSegment>,
     wanted: Option<StampSource>,
@@ -504,7 +500,7 @@ impl Worker {
         if bytes > 0 && file::preallocate(&made.file, bytes).map_err(reserve)? {
             made.preallocated_bytes = bytes;
         }
-        write_aligned(&made.file, &info.encode_as(self.format), 0)
+        write_aligned(&made.file, &info.encode(Format::NEW), 0)
             .and_then(|()| file::sync_data(&made.file))
             .map_err(|source| StoreError::io("write", path, source))?;
         sync_parent(path)

@@ -24,7 +24,7 @@ use crate::sys::io_uring::CoreRing;
 use crate::units::StreamId;
 use crate::wire::framing::envelope::Envelope;
 use crate::wire::framing::segment::{Framing, Messages, SessionKey};
-use crate::wire::tri::{Format, RECORD_HEADER_BYTES};
+use crate::wire::tri::RECORD_HEADER_BYTES;
 
 /// Appends between two readings of the clock: a reading takes about 30 ns, an append 20 ns.
 const APPENDS_PER_TICK: u32 = 256;
@@ -121,20 +121,13 @@ impl SyncStore {
     /// Opens a store for writing. `path` is a directory, or one file if it ends in `.tri`. Makes the directory if necessary, and seals
     /// segments that a crash left.
     pub fn create(path: &Path, settings: SyncSettings) -> Result<SyncStore, StoreError> {
-        SyncStore::create_as(path, settings, Format::V1)
-    }
-
-    /// As [`SyncStore::create`], for segments of any format.
-    #[doc(hidden)]
-    pub fn create_as(path: &Path, settings: SyncSettings, format: Format) -> Result<SyncStore, StoreError> {
-        SyncStore::create_after(path, settings, format, |_| ())
+        SyncStore::create_after(path, settings, |_| ())
     }
 
     /// As [`SyncStore::create`]. `read` sees the files of the directory under its lock, before the first write.
     pub(in crate::store) fn create_after(
         path: &Path,
         settings: SyncSettings,
-        format: Format,
         read: impl FnOnce(&KnownFiles),
     ) -> Result<SyncStore, StoreError> {
         let single = path.to_str().is_some_and(|text| text.ends_with(SEALED_SUFFIX)) && !path.is_dir();
@@ -149,7 +142,7 @@ impl SyncStore {
         let buffers = AlignedBuffer::pool(settings.blocks_in_flight, settings.block_bytes)
             .map_err(|source| StoreError::io("reserve block memory for", path, source))?;
         let ring = if settings.uring { make_ring(&buffers) } else { None };
-        let (files, arrival_first) = Files::start_after(files_settings, format, Box::new(|| ()), read)?;
+        let (files, arrival_first) = Files::start_after(files_settings, Box::new(|| ()), read)?;
         let writer_settings = WriterSettings {
             block_bytes: settings.block_bytes,
             flush_ns: settings.flush_ns,
@@ -162,7 +155,7 @@ impl SyncStore {
             single,
             ..WriterSettings::default()
         };
-        let mut writer = StoreWriter::new(writer_settings, buffers).with_loss_records().with_format(format);
+        let mut writer = StoreWriter::new(writer_settings, buffers).with_loss_records();
         let now = clock::monotonic_ns();
         let tai_offset_s = clock::tai_offset_seconds() as i16;
         writer.set_clock(ClockState { stamp_source: settings.stamp_source, epoch: 0, tai_offset_s }, now);

@@ -1,18 +1,14 @@
-//! Appends a datagram to the open block: as one record in format 2, and as a record for each message in format 1.
+//! Appends a datagram to the open block, as one record.
 
-use super::{Block, Loan, NewPacket, PacketHeader, admit};
+use super::{Block, Loan, admit};
 use crate::units::{Side, StreamId};
-use crate::wire::framing::envelope::{Delimiter, FIXED_BYTES};
-use crate::wire::framing::plan::FILL_BYTES_MAX;
 use crate::wire::tri::datagram::{self, Datagram};
 use crate::wire::tri::fill::RESERVE_BYTES;
-use crate::wire::tri::{CHUNK_BYTES, Format, NO_TIME, RECORD_HEADER_BYTES, RangeClass, RecordHeader};
+use crate::wire::tri::{CHUNK_BYTES, NO_TIME, RECORD_HEADER_BYTES, RangeClass, RecordHeader};
 
 /// Each datagram loads some lines so far after its record. A write that waits for memory stops all later ones.
 const AHEAD_BYTES: usize = 2048;
 const AHEAD_LINES: usize = 4;
-/// In format 1, each message loads the line so far after it.
-const MESSAGE_AHEAD_BYTES: usize = 480;
 
 /// Loads the line so many bytes after the start of a slice. The caller brings it, because this folder has no unsafe code.
 pub trait Prefetch: Fn(&[u8], usize) + Copy {}
@@ -42,26 +38,12 @@ pub struct RecordPlace {
 }
 
 impl Loan<'_> {
-    #[inline(always)]
-    pub fn format(&self) -> Format {
-        self.block.format
-    }
-
     /// The datagram at a place, if that is in the open block, and if its record begins with the message `first`.
     #[inline(always)]
     pub fn datagram(&self, RecordPlace { block, at }: RecordPlace, first: u64) -> Option<Datagram<'_>> {
         (block == self.block.serial).then_some(())?;
         let (header, datagram) = Datagram::parse(self.block.buffer.get(at as usize..)?)?;
         (header.sequence == first).then_some(datagram)
-    }
-
-    /// As [`Loan::append`].
-    #[inline(always)]
-    pub fn append_datagram(&mut self, new: &NewDatagram<'_>, prefetch: impl Prefetch) -> Option<RecordPlace> {
-        match self.block.format {
-            Format::V1 => self.append_messages(&{ *new }, prefetch).map(|()| RecordPlace::default()),
-            Format::V2 => self.append_record(new, prefetch),
-        }
     }
 
     /// As [`Loan::append_held`].
@@ -78,8 +60,9 @@ impl Loan<'_> {
         place.map(drop)
     }
 
+    /// As [`Loan::append`].
     #[inline(always)]
-    fn append_record(&mut self, new: &NewDatagram<'_>, prefetch: impl Prefetch) -> Option<RecordPlace> {
+    pub fn append_datagram(&mut self, new: &NewDatagram<'_>, prefetch: impl Prefetch) -> Option<RecordPlace> {
         let NewDatagram { side, capture_ns, first, first_at, ref datagram, .. } = *new;
         let Block { fill, buffer, serial, .. } = &mut self.block;
         let fill = &mut **fill;
@@ -134,56 +117,5 @@ impl Loan<'_> {
             self.close_chunk();
         }
         Some(place)
-    }
-
-    #[inline(never)]
-    fn append_messages(&mut self, new: &NewDatagram<'_>, prefetch: impl Prefetch) -> Option<()> {
-        let NewDatagram { stream, side, capture_ns, first, first_at, ref datagram } = *new;
-        let is_derived = datagram.layout.delimiter() == Delimiter::MoldUdp64 && datagram.index == 0;
-        let envelope_bytes_max = (!is_derived).then_some(FIXED_BYTES + datagram.layout.header_bytes() + FILL_BYTES_MAX);
-        let count = datagram.count.into();
-        let all = NewPacket { stream, side, first, count, capture_ns, send_ns: datagram.send_ns, envelope_bytes_max };
-        if !datagram.layout.is_train() {
-            return self.append_packet(&all, datagram, first_at, prefetch).map(drop);
-        }
-
-        self.is_sure_to_take(&all, datagram.count.into(), datagram.bytes.len()).then_some(())?;
-        let mut at = first_at;
-        for first in first..first + u64::from(count) {
-            at = self
-                .append_packet(&NewPacket { first, count: 1, ..all }, datagram, at, prefetch)
-                .expect("the block has room");
-        }
-        Some(())
-    }
-
-    /// Appends the messages of one packet, from the byte `start` on. Returns the byte after them.
-    #[inline(always)]
-    fn append_packet(
-        &mut self,
-        packet: &NewPacket,
-        datagram: &Datagram<'_>,
-        start: usize,
-        prefetch: impl Prefetch,
-    ) -> Option<usize> {
-        let mut at = start;
-        self.append(
-            packet,
-            #[inline(always)]
-            |space| {
-                for sequence in packet.first..packet.first + u64::from(packet.count) {
-                    let (body, next_at) = datagram.message(at)?;
-                    prefetch(space.copy(sequence, body)?, MESSAGE_AHEAD_BYTES);
-                    at = next_at;
-                }
-                let envelope = datagram.envelope(packet.first, start..at)?;
-                Some(match envelope.delimiter {
-                    Delimiter::MoldUdp64 if datagram.index > 0 => PacketHeader::Any(envelope),
-                    Delimiter::MoldUdp64 => PacketHeader::Derived { offset: 0, length: 0 },
-                    _ => PacketHeader::Plain(envelope),
-                })
-            },
-        )?;
-        Some(at)
     }
 }

@@ -25,9 +25,9 @@ use crate::wire::framing::plan::data::shape::{Contents, MOLD_UDP64, PAYLOAD_AT, 
 use crate::wire::packet::checksum::PayloadSum;
 use crate::wire::packet::lent::LentFrame;
 use crate::wire::template::Untagged;
+use crate::wire::tri::NO_TIME;
 use crate::wire::tri::datagram::Datagram;
 use crate::wire::tri::fill::loan::NewDatagram;
-use crate::wire::tri::{Format, NO_TIME};
 
 /// A [`Style`] as a type. Each gets its own copy of the lane's code, without the branches of the others.
 pub(super) trait Styled {
@@ -91,14 +91,6 @@ pub(super) fn take_mold(
     match has_own_time {
         true => take::<Mold, true>(arbiter, frame, pass, &MOLD_UDP64),
         false => take::<Mold, false>(arbiter, frame, pass, &MOLD_UDP64),
-    }
-}
-
-impl Pass<'_, '_> {
-    /// Whether this lane is the faster one. Format 1 walks a datagram's messages a second time to copy them.
-    #[inline(always)]
-    pub(super) fn takes_datagrams(&self, style: Style) -> bool {
-        style == Style::Train || self.block.as_ref().is_none_or(|block| block.format() == Format::V2)
     }
 }
 

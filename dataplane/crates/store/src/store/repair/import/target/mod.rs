@@ -27,7 +27,6 @@ use crate::store::segments::scan::ScanMode;
 use crate::store::write::resume;
 use crate::store::{Codec, Reader, SegmentSummary, StoreError, SyncPolicy, SyncSettings, SyncStore, parts};
 use crate::sys::{clock, file, modes};
-use crate::wire::tri::Format;
 
 /// The directory of the temporary file, inside the store. The next repair deletes what a kill has left.
 const FOLDER_NAME: &str = ".sluice.missing";
@@ -76,7 +75,6 @@ struct Place {
 struct Waiting {
     place: Place,
     settings: SyncSettings,
-    format: Format,
     routes: Routes,
     /// The time before its segments were read.
     opened_ns: i64,
@@ -141,22 +139,16 @@ pub fn store_around(path: &Path) -> Option<PathBuf> {
 
 impl Target {
     pub fn open(path: &Path, settings: SyncSettings) -> Result<Opened, StoreError> {
-        Target::open_for(path, settings, None, Mornings::OwnRun)
+        Target::open_for(path, settings, Mornings::OwnRun)
     }
 
-    /// Without `format`, new segments get that of the newest one. A running store always writes its own.
-    pub fn open_for(
-        path: &Path,
-        settings: SyncSettings,
-        format: Option<Format>,
-        mornings: Mornings,
-    ) -> Result<Opened, StoreError> {
-        Target::open_with(path, settings, format, mornings, settings.codec)
+    pub fn open_for(path: &Path, settings: SyncSettings, mornings: Mornings) -> Result<Opened, StoreError> {
+        Target::open_with(path, settings, mornings, settings.codec)
     }
 
     /// For one batch of a repair, which stores no pruned time again. Its temporary file has a limit, and so need not be compressed.
     pub fn open_for_batch(path: &Path, settings: SyncSettings, mornings: Mornings) -> Result<Opened, StoreError> {
-        let mut opened = Target::open_with(path, settings, None, mornings, Codec::None)?;
+        let mut opened = Target::open_with(path, settings, mornings, Codec::None)?;
         if let Some(importer) = &mut opened.importer {
             importer.snapshot.kept_from_ns = coverage::kept_from(path)?;
         }
@@ -164,16 +156,9 @@ impl Target {
     }
 
     /// `codec` is that of the temporary file.
-    fn open_with(
-        path: &Path,
-        settings: SyncSettings,
-        format: Option<Format>,
-        mornings: Mornings,
-        codec: Codec,
-    ) -> Result<Opened, StoreError> {
+    fn open_with(path: &Path, settings: SyncSettings, mornings: Mornings, codec: Codec) -> Result<Opened, StoreError> {
         let repair = path.is_dir().then(|| Repair::begin(path)).transpose()?;
         TemporaryFolder::remove_in(path);
-        let format = format.unwrap_or_else(|| parts::newest_format(path));
         let is_running = repair.as_ref().is_some_and(|repair| !repair.served().is_empty());
         let mut opened = match repair {
             Some(repair) if is_running || parts::has_parts(path) || mornings == Mornings::Fills => {
@@ -186,9 +171,9 @@ impl Target {
                     codec,
                     lock,
                 };
-                Target::open_waiting(place, settings, format, repair, mornings)?
+                Target::open_waiting(place, settings, repair, mornings)?
             }
-            repair => Target::open_directly(path, settings, format, repair)?,
+            repair => Target::open_directly(path, settings, repair)?,
         };
         // Retention in a store of files goes by the order of the imports, so it says nothing about a time.
         if let Some(importer) = opened.importer.as_mut().filter(|own| is_running || own.snapshot.has_live_segment()) {
@@ -197,16 +182,11 @@ impl Target {
         Ok(opened)
     }
 
-    fn open_directly(
-        store: &Path,
-        settings: SyncSettings,
-        format: Format,
-        repair: Option<Repair>,
-    ) -> Result<Opened, StoreError> {
+    fn open_directly(store: &Path, settings: SyncSettings, repair: Option<Repair>) -> Result<Opened, StoreError> {
         let _owner = act_as_writer_of(store);
         let stored_runs = StoredRuns::default();
         let mut snapshot = Snapshot::default();
-        let writer = SyncStore::create_after(store, settings, format, |files| {
+        let writer = SyncStore::create_after(store, settings, |files| {
             stored_runs.get_or_init(|| resume::read(store, files, true));
             snapshot.add(store, files);
         })?;
@@ -217,7 +197,6 @@ impl Target {
     fn open_waiting(
         place: Place,
         settings: SyncSettings,
-        format: Format,
         repair: Repair,
         mornings: Mornings,
     ) -> Result<Opened, StoreError> {
@@ -236,7 +215,7 @@ impl Target {
         let temporary =
             SyncSettings { sync: SyncPolicy::Never, codec: place.codec, blocks_in_flight: BLOCKS, ..settings };
         let writer = SyncStore::create(&place.folder.0.join(FILE_NAME), temporary)?;
-        let waiting = Waiting { place, settings, format, routes, opened_ns, mornings };
+        let waiting = Waiting { place, settings, routes, opened_ns, mornings };
         Ok(Opened {
             writer,
             target: Target { waiting: Some(waiting), repair: Some(repair) },

@@ -13,7 +13,6 @@ use crate::store::segments::lock::lock_directory;
 use crate::store::{Codec, StoreError, SyncSettings, coverage, parts, session_key, stream_key};
 use crate::sys::file;
 use crate::wire::framing::segment::SessionKey;
-use crate::wire::tri::Format;
 
 /// What a repair reads and writes of one channel.
 pub struct RepairedChannel<'a> {
@@ -32,7 +31,6 @@ pub struct Share {
 /// A store that no other command can change, and what all its shares must know of the whole.
 pub struct SharedStore {
     store: PathBuf,
-    format: Format,
     /// As the field of the importer's snapshot, when the repair began.
     kept_from_ns: Option<i64>,
     /// Dropped before the locks.
@@ -71,7 +69,6 @@ impl SharedStore {
 
         let shared = SharedStore {
             store: store.into(),
-            format: parts::newest_format(store),
             kept_from_ns: coverage::kept_from(store)?,
             folder: TemporaryFolder::create_in(store)?,
             _lock: lock,
@@ -87,7 +84,7 @@ impl SharedStore {
         let folder = TemporaryFolder::create(self.folder.0.join(share.channels[0].to_string()))?;
         let place =
             Place { store: self.store.clone(), parts: share.parts.clone(), folder, codec: Codec::None, lock: None };
-        let mut opened = Target::open_waiting(place, settings, self.format, repair, mornings)?;
+        let mut opened = Target::open_waiting(place, settings, repair, mornings)?;
 
         // Retention can delete more segments while the repair runs. So each batch reads again where the kept time begins,
         // and does not store deleted messages a second time.

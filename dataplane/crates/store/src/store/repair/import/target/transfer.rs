@@ -204,7 +204,7 @@ impl<'a> Transfer<'a> {
                 // A writer reserves the full size of two segments.
                 settings.segment_bytes =
                     settings.segment_bytes.min(self.part_bytes + SPARE_BLOCKS * settings.block_bytes as u64);
-                free.insert(Writer::Own(Box::new(SyncStore::create_as(path, settings, self.target.format)?)))
+                free.insert(Writer::Own(Box::new(SyncStore::create(path, settings)?)))
             }
         })
     }
