@@ -91,14 +91,28 @@ fn parse(body: &str, from: &str) -> Result<serde_json::Value, Failure> {
     Ok(status)
 }
 
+/// The texts for a running process need the overview in its status.
+pub(super) fn refuse_old_process(status: &serde_json::Value) -> Result<(), &'static str> {
+    if status["overview"].is_null() {
+        return Err(
+            "that sluice is older than 0.7.0: upgrade and restart it, or read its status with \"sluice stat --json\"",
+        );
+    }
+    Ok(())
+}
+
 fn print_status(body: &str, from: &str, args: &Args) -> Outcome {
     let status = parse(body, from)?;
     if args.json {
         println!("{}", body.trim_end());
         return Ok(Exit::Done);
     }
+    if args.from.is_none() {
+        refuse_old_process(&status).map_err(|why| Failure::host(format!("{from}: {why}")))?;
+    }
     if !args.check && !args.ready {
-        let text = match (args.from.is_some(), args.details) {
+        // A saved report of an earlier release can lack the overview, which the tables do not need.
+        let text = match (args.from.is_some(), args.details || status["overview"].is_null()) {
             (false, false) => status_text::running(&status),
             (false, true) => status_text::running_details(&status),
             (true, false) => status_text::saved(&status),
@@ -118,6 +132,12 @@ fn print_status(body: &str, from: &str, args: &Args) -> Outcome {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_process_without_an_overview_is_refused_with_the_upgrade() {
+        assert!(refuse_old_process(&serde_json::json!({"capture": {}})).is_err_and(|why| why.contains("upgrade")));
+        assert_eq!(refuse_old_process(&serde_json::json!({"overview": {"verdict": "Nothing is lost."}})), Ok(()));
+    }
 
     #[test]
     fn json_that_is_no_status_is_refused() {

@@ -12,14 +12,14 @@ use crate::units::quoted;
 
 const DETAILS: &str = "Add --details to print all counters.";
 
-/// The short text for a running process. A process of a release without an overview gets the full text.
+/// The short text for a running process.
 pub(super) fn running(status: &Value) -> String {
-    summary::running(status).map_or_else(|| running_details(status), |lines| format!("{}{DETAILS}\n", joined(&lines)))
+    format!("{}{DETAILS}\n", joined(&summary::running(status)))
 }
 
 /// The answers, then all counters.
 pub(super) fn running_details(status: &Value) -> String {
-    summary::answers(status).map_or_else(|| tables::health(status), |lines| joined(&lines)) + &tables::status(status)
+    joined(&summary::answers(status)) + &tables::status(status)
 }
 
 /// The short text for a status in a file, which `run --report` or `stat --json` has written.
@@ -32,7 +32,7 @@ pub(super) fn saved(status: &Value) -> String {
 
 /// The short text for the last status of a process. `report` is a file that contains this status.
 pub(super) fn stopped(status: &Value, report: Option<&Path>) -> String {
-    let Some(mut lines) = summary::stopped(status) else { return tables::status(status) };
+    let mut lines = summary::stopped(status);
     lines.push(String::new());
     let stores = items(&status["stores"]).iter().filter_map(|store| store["path"].as_str());
     lines.extend(stores.map(|path| check_store(Path::new(path))));

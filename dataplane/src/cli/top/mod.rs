@@ -109,7 +109,9 @@ impl Drop for Asker {
 fn ask_loop(address: SocketAddr, interval: Duration, answers: &Sender<Answer>, stop: &AtomicBool) {
     while !stop.load(Ordering::Relaxed) {
         let answer = client::get(address, "/status").map_err(|error| error.to_string()).and_then(|body| {
-            serde_json::from_str(&body).map_err(|error| format!("its answer is not a status: {error}"))
+            let status = serde_json::from_str(&body).map_err(|error| format!("its answer is not a status: {error}"))?;
+            stat::refuse_old_process(&status)?;
+            Ok(status)
         });
         if answers.send(answer).is_err() {
             return;

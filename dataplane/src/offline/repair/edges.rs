@@ -121,7 +121,6 @@ impl Checker<'_> {
         let mut proved_runs = Vec::new();
         for (window, samples) in std::mem::take(&mut fetch.windows).into_iter().zip(of_windows) {
             let times = times_of(&window, &samples);
-            let end = samples.iter().find_map(|sample| sample.end);
             let mut messages = Vec::from_iter(samples.into_iter().flat_map(|sample| sample.messages));
             messages.sort_by_key(|message| message.head.sequence);
 
@@ -154,9 +153,6 @@ impl Checker<'_> {
 
             if all.equal() > 0 {
                 clocks.push((window.numbers.1, all.clock()));
-            }
-            if let Some(end) = end {
-                fetch.marks.get_or_insert_default().note_end(end);
             }
             if !is_read_whole(&fetch, &window, source) {
                 rest.push(Request { times, ..Request::new(&fetch.pair.offered, window.run, window.numbers) });

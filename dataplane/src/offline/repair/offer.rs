@@ -16,16 +16,13 @@ use crate::wire::framing::segment::SessionKey;
 #[derive(Default)]
 pub(super) struct Offer {
     pub channels: Vec<OfferedChannel>,
-    /// By stream key. Version 0.4.0 and earlier ones do not send them.
-    pub marks: Option<HashMap<String, Marks>>,
+    /// By stream key.
+    pub marks: HashMap<String, Marks>,
     /// By stream key: the lowest and the highest number in the run's gaps.
     pub gaps: HashMap<String, Numbers>,
     pub doubts: Vec<Doubt>,
     /// The time that its verdict has judged, if that is less than the asked one.
     pub proved: Option<Times>,
-    /// One query can name several runs. Version 0.6.0 and earlier ones would refuse that.
-    #[cfg_attr(not(feature = "object-store"), allow(dead_code, reason = "only a server gets queries"))]
-    pub takes_runs: bool,
     /// Of descriptions that differ from those of the repaired store.
     pub warnings: Vec<String>,
 }
@@ -41,6 +38,15 @@ pub(super) struct OfferedChannel {
     pub unproved: Vec<Times>,
 }
 
+/// An answer to `/coverage` that a repair cannot use.
+#[derive(thiserror::Error, Debug)]
+pub(super) enum OfferError {
+    #[error("its answer is not that of \"sluice store serve\" ({0}): check the URL")]
+    Json(#[from] serde_json::Error),
+    #[error("its sluice is older than 0.7.0: upgrade it, and restart its \"sluice store serve\"")]
+    TooOld,
+}
+
 /// The keys of `/coverage` that a repair reads.
 #[derive(Deserialize)]
 struct Coverage {
@@ -48,7 +54,8 @@ struct Coverage {
     proved_ns: Option<Times>,
     #[serde(default)]
     spans: Vec<CoveredSpan>,
-    marks: Option<HashMap<String, RunMarks>>,
+    #[serde(default)]
+    marks: HashMap<String, RunMarks>,
     #[serde(default)]
     idle: HashMap<String, String>,
     #[serde(default)]
@@ -88,14 +95,18 @@ pub(super) fn shares_group(a: &str, b: &str) -> bool {
 }
 
 impl Offer {
-    pub fn parse(coverage: &[u8]) -> serde_json::Result<Offer> {
+    pub fn parse(coverage: &[u8]) -> Result<Offer, OfferError> {
         let Coverage { channels, proved_ns: proved, spans: of_store, marks, idle, takes_runs, protocols } =
             serde_json::from_slice(coverage)?;
+        if !takes_runs {
+            return Err(OfferError::TooOld);
+        }
+
         let warnings = descriptions::adopt(protocols);
-        let marks = marks.map(|all| all.into_iter().map(|(key, marks)| (key, marks.marks())).collect());
+        let marks = marks.into_iter().map(|(key, marks)| (key, marks.marks())).collect();
         let doubts =
             of_store.iter().filter_map(|span| Doubt::of_span(&span.detail, (span.from_ns, span.to_ns))).collect();
-        let mut offer = Offer { marks, doubts, proved, takes_runs, warnings, ..Offer::default() };
+        let mut offer = Offer { marks, doubts, proved, warnings, ..Offer::default() };
 
         for CoveredChannel { groups, spans } in channels {
             let gaps = spans.iter().filter(|span| matches!(&*span.cause, "lost_on_all_sides" | "not_running"));
@@ -121,7 +132,7 @@ impl Offer {
     }
 
     pub fn marks_of(&self, key: &str) -> Option<&Marks> {
-        self.marks.as_ref()?.get(key)
+        self.marks.get(key)
     }
 }
 

@@ -190,7 +190,7 @@ impl<'a> Plan<'a> {
             idle.extend(pair.offered.idle.iter().filter_map(|key| channel.fetch_heartbeats(key)));
         }
 
-        let mut findings = notes(wanted.verdict, pairs, offer, &fetches);
+        let mut findings = notes(wanted.verdict, pairs, &fetches);
         // The verdict shows whether the store needs these streams.
         let described_otherwise = left_out.other_description.take();
         let has_left_out = described_otherwise.is_some();
@@ -252,7 +252,7 @@ impl LeftOut {
 }
 
 /// What the source cannot give.
-fn notes(verdict: &Report, pairs: &[Pair], offer: &Offer, fetches: &[Fetch<'_>]) -> Vec<Finding> {
+fn notes(verdict: &Report, pairs: &[Pair], fetches: &[Fetch<'_>]) -> Vec<Finding> {
     let mut notes = Vec::new();
     let lacking = verdict.channels.iter().filter(|own| own.spans.iter().any(is_missing));
     let absent = lacking.filter(|own| !pairs.iter().any(|pair| pair.has(own)));
@@ -264,9 +264,8 @@ fn notes(verdict: &Report, pairs: &[Pair], offer: &Offer, fetches: &[Fetch<'_>])
     let unmarked = fetches.iter().filter(|fetch| fetch.marks.is_none());
     let unmarked = Vec::from_iter(unmarked.map(|fetch| fetch.runs[0].key.clone()));
     if !unmarked.is_empty() {
-        let why = if offer.marks.is_some() { "has kept none" } else { "runs version 0.4.0 or an earlier one" };
         notes.push(format!(
-            "could not get the heartbeats and end marks of {}, because the source {why}. A quiet end can stay unproved: {}",
+            "could not get the heartbeats and end marks of {}, because the source has kept none. A quiet end can stay unproved: {}",
             counted(unmarked.len() as u64, "run"),
             some_keys(&unmarked)
         ));

@@ -13,7 +13,6 @@ use crate::store::repair::difference::window::Overlap;
 use crate::store::{Answer, QueryResult, RecordKind, Selection};
 use crate::units::{NANOS_PER_MILLI, NANOS_PER_SECOND};
 use crate::wire::framing::envelope::Envelope;
-use crate::wire::framing::marks::Point;
 
 /// The most messages that a thread keeps in memory at once: about 100 MB for most feeds.
 pub(super) const SAMPLED_MAX: u64 = 1 << 19;
@@ -59,7 +58,6 @@ impl OwnedMessage {
 pub(super) struct Sample {
     /// In the order of their numbers.
     pub messages: Vec<OwnedMessage>,
-    pub end: Option<Point>,
 }
 
 /// Reads a sample for each request.
@@ -76,18 +74,14 @@ pub(super) fn read_showing(
     let mut samples = Vec::from_iter(requests.iter().map(|_| Sample::default()));
     let mut bytes = 0;
     source.read(requests, Access::ByNumber, &mut |item| {
-        match item {
-            Item::Message(index, message) => {
-                if samples[index].messages.is_empty() {
-                    bar.inc(count(requests[index].numbers));
-                }
-                let message = OwnedMessage::new(message, None);
-                bytes += size_of_val(&message) + message.bytes.len();
-                samples[index].messages.push(message);
-            }
-            Item::End(index, end) => samples[index].end = Some(end),
-            _ => {}
+        let Item::Message(index, message) = item else { return Ok(()) };
+        if samples[index].messages.is_empty() {
+            bar.inc(count(requests[index].numbers));
         }
+        let message = OwnedMessage::new(message, None);
+        bytes += size_of_val(&message) + message.bytes.len();
+        samples[index].messages.push(message);
+
         if bytes > SAMPLED_BYTES_MAX {
             let remedy = "repair a shorter time with --time";
             return Err(Failure::host(format!("the messages around the losses take more than 2 GiB: {remedy}")).into());

@@ -55,13 +55,12 @@ impl Workers<'_> {
         let divided =
             if can_divide { SharedStore::divide(self.store, &channels).map_err(MergeError::Store)? } else { None };
 
-        let result =
-            match divided.filter(|(_, shares)| shares.iter().all(|share| source.serves_share(share.channels.len()))) {
-                Some((store, shares)) => {
-                    self.run_shares(by_share(rounds, &owners, shares), &store, source, whole, &bar, added)
-                }
-                None => self.run_rounds(rounds, source, whole, &bar, added),
-            };
+        let result = match divided {
+            Some((store, shares)) => {
+                self.run_shares(by_share(rounds, &owners, shares), &store, source, whole, &bar, added)
+            }
+            None => self.run_rounds(rounds, source, whole, &bar, added),
+        };
         bar.finish_and_clear();
         result
     }

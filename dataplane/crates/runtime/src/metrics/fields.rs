@@ -24,7 +24,7 @@ pub fn lost_on_every_side(stream: &Value) -> u64 {
     number(&stream["gap"]).saturating_sub(number(&stream["not_running"]))
 }
 
-/// Whether a later session or run has replaced a stream. A process of an earlier release does not report this.
+/// Whether a later session or run has replaced a stream.
 pub fn is_replaced(stream: &Value) -> bool {
     stream["current"] == false
 }

@@ -15,9 +15,9 @@ use super::overview::text::{self as overview, Line};
 use super::rates::emitted;
 use super::{tables, text as lines};
 
-/// The verdict, the health, and the answers to an operator's questions. `None` for a status of a release without an overview.
-pub fn answers(status: &Value) -> Option<Vec<String>> {
-    let verdict = overview::verdict(status)?;
+/// The verdict, the health, and the answers to an operator's questions.
+pub fn answers(status: &Value) -> Vec<String> {
+    let verdict = overview::verdict(status);
     let host = status["process"]["host"].as_str().map_or(String::new(), |host| format!(" on {host}"));
     let mut health = format!("The process{host} is {}", tables::health_state(&status["health"]));
     if verdict.level != Some("good") && status["health"]["healthy"] == true {
@@ -28,25 +28,24 @@ pub fn answers(status: &Value) -> Option<Vec<String>> {
     all.push(String::new());
     all.extend(overview::answers(status).into_iter().map(indented));
     all.push(String::new());
-    Some(all)
+    all
 }
 
-/// The lines for a running process. `None` as for [`answers`].
-pub fn running(status: &Value) -> Option<Vec<String>> {
-    let mut all = answers(status)?;
+/// The lines for a running process.
+pub fn running(status: &Value) -> Vec<String> {
+    let mut all = answers(status);
     // Messages on their way also make a difference. The health check waits until none arrives.
     let is_unbalanced =
         items(&status["health"]["reasons"]).iter().any(|reason| reason["reason"] == HealthReason::Residue.label());
     all.extend(totals(status, is_unbalanced).lines().map(String::from));
     all.extend(lines::clock(status).map(|(line, _)| line));
-    Some(all)
+    all
 }
 
-/// The lines for the last status of a process. `None` as for [`answers`].
+/// The lines for the last status of a process.
 ///
 /// The stop itself ends sides and connections, so the answers about them are left out. The health reasons are from before the stop.
-pub fn stopped(status: &Value) -> Option<Vec<String>> {
-    overview::verdict(status)?;
+pub fn stopped(status: &Value) -> Vec<String> {
     let is_unbalanced = number(&status["capture"]["residue"]) != 0;
     let mut all: Vec<String> = overview::losses(status).into_iter().map(indented).collect();
     all.extend(unfinished(status));
@@ -72,7 +71,7 @@ pub fn stopped(status: &Value) -> Option<Vec<String>> {
     let has_stepped = number(&status["process"]["clock"]["steps"]) > 0;
     let is_live = !items(&status["capture"]["interfaces"]).is_empty();
     all.extend(lines::clock(status).filter(|(_, is_good)| has_stepped || is_live && !is_good).map(|(line, _)| line));
-    Some(all)
+    all
 }
 
 fn indented(line: Line<'_>) -> String {

@@ -55,17 +55,6 @@ pub(super) fn host_losses(status: &Value, text: &mut String) {
     for loss in items(&capture["lost_here"]) {
         let _ = writeln!(text, "lost on this host: {}", word(&loss["line"]));
     }
-    // A process of an earlier release has only this.
-    for link in
-        items(&status["links"]).iter().filter(|link| capture["lost_here"].is_null() && number(&link["missed"]) > 0)
-    {
-        let _ = writeln!(
-            text,
-            "link {}: {} frames lost, because the NIC had no buffer",
-            word(&link["interface"]),
-            link["missed"]
-        );
-    }
 }
 
 /// The lines below a feed: a table of `groups`, its requests, and its findings.

@@ -99,7 +99,7 @@ impl Captures {
             }
         }
         offer.channels = channels.into_iter().map(|(groups, runs)| channel(groups, &runs)).collect();
-        offer.marks = Some(HashMap::from_iter(runs.into_iter().map(|run| (run.key, run.marks))));
+        offer.marks = HashMap::from_iter(runs.into_iter().map(|run| (run.key, run.marks)));
         self.last_merge = Some(merged);
         Ok(offer)
     }

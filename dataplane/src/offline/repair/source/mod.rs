@@ -23,7 +23,6 @@ use crate::offline::{Failure, styled_bar};
 use crate::store::read::catalog::Catalog;
 use crate::store::repair::difference::runs::{Numbers, Run, Times};
 use crate::sys::process::stop;
-use crate::wire::framing::marks::Point;
 
 pub(crate) enum Source {
     Captures(Box<captures::Captures>),
@@ -63,9 +62,6 @@ pub(super) enum Access {
 pub(super) enum Item<'a> {
     /// With the index of its request.
     Message(usize, &'a Message<'a>),
-    /// The end mark behind the messages of a request. An old server sends it only in this way.
-    #[cfg_attr(not(feature = "object-store"), expect(dead_code))]
-    End(usize, Point),
     Unplaced {
         feed: &'a str,
         packet: Unplaced<'a>,
@@ -107,16 +103,6 @@ impl Source {
 
     pub(super) fn has_index(&self) -> bool {
         !matches!(self, Source::Captures(_))
-    }
-
-    /// Whether it can send so many channels without the others, at a fair cost.
-    #[cfg_attr(not(feature = "object-store"), expect(unused_variables))]
-    pub(super) fn serves_share(&self, channels: usize) -> bool {
-        #[cfg(feature = "object-store")]
-        if let Source::Server(server) = self {
-            return server.serves_share(channels);
-        }
-        self.has_index()
     }
 
     /// Makes the same source for each of so many threads. It must have an index.

@@ -36,7 +36,7 @@ impl Store {
         let marks = coverage::marks(self.catalog.store()).map_err(failure)?;
         let json =
             coverage_with_marks(self.catalog.store(), &Question { times, ..Question::default() }).map_err(failure)?;
-        Ok(Offer { marks: Some(marks), ..Offer::parse(json.as_bytes()).expect("this program has written it") })
+        Ok(Offer { marks, ..Offer::parse(json.as_bytes()).expect("this program has written it") })
     }
 
     pub(super) fn read(

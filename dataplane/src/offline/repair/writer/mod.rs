@@ -149,10 +149,8 @@ impl<'a> Writer<'a> {
         for index in 0..self.runs.len() {
             self.finish(index)?;
             for (Request { run, numbers: (first, last), .. }, messages) in self.runs[index].unsent() {
-                let own = run.session.and_then(|session| crate::config::capture::protocols::own_form(session.protocol));
-                let or_else = own.map_or("", |_| ". A server of version 0.6.0 or earlier needs --protocol FILE.toml");
                 self.added.findings.push(Finding::fault(format!(
-                    "the source has not sent {} of {}, {first}..{last}: \"sluice store verify\" shows whether the source has damage{or_else}",
+                    "the source has not sent {} of {}, {first}..{last}: \"sluice store verify\" shows whether the source has damage",
                     counted(messages, "message"),
                     run.key
                 )));
@@ -185,7 +183,6 @@ impl<'a> Writer<'a> {
                 Item::Unplaced { feed, packet } => self.make_room()?.add_unplaced(feed, packet),
                 Item::Damaged { packets, times } => self.make_room()?.notes().kept_damaged(packets, times),
                 Item::Unreadable(line) => self.added.findings.push(Finding::fault(line)),
-                Item::End(..) => {}
             }
             Ok(())
         })

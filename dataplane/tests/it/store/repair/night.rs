@@ -256,8 +256,8 @@ fn threads_repair_the_parts_within_the_limit_of_any_server() {
     assert!(repaired < captured * 3 / 2, "a compressed store stays compressed: {repaired} bytes for {captured}");
 
     let server = Server::start(&folder.join("other"), &["--clients", "1"]);
-    for (clients, is_earlier_release) in [(9, false), (1, false), (9, true)] {
-        let (url, proxy) = Proxy { clients, is_earlier_release, ..Proxy::default() }.start(&server);
+    for clients in [9, 1] {
+        let (url, proxy) = Proxy { clients, ..Proxy::default() }.start(&server);
         repair(&url);
 
         let Proxy { most_open, refused, with_runs, .. } = *proxy.lock().unwrap();
@@ -265,8 +265,22 @@ fn threads_repair_the_parts_within_the_limit_of_any_server() {
             if clients == 1 { (1..10).contains(&refused) } else { (2..=4).contains(&most_open) },
             "{refused} {most_open}"
         );
-        assert_eq!(with_runs, if is_earlier_release { 0 } else { 5 }, "one request for the outage of each share");
+        assert_eq!(with_runs, 5, "one request for the outage of each share");
     }
+}
+
+#[test]
+fn a_server_before_0_7_0_is_refused_with_the_upgrade() {
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path();
+    write(&folder.join("other"), 1..100);
+    write(&folder.join("own"), (1..40).chain(60..100));
+    let server = Server::start(&folder.join("other"), &[]);
+    let (url, _) = Proxy { clients: 9, is_earlier_release: true, ..Proxy::default() }.start(&server);
+
+    let printed = expect(folder, &format!("store repair own {url} {MONDAY}"), 4);
+    assert!(printed.contains("its sluice is older than 0.7.0: upgrade it"), "{printed}");
+    assert_eq!(segments(&folder.join("own")).len(), 1);
 }
 
 #[test]

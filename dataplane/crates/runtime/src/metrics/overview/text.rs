@@ -1,4 +1,4 @@
-//! The overview of a status as lines, for `stat` and `top`. A process of an earlier release has none.
+//! The overview of a status as lines, for `stat` and `top`.
 
 use serde_json::Value;
 
@@ -20,9 +20,9 @@ pub struct Line<'a> {
     pub text: String,
 }
 
-pub fn verdict(status: &Value) -> Option<Line<'_>> {
+pub fn verdict(status: &Value) -> Line<'_> {
     let overview = &status["overview"];
-    Some(Line { indent: 0, level: overview["level"].as_str(), text: overview["verdict"].as_str()?.into() })
+    Line { indent: 0, level: overview["level"].as_str(), text: word(&overview["verdict"]).into() }
 }
 
 /// Each question with its rows, or with its answer if it has none. The last gaps follow the losses.

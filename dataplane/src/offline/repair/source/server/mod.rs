@@ -1,4 +1,4 @@
-//! The requests of a repair to the `store serve` of another host. It can run any version from 0.4.0 on.
+//! The requests of a repair to the `store serve` of another host. It can run any version from 0.7.0 on.
 //!
 //! Messages come as pcapng, because only that format has the headers of their packets.
 
@@ -31,7 +31,6 @@ use crate::store::repair::difference::runs::Times;
 use crate::sys::file;
 use crate::units::{CaptureClock, Side};
 use crate::wire::framing::envelope::{Envelope, Envelopes};
-use crate::wire::framing::marks::Point;
 use crate::wire::framing::segment::{Segment, SegmentKind};
 
 /// The coverage has about 200 bytes for each span, so this is room for 600,000 gaps.
@@ -40,8 +39,6 @@ const COVERAGE_BYTES_MAX: u64 = 256 << 20;
 const ANSWERS_BYTES_MAX: u64 = 1 << 30;
 /// A thread stores one answer while the next one arrives.
 const ANSWERS_PER_THREAD: u64 = 2;
-/// An earlier release sends a share channel by channel, and reads its blocks for each. With more channels, that eats the gain of threads.
-const SINGLE_CHANNELS_MAX: usize = 8;
 
 pub(crate) struct Server {
     client: HttpClient,
@@ -67,10 +64,6 @@ impl Server {
         Ok(Server { client, offered: Arc::default(), threads: None, bytes: 0, messages: 0 })
     }
 
-    pub(super) fn serves_share(&self, channels: usize) -> bool {
-        self.offered.takes_runs || channels <= SINGLE_CHANNELS_MAX
-    }
-
     pub(super) fn for_share(&self, threads: usize) -> Result<Server, Failure> {
         Ok(Server {
             client: self.client.for_thread()?,
@@ -92,8 +85,7 @@ impl Server {
             return Err(self.failure("its list of ranges is longer than 256 MiB: ask for less with --day DATE"));
         }
 
-        let wrong = |error| format!("its answer is not that of \"sluice store serve\" ({error}): check the URL");
-        let offer = Offer::parse(&json).map_err(|error| self.failure(&wrong(error)))?;
+        let offer = Offer::parse(&json).map_err(|error| self.failure(&error.to_string()))?;
         self.offered = Arc::new(Offered::new(&offer));
         Ok(offer)
     }
@@ -213,7 +205,7 @@ impl Server {
     }
 }
 
-/// Gives the requested messages of a packet, and its end mark.
+/// Gives the requested messages of a packet.
 fn give(
     (index, request): Numbered<'_>,
     segment: &Segment<'_>,
@@ -234,7 +226,7 @@ fn give(
             }
         }
     }
-    if segment.is_end_mark() { take(Item::End(index, Point { next, at_ns: capture_ns })) } else { Ok(()) }
+    Ok(())
 }
 
 fn unwritten(error: &std::io::Error) -> Failure {

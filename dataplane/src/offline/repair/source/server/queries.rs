@@ -45,32 +45,26 @@ pub(super) struct Offered {
     channels: usize,
     /// The extent of each run.
     runs: Vec<Stretch>,
-    pub takes_runs: bool,
 }
 
 impl Offered {
     pub fn new(offer: &Offer) -> Offered {
         let runs = offer.channels.iter().flat_map(|channel| channel.runs.all()).map(extent).collect();
-        Offered { channels: offer.channels.len(), runs, takes_runs: offer.takes_runs }
+        Offered { channels: offer.channels.len(), runs }
     }
 
     /// Unless it `is_alone`, other threads fetch the other channels, so no query asks for all.
     pub fn queries_by_time<'a>(&self, requests: &'a [Request<'a>], is_alone: bool) -> Vec<Query<'a>> {
-        let many = (self.channels / SHARED_FROM_ONE_IN).max(2);
-        let shared_from = match (self.takes_runs, is_alone) {
-            (true, _) => 2,
-            (false, true) => many,
-            (false, false) => usize::MAX,
-        };
+        let many = self.channels / SHARED_FROM_ONE_IN;
 
         let mut queries = Vec::new();
-        for Phase { times, is_shared } in phases(requests.iter().map(|request| request.times), shared_from) {
+        for Phase { times, is_shared } in phases(requests.iter().map(|request| request.times)) {
             let active = requests.iter().enumerate().filter_map(|own| Some((own, common(own.1.times, times)?)));
             let is_for_all = is_shared
                 && is_alone
-                && (!self.takes_runs || active.clone().count() > NAMED_RUNS_MAX.max(many))
+                && active.clone().count() > NAMED_RUNS_MAX.max(many)
                 && self.has_enough_traffic(requests, times);
-            let is_named = |own| self.takes_runs && length(own) * SHARED_FROM_ONE_IN as f64 >= length(times);
+            let is_named = |own| length(own) * SHARED_FROM_ONE_IN as f64 >= length(times);
 
             let mut together = Vec::new();
             for (request, own) in active {

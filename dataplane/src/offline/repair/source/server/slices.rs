@@ -48,12 +48,12 @@ impl Slices {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Phase {
     pub times: Times,
-    /// So many channels have a loss that one request for all channels is cheaper than one for each.
+    /// Several channels have a loss, so one request for them is cheaper than one for each.
     pub is_shared: bool,
 }
 
-/// Divides the time of some losses into phases, in order. A phase is shared while it has at least `shared_from` losses.
-pub(super) fn phases(losses: impl Iterator<Item = Times>, shared_from: usize) -> Vec<Phase> {
+/// Divides the time of some losses into phases, in order. A phase is shared while it has several losses.
+pub(super) fn phases(losses: impl Iterator<Item = Times>) -> Vec<Phase> {
     let mut changes = Vec::from_iter(losses.flat_map(|(from_ns, to_ns)| [(from_ns, 1), (to_ns.saturating_add(1), -1)]));
     changes.sort_unstable();
 
@@ -64,7 +64,7 @@ pub(super) fn phases(losses: impl Iterator<Item = Times>, shared_from: usize) ->
         if losses <= 0 || from_ns == end_ns {
             continue;
         }
-        let is_shared = losses.unsigned_abs() >= shared_from;
+        let is_shared = losses > 1;
         match phases.last_mut() {
             Some(last) if last.is_shared == is_shared && last.times.1 + 1 == from_ns => last.times.1 = end_ns - 1,
             _ => phases.push(Phase { times: (from_ns, end_ns - 1), is_shared }),
@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     fn only_the_outage_of_many_channels_is_shared() {
-        let found = phases([(0, 99), (40, 50), (41, 52), (200, 200)].into_iter(), 2);
+        let found = phases([(0, 99), (40, 50), (41, 52), (200, 200)].into_iter());
         let expected = [((0, 39), false), ((40, 52), true), ((53, 99), false), ((200, 200), false)];
         assert_eq!(found, expected.map(|(times, is_shared)| Phase { times, is_shared }));
     }
