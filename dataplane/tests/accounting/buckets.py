@@ -181,7 +181,7 @@ def _lost_in_parts(host: Host) -> None:
                 newest = {request.key.split("/")[1]: request for request in bucket.requests if "/part-" in request.key}
                 # A host with one CPU has no parts.
                 of_parts = [*newest.values()] or bucket.requests[-1:]
-                if all(request.action == "put" and request.key.endswith("segments.manifest") for request in of_parts):
+                if all(request.action == "put" and request.key.endswith("days/manifest") for request in of_parts):
                     lost = sum(key.endswith(".tri") for key in bucket.objects)
                     bucket.objects.clear()
                     return lost
@@ -221,7 +221,7 @@ def _lost_at_the_limit(host: Host) -> None:
         wait("the upload", lambda: stored() <= set(bucket.segments()) and not live.upload("waiting_segments"))
 
     def is_idle() -> bool:
-        return bucket.requests[-1].action == "put" and bucket.requests[-1].key.endswith("segments.manifest")
+        return bucket.requests[-1].action == "put" and bucket.requests[-1].key.endswith("days/manifest")
 
     seal_one_more()
     with bucket.lock:

@@ -6,6 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::store::StoreError;
+use crate::store::coverage::manifest::dates::MANIFEST_KEY;
 use crate::store::segments::file_list::{self, MANIFEST_NAME};
 use crate::store::segments::holes::whole_file;
 use crate::store::segments::scan::{Damage, ScanMode, read_footer, read_info, scan};
@@ -101,7 +102,7 @@ pub fn list(store: &Path) -> Result<(Vec<PathBuf>, Vec<Damage>), StoreError> {
     }
     // A disk that is not mounted looks so. A writer makes a part's manifest before it raises the number.
     let is_emptied = |number: usize| {
-        let has_manifests = || numbers.iter().any(|&other| path(other).join(MANIFEST_NAME).exists());
+        let has_manifests = || numbers.iter().any(|&other| has_manifest(&path(other)));
         Some(number) < noted && is_empty(&path(number)) && has_manifests()
     };
     let absent = (0..end.max(noted.unwrap_or(0))).filter(|&number| !numbers.contains(&number) || is_emptied(number));
@@ -111,6 +112,11 @@ pub fn list(store: &Path) -> Result<(Vec<PathBuf>, Vec<Damage>), StoreError> {
         missing.push(whole_file(&store.join(COUNT_NAME), 0, what.into()));
     }
     Ok((std::iter::once(store.into()).chain(numbers.into_iter().map(path)).collect(), missing))
+}
+
+/// An archive has its manifest beside its days.
+fn has_manifest(part: &Path) -> bool {
+    [MANIFEST_NAME, MANIFEST_KEY].iter().any(|name| part.join(name).exists())
 }
 
 fn is_empty(directory: &Path) -> bool {

@@ -85,7 +85,7 @@ fn a_new_disk_and_a_disk_from_a_backup_get_folders_of_their_own() {
     site.trade(11);
     site.copy_files("store", "backup");
     site.trade(12);
-    let first = || (segments(&site.path("up")), fs::read(site.path("up/segments.manifest")).expect("there"));
+    let first = || (segments(&site.path("up")), fs::read(site.path("up/days/manifest")).expect("there"));
     let before = first();
 
     fs::remove_dir_all(site.path("store")).expect("there");
@@ -121,6 +121,36 @@ fn an_upload_without_its_last_part_is_incomplete() {
     assert_eq!(fs::read(site.path("up/streams.channels")).ok(), fs::read(site.path("store/streams.channels")).ok());
     fs::remove_dir_all(site.path("up/part-1")).expect("there");
     assert!(site.sluice("store coverage up --check", 1).contains("this part of the store is missing"));
+    // A disk that is not mounted looks so.
+    fs::create_dir(site.path("up/part-1")).expect("a folder");
+    assert!(site.sluice("store coverage up --check", 1).contains("this part of the store is missing"));
+}
+
+#[test]
+fn an_archive_gets_back_its_claim_and_all_its_dates() {
+    let site = Site::new();
+    site.trade(11);
+    assert!(!site.path("up/segments.manifest").exists() && !site.path("up/segments.spans").exists());
+    // Version 0.8.0 sent this copy too.
+    fs::copy(site.path("up/days/manifest"), site.path("up/segments.manifest")).expect("copied");
+    site.trade(12);
+    site.trade(13);
+    let before = site.verdict("up", 12, 0);
+
+    // As retention does it. Only the archive has the facts of these two days afterwards.
+    for name in segments(&site.path("store")).into_keys().take(2) {
+        fs::remove_file(site.path("store").join(name)).expect("there");
+    }
+    fs::remove_file(site.path("store/segments.spans")).expect("there");
+    site.sluice("store repair store", 0);
+    for key in ["up/days/manifest", "up/store.owner"] {
+        fs::remove_file(site.path(key)).expect("there");
+    }
+
+    site.trade(14);
+    assert!(site.path("up/store.owner").exists());
+    assert_eq!(site.verdict("up", 12, 0), before);
+    assert!(text(&fs::read(site.path("up/days/manifest")).expect("there")).contains(r#""dates":[[19793,19796]]"#));
 }
 
 #[test]
@@ -135,9 +165,7 @@ fn an_object_above_its_limit_is_neither_read_nor_replaced() {
         file.set_len(bytes).expect("a sparse file");
         before
     };
-    for (key, limit) in
-        [("days/manifest", 32 << 20), ("segments.manifest", 32 << 20), ("days/2024-03-11.spans", 2 << 30)]
-    {
+    for (key, limit) in [("days/manifest", 32 << 20), ("days/2024-03-11.spans", 2 << 30)] {
         let size = resize(key, limit + 1);
         let expected = format!("{key}: the object is larger than its limit of {limit} bytes");
         for output in [site.verdict(&url, 11, 4), site.sluice("run run.toml", 3)] {

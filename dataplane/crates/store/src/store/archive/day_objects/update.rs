@@ -1,4 +1,4 @@
-//! Brings the facts of an uploaded part up to date: first the days, then the manifests that name them.
+//! Brings the facts of an uploaded part up to date: first the days, then the manifest that names them.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
@@ -12,7 +12,7 @@ use super::uploaded::Uploaded;
 use crate::store::coverage::manifest::dates::{self, Archive, MANIFEST_KEY, date_of, key_of};
 use crate::store::coverage::manifest::evidence::Evidence;
 use crate::store::coverage::manifest::fact::{Fact, Kind};
-use crate::store::coverage::manifest::file::{self, Manifest, ManifestState, SegmentEnd};
+use crate::store::coverage::manifest::file::{Manifest, ManifestState, SegmentEnd};
 use crate::store::coverage::manifest::segment_facts;
 use crate::store::coverage::manifest::spans::{self, Entry, Spans, Subject};
 use crate::store::retention::delivered::name;
@@ -22,8 +22,6 @@ use crate::store::streams::groups;
 
 /// The entries of so many uploaded segments are compared again. A crash can leave a segment that is sealed after newer ones.
 const LOOK_BACK: u64 = 16;
-/// `segments.spans` has the writer's newest entries, until they reach this size. Only version 0.3.0 needs them.
-const PLAIN_BYTES: usize = 256 << 10;
 /// Most channels in [`Archive::first_dates`]: one for each number that a stream's key can have.
 const CHANNELS_MAX: usize = 1 << 16;
 
@@ -92,10 +90,10 @@ impl Updater {
             None => 0,
         };
         let mut entries = Entries::read(directory, &own, from, old.newest)?;
-        let own_entries = entries.of_writers.len();
         plain.into_iter().filter(|entry| entry.subject.edge.number >= from).for_each(|entry| entries.add(entry));
         entries.compare_with_files(directory, is_delivered)?;
-        let (mut archive, pruned) = match old.archive {
+        // The list of dates in `segments.manifest` can be out of date, because no update replaces that object.
+        let (mut archive, pruned) = match old.archive.filter(|_| uploaded.lists_days) {
             Some(archive) => (archive, old.pruned),
             None => {
                 (Archive::of_names(folder.list(dates::FOLDER)?.into_iter()), entries.start(&own, &folder.list("")?))
@@ -114,7 +112,7 @@ impl Updater {
         sorting.learn(&own.facts);
         own.facts.iter().filter(|fact| !fact.is_loss()).for_each(|fact| sorting.add_open(fact));
         if uploaded.is_ahead_of_days {
-            // Version 0.3.0 has closed these facts, and its retention can have deleted them.
+            // The writer of `segments.manifest` has closed these facts, and its retention can have deleted them.
             old.facts.iter().filter(|fact| !fact.is_loss()).for_each(|fact| sorting.add_note(fact));
         }
         let mut notes = entries.of_writers.iter().flat_map(|entry| &entry.facts).chain(&own.facts);
@@ -134,13 +132,6 @@ impl Updater {
         new.facts.retain(|fact| has_all || !is_loss_of_stream(fact) || fact.times.0 <= newest.to_ns);
         self.send(folder, MANIFEST_KEY, new.file())?;
         self.manifest_hash = self.sent.get(MANIFEST_KEY).copied();
-        if !has_all {
-            // Version 0.3.0 takes all watched time as complete.
-            new.facts.retain(|fact| fact.times.0 <= newest.to_ns);
-            new.facts.iter_mut().for_each(|fact| fact.times.1 = fact.times.1.min(newest.to_ns));
-        }
-        self.send(folder, spans::NAME, plain_spans(new.id, &entries.of_writers[..own_entries], reached))?;
-        self.send(folder, file::NAME, new.file())?;
         self.began = Some(began);
         Ok(())
     }
@@ -219,17 +210,6 @@ fn note_first_dates(archive: &mut Archive, day: &DayObject) {
             *first = date_of(fact.times.0).min(*first);
         }
     }
-}
-
-/// The content of `segments.spans`. A reader takes the facts of the segments from their files.
-fn plain_spans(id: u64, of_writers: &[Entry], reached: u64) -> Vec<u8> {
-    let mut bytes = spans::start(id);
-    for entry in of_writers.iter().rev().filter(|entry| entry.subject.edge.number <= reached) {
-        if bytes.len() < PLAIN_BYTES {
-            bytes.extend(entry.subject.entry(&entry.facts));
-        }
-    }
-    bytes
 }
 
 impl Entries {

@@ -8,8 +8,11 @@ type Get<'a> = &'a mut dyn FnMut(&str) -> Result<Option<Vec<u8>>, String>;
 
 pub(crate) struct Uploaded {
     pub(super) found: ManifestState,
-    /// Another program wrote last, such as version 0.3.0. So `segments.spans` can have facts that no day has.
+    /// The last upload was by version 0.3.0, or without the right to read. So `segments.spans` can have facts that no day has.
     pub(super) is_ahead_of_days: bool,
+    /// Whether the manifest beside the days is readable.
+    #[cfg(feature = "capture")]
+    pub(super) lists_days: bool,
     /// Of the manifest beside the days; `None` without that object.
     #[cfg(feature = "capture")]
     pub(super) hash: Option<u128>,
@@ -24,6 +27,8 @@ impl Uploaded {
 
         let is_ahead_of_days = plain.supersedes(&of_days);
         Ok(Uploaded {
+            #[cfg(feature = "capture")]
+            lists_days: of_days.whole().is_some(),
             found: plain.join(of_days),
             is_ahead_of_days,
             #[cfg(feature = "capture")]

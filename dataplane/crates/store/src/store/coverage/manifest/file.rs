@@ -96,7 +96,7 @@ impl ManifestState {
         }
     }
 
-    /// Whether `segments.manifest` of an upload is newer than the manifest beside the days, as after a rollback.
+    /// Whether `segments.manifest` of an upload is newer than the manifest beside the days, as after uploads without the right to read.
     pub(crate) fn supersedes(&self, of_days: &ManifestState) -> bool {
         let age = |manifest: &Manifest| (manifest.newest.number, manifest.written_ns);
         of_days.whole().is_none_or(|other| self.whole().is_some_and(|own| own.id == other.id && age(own) > age(other)))
