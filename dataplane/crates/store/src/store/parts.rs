@@ -6,14 +6,14 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::store::StoreError;
+use crate::store::coverage::manifest::dates::MANIFEST_KEY;
 use crate::store::segments::file_list::{self, MANIFEST_NAME};
 use crate::store::segments::holes::whole_file;
-use crate::store::segments::scan::{Damage, ScanMode, read_footer, read_info, read_info_and_format, scan};
+use crate::store::segments::scan::{Damage, ScanMode, read_footer, read_info, scan};
 use crate::store::segments::segment::retry_on_shortage;
 use crate::sys::file;
 use crate::units::quoted;
 use crate::wire::parts::store_name;
-use crate::wire::tri::Format;
 
 const PREFIX: &str = "part-";
 /// The file with the most parts that the store ever had.
@@ -102,7 +102,7 @@ pub fn list(store: &Path) -> Result<(Vec<PathBuf>, Vec<Damage>), StoreError> {
     }
     // A disk that is not mounted looks so. A writer makes a part's manifest before it raises the number.
     let is_emptied = |number: usize| {
-        let has_manifests = || numbers.iter().any(|&other| path(other).join(MANIFEST_NAME).exists());
+        let has_manifests = || numbers.iter().any(|&other| has_manifest(&path(other)));
         Some(number) < noted && is_empty(&path(number)) && has_manifests()
     };
     let absent = (0..end.max(noted.unwrap_or(0))).filter(|&number| !numbers.contains(&number) || is_emptied(number));
@@ -112,6 +112,11 @@ pub fn list(store: &Path) -> Result<(Vec<PathBuf>, Vec<Damage>), StoreError> {
         missing.push(whole_file(&store.join(COUNT_NAME), 0, what.into()));
     }
     Ok((std::iter::once(store.into()).chain(numbers.into_iter().map(path)).collect(), missing))
+}
+
+/// An archive has its manifest beside its days.
+fn has_manifest(part: &Path) -> bool {
+    [MANIFEST_NAME, MANIFEST_KEY].iter().any(|name| part.join(name).exists())
 }
 
 fn is_empty(directory: &Path) -> bool {
@@ -126,18 +131,6 @@ pub(crate) fn nothing_in(store: &Path, missing: &[Damage]) -> StoreError {
         Some(damage) => StoreError::Unsupported(format!("{}; {damage}", StoreError::NoStore(store.into()))),
         None => StoreError::NoStore(store.into()),
     }
-}
-
-/// The format of the newest readable segment in all parts of a store; 1 without one. A stopped store is repaired in it.
-pub fn newest_format(store: &Path) -> Format {
-    let newest_of_part = |part: &PathBuf| {
-        let files = file_list::list(part).ok()?;
-        files.iter().rev().find_map(|file| read_info_and_format(&fs::File::open(&file.path).ok()?, &file.path).ok())
-    };
-
-    let (parts, _) = list(store).unwrap_or_default();
-    let newest = parts.iter().filter_map(newest_of_part).max_by_key(|(info, _)| info.created_ns);
-    newest.map_or(Format::V1, |(_, format)| format)
 }
 
 /// Whether the newest segment of any part has compressed blocks. A stopped store is then repaired with zstd too.

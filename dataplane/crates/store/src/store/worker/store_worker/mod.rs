@@ -176,7 +176,7 @@ impl StoreWorker {
             .map_err(|source| StoreError::io("make the block pool for", &parts.settings.path, source))?;
         Ok(StoreWorker {
             name: format!("store {}", parts.settings.name),
-            writer: StoreWriter::new(settings, pool).with_loss_records().with_format(parts.settings.segment_format()),
+            writer: StoreWriter::new(settings, pool).with_loss_records(),
             compression: Compression::default(),
             marks: RunMarks::new(streams.len(), files.notes()),
             files,
