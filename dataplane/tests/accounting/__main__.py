@@ -1,7 +1,7 @@
 """The accounting test: sends a feed to the real program, lets events happen, and asks for the messages and the verdict.
 
 It needs root and `cc`. SLUICE_PROGRAM names the program.
-SLUICE_RELEASED_PROGRAM can name an earlier release, for rollbacks and as the other host of a repair.
+SLUICE_RELEASED_PROGRAM can name the last release, as the other host of a repair.
 """
 
 import argparse

@@ -2,7 +2,6 @@
 
 import json
 import os
-import re
 import signal
 from collections import Counter
 from collections.abc import Iterator
@@ -22,8 +21,6 @@ STORE, UPLOAD = "disk/store", "upload"
 RING_FRAMES = 256
 RETAIN_SECONDS = 86_400
 SMALL_SIZES = {"window": 1024, "link": 1024, "fingerprints": 65536, "copy_frames": 64}
-# A program that lacks one of these keys must still show its other faults.
-NEW_KEYS = ("upload_manifest", "group_timeout")
 
 
 @dataclass(frozen=True)
@@ -37,8 +34,6 @@ class Settings:
     channels: tuple[int, ...] = FIRST_CHANNELS
     sides: str = SIDES
     group_timeout: str | None = None
-    # An earlier release, which runs in place of the program.
-    release: str | None = None
     store: str = STORE
     # With this time of the day, the capture saves a daily report.
     day_begins: str | None = None
@@ -74,8 +69,7 @@ class Settings:
             blocks_in_flight=8,
             flush="5ms",
             rotate="50ms" if self.rotates else "1h",
-            # An earlier release refuses zstd on the core of an arbiter.
-            zstd=0 if self.release else self.zstd,
+            zstd=self.zstd,
             # An earlier release refuses the key.
             **({} if self.store_format == 1 else {"format": self.store_format}),
             **one_core,
@@ -113,15 +107,10 @@ class Capture:
     """A running capture."""
 
     def __init__(self, host: Host, settings: Settings) -> None:
-        file, text = host.folder / "sluice.toml", settings.toml()
-        file.write_text(text)
-        for key in NEW_KEYS:
-            if key in text and (settings.release or key.encode() in host.run("check", file, codes=(0, 2)).stdout):
-                text = re.sub(f"{key} = .*\n", "", text)
-                file.write_text(text)
+        (host.folder / "sluice.toml").write_text(settings.toml())
         self.host = host
         self.settings = settings
-        self.process = host.start("run", "sluice.toml", program=settings.release)
+        self.process = host.start("run", "sluice.toml")
         self.status: dict[str, Any] = {}
         # The frames that it must refuse, by reason.
         self.refused: Counter[str] = Counter()

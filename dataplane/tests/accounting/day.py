@@ -9,7 +9,7 @@ from pathlib import Path
 
 from archive import Archive
 from capture import STORE, Capture, Settings
-from exchange import GAP, SIDES, Cause, Exchange, Packet, excuse, group
+from exchange import SIDES, Cause, Exchange, Packet, excuse, group
 from host import Host
 from races import RACES, Copy, Race
 from rule import Verdict
@@ -23,11 +23,10 @@ ROUNDS = 4
 class Day:
     """The exchange, the host and its capture."""
 
-    def __init__(self, host: Host, exchange: Exchange, settings: Settings, release: str | None) -> None:
+    def __init__(self, host: Host, exchange: Exchange, settings: Settings) -> None:
         self.host = host
         self.exchange = exchange
-        self.settings = self.first_settings = settings
-        self.release = release
+        self.settings = settings
         # The format of each start in turn.
         self.formats = cycle([settings.store_format])
         # Each store, with what was sent to it.
@@ -60,10 +59,7 @@ class Day:
         if not self._capture:
             self._miss(self.packets())
             for channel in self.settings.channels:
-                missed = self.exchange.unwatched.pop(channel, [])
-                if self.settings.release:
-                    # The gaps of an earlier release do not name their cause.
-                    excuse(missed, GAP)
+                self.exchange.unwatched.pop(channel, None)
             self.stores[STORE] = self.exchange
             self.sending |= set(self.settings.channels)
             self._sent_before_start = len(self.exchange.messages)
@@ -88,7 +84,6 @@ class Day:
         heard = [side for side in sides if side in capture.settings.sides and side != self.lost_side]
         for packet in packets:
             self.sent[packet] = None
-            packet.keeps_header = not capture.settings.release
             if packet.run.channel not in capture.settings.channels:
                 self._miss([packet])
             elif packet.run.channel == self.dead:
@@ -147,12 +142,11 @@ class Day:
     def stop(self, codes: tuple[int, ...] = (0,), faulty: tuple[str, ...] = ()) -> None:
         """Note the live verdict, which must name all that is `faulty`. Stop the capture if it runs."""
         if capture := self._capture:
-            if not capture.settings.release:
-                wait("the capture gives its verdict", capture.look)
-                messages = self.exchange.messages[self._sent_before_start :]
-                excuses = {message: message.excuse | message.repaired for message in messages}
-                restarted = self._sent_before_start > 0
-                self.verdicts.append(Verdict(capture.status, excuses, restarted, faulty, capture.refused))
+            wait("the capture gives its verdict", capture.look)
+            messages = self.exchange.messages[self._sent_before_start :]
+            excuses = {message: message.excuse | message.repaired for message in messages}
+            restarted = self._sent_before_start > 0
+            self.verdicts.append(Verdict(capture.status, excuses, restarted, faulty, capture.refused))
             capture.end(signal.SIGTERM, codes)
             self._capture = None
 
@@ -168,8 +162,6 @@ class Day:
         self.exchange = self.exchange.continued()
         self.archives[-1].close()
         self.archives.append(Archive(self.host, self.exchange, len(self.archives) + 1))
-        # An earlier release would upload into the folder of the first store.
-        self.release = None
         for notes in self.sent, self.verdicts, self.sending, self.unplaced, self.races:
             notes.clear()
 

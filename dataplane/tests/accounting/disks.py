@@ -161,10 +161,6 @@ def _each_kind(host: Host, protocol: str, **changes: Any) -> None:  # noqa: ANN4
         try:
             site.job()
             site.require_whole()
-            if changes["store_format"] == 1 and (release := os.environ.get("SLUICE_RELEASED_PROGRAM")):
-                program, host.program = host.program, release
-                stored, host.program = site.labels(codes=CODES), program
-                require(stored == site.labels(), "the last release reads other messages")
         except ProgramError as error:
             raise ProgramError(f"{kind}: {error}") from None
 

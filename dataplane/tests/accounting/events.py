@@ -10,7 +10,7 @@ from random import Random
 
 from capture import RETAIN_SECONDS, RING_FRAMES, STORE
 from day import Day
-from exchange import CHANNELS, FIRST_CHANNELS, SIDES, Cause, Packet, excuse, group
+from exchange import CHANNELS, SIDES, Cause, Packet, excuse, group
 from rule import complaints
 from sandbox import wait
 from wire import FOREIGN_SENDER, FRAME_HEADER_BYTES, frame
@@ -267,17 +267,6 @@ def other_sides(day: Day, random: Random) -> None:
     """Remove one of two sides, or add the second one."""
     day.settings = replace(day.settings, sides=random.choice(SIDES) if day.settings.sides == SIDES else SIDES)
     stop(day, random)
-
-
-@_event
-def rollback(day: Day, random: Random) -> None:
-    """Let an earlier release continue the store. It names channels by position, so it gets the first lists."""
-    settings = day.settings
-    day.settings = replace(settings, channels=FIRST_CHANNELS, sides=day.first_settings.sides, release=day.release)
-    stop(day, random)
-    day.stop()
-    day.settings = settings
-    day.running()
 
 
 @_event

@@ -66,8 +66,6 @@ class Packet:
     time_ns: int
     payload: bytes
     messages: list["Message"] = field(default_factory=list)
-    # False if an earlier release captured it, which stores no headers.
-    keeps_header: bool = True
 
 
 @dataclass(eq=False)

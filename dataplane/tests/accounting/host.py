@@ -89,10 +89,9 @@ class Host(Sandbox):
         self.resize_disk(DISK_BYTES)
         (self.disk / "filler").unlink()
 
-    def start(self, *words: object, program: str | None = None) -> Process:
+    def start(self, *words: object) -> Process:
         """Start a command of the program. Its errors go to the file `log`."""
-        program = program or self.program
-        return self.spawn([program, *map(str, words)], "log", subprocess.DEVNULL, **self.clock.variables_of(program))
+        return self.spawn([self.program, *map(str, words)], "log")
 
 
 def cpus() -> list[int]:

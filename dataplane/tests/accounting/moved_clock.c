@@ -17,7 +17,6 @@
 #include <sys/mman.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
-#include <sys/timex.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -34,10 +33,9 @@ struct shifts {
 };
 
 static const _Atomic struct shifts *shared;
-static int may_jump, moves_tai;
+static int may_jump;
 static int64_t files_s;
 static int (*real_clock_gettime)(clockid_t, struct timespec *);
-static int (*real_adjtimex)(struct timex *);
 static long (*real_syscall)(long, ...);
 
 /* The constructor of another library can call a function of this file first, so each function calls this one. */
@@ -46,10 +44,8 @@ __attribute__((constructor)) static void load(void) {
         return;
     }
     real_clock_gettime = dlsym(RTLD_NEXT, "clock_gettime");
-    real_adjtimex = dlsym(RTLD_NEXT, "adjtimex");
     real_syscall = dlsym(RTLD_NEXT, "syscall");
     may_jump = getenv("MOVED_CLOCK_JUMPS") != NULL;
-    moves_tai = getenv("MOVED_CLOCK_TAI") != NULL;
     const char *files = getenv("MOVED_CLOCK_FILES");
     files_s = files ? atoll(files) : 0;
     const char *path = getenv("MOVED_CLOCK");
@@ -126,16 +122,6 @@ int clock_gettime(clockid_t clock, struct timespec *time) {
         break;
     }
     return 0;
-}
-
-/* Up to release 0.5.0, the kernel stamps each frame in TAI, and the capture subtracts this offset.
- * A smaller one gives later stamps. */
-int adjtimex(struct timex *state) {
-    load();
-    int result = real_adjtimex(state);
-    struct shifts now = atomic_load(shared);
-    state->tai -= moves_tai ? now.origin_s + now.jumped_s : 0;
-    return result;
 }
 
 /* Rust reads the date of a file with this call. The shift never changes, because a store notes the dates of its segments. */

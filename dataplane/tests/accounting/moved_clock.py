@@ -77,8 +77,3 @@ class MovedClock:
         """Let the processes see this time as the last change of a file."""
         real_ns = ns - self._files_s * SECOND
         os.utime(path, ns=(real_ns, real_ns))
-
-    @staticmethod
-    def variables_of(program: str) -> dict[str, str]:
-        """Give the variables that only an earlier release needs: it can stamp in TAI, and then needs a false offset."""
-        return {"MOVED_CLOCK_TAI": "1"} if program == os.environ.get("SLUICE_RELEASED_PROGRAM") else {}

@@ -98,7 +98,7 @@ class Account:
         packet = message.packet
         if row.sequence != message.sequence:
             yield "a message has another number", f"{message} as {row.sequence}"
-        whole = packet.keeps_header and all(other in self._back for other in packet.messages)
+        whole = all(other in self._back for other in packet.messages)
         if whole and row.payload and row.payload != packet.payload:
             yield "a packet has other bytes", f"{message}: {packet.payload[:32].hex()} as {row.payload[:32].hex()}"
         for span in self._answer.spans:

@@ -1,6 +1,5 @@
 """One seed: chooses the events, plays the day and the week, asks the readers, and shrinks a failure."""
 
-import os
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
@@ -109,14 +108,12 @@ def describe(seed: int, events: list[Event]) -> str:
     """Name the protocols and the first settings."""
     first = first_settings(seed, events)
     day = f"{first.protocol}, sides {first.sides}, cores {first.cores}, zstd {first.zstd}"
-    day += f", formats {_formats(seed, events)}"
+    day += f", formats {_formats(seed)}"
     return "; ".join(dict.fromkeys(f"week of {_venue(seed).name}" if name in OUTAGES else day for name, _ in events))
 
 
-def _formats(seed: int, events: list[Event]) -> list[int]:
-    """Give the formats that the starts take in turn. An earlier release continues only format 1."""
-    if "SLUICE_RELEASED_PROGRAM" in os.environ and any(event.name == "rollback" for event in events):
-        return [1]
+def _formats(seed: int) -> list[int]:
+    """Give the formats that the starts take in turn."""
     return Random(f"formats {seed}").choice(([1], [2], [1, 2], [2, 1]))
 
 
@@ -145,8 +142,8 @@ def play(seed: int, events: list[Event], keep: Path | None = None, plant: str | 
     with ExitStack() as cleanup:
         host = Host(str(seed), cleanup, keep)
         exchange = Exchange(PROTOCOLS[settings.protocol], Random(seed), settings.sides)
-        day = Day(host, exchange, settings, os.environ.get("SLUICE_RELEASED_PROGRAM"))
-        day.formats = cycle(_formats(seed, events))
+        day = Day(host, exchange, settings)
+        day.formats = cycle(_formats(seed))
         if plant:
             host.program = planted.wrap(host.program, plant, host.folder)
         is_quiet = not any(event.name in ACTIONS for event in events)

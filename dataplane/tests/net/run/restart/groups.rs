@@ -66,9 +66,8 @@ fn only_a_stop_or_the_file_makes_the_host_leave_a_group() {
         assert_eq!(*switch.listen(), BTreeSet::from([group(0)]));
         assert!(!log.contains("another socket"), "{log}");
 
-        // After a rollback, release 0.7.0 removes only the descriptors with such a name.
         let names = manager.names();
-        assert!(names.len() == 101 && names.iter().all(|name| name.starts_with("xdp-")), "{names:?}");
+        assert_eq!(names.len(), 101, "{names:?}");
         manager.release();
         wait("a stop ends all memberships", || joined(&port.inside) == 0);
     });
