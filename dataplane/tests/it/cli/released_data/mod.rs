@@ -7,7 +7,7 @@ mod surface;
 mod tables;
 mod verdicts;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -25,7 +25,18 @@ const FIFTH: &str = "0e89cce2";
 const SIXTH: &str = "059f6fac";
 const SEVENTH: &str = "a4590974";
 const EIGHTH: &str = "b0170c71";
-const RELEASES: [&str; 8] = [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH, EIGHTH];
+const NINTH: &str = "46c544ff";
+const RELEASES: [&str; 9] = [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH, EIGHTH, NINTH];
+
+/// A release gets its entry in [`RELEASES`] together with the tests of its rows in the data's README.md.
+#[test]
+fn each_folder_of_released_data_belongs_to_a_tested_release() {
+    let Some(data) = support::data() else { return };
+    let entries = std::fs::read_dir(data.join("released")).expect("a folder").map(|entry| entry.expect("an entry"));
+    let folders = entries.filter(|entry| entry.path().is_dir());
+    let names: BTreeSet<String> = folders.map(|entry| entry.file_name().into_string().expect("text")).collect();
+    assert_eq!(names, RELEASES.map(String::from).into());
+}
 
 /// A copy of what one released version wrote, named after its commit; removed at the end.
 struct Released {

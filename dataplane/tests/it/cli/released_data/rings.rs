@@ -1,6 +1,6 @@
 //! Rings and cursors of the releases.
 
-use super::{FIRST, Released, SECOND, SEVENTH, SIXTH, THIRD};
+use super::{FIRST, NINTH, Released, SECOND, SEVENTH, SIXTH, THIRD};
 use crate::support::Process;
 use crate::support::command::sluice;
 use crate::support::ring::mirrors::Shm;
@@ -56,14 +56,22 @@ fn a_released_cursor_that_has_read_nothing_gives_all_records() {
 
 #[test]
 fn a_released_cursor_inside_a_repaired_morning_gives_the_rest_of_the_day() {
-    let Some(released) = Released::copy(SEVENTH) else { return };
-    let lines =
-        released.output(&["ring", "tail", "none", "--store", "store-morning", "--cursor", "cursor.json", "--json"]);
+    cursor_gives_the_messages(SEVENTH, "store-morning", 41..=600);
+}
+
+#[test]
+fn a_released_cursor_of_a_repaired_store_gives_each_later_message_once() {
+    cursor_gives_the_messages(NINTH, "store-repaired", 700..=1_500);
+}
+
+fn cursor_gives_the_messages(commit: &str, store: &str, expected: std::ops::RangeInclusive<u64>) {
+    let Some(released) = Released::copy(commit) else { return };
+    let lines = released.output(&["ring", "tail", "none", "--store", store, "--cursor", "cursor.json", "--json"]);
 
     let records = lines.lines().map(|line| serde_json::from_str::<serde_json::Value>(line).expect("JSON"));
     let sequences =
         records.filter(|record| record["kind"] == "message").filter_map(|record| record["sequence"].as_u64());
-    assert_eq!(Vec::from_iter(sequences), Vec::from_iter(41..=600));
+    assert_eq!(Vec::from_iter(sequences), Vec::from_iter(expected));
 }
 
 fn cursor_gives_the_rows(commit: &str, store: &str, rows: std::ops::Range<usize>) {

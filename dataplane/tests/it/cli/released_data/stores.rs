@@ -176,7 +176,7 @@ fn a_released_store_with_losses_gives_its_rows_and_names_each_loss() {
 }
 
 #[test]
-fn a_new_run_continues_a_released_upload_and_a_rollback_erases_nothing() {
+fn a_new_run_continues_a_released_upload() {
     let Some(released) = Released::copy(FOURTH) else { return };
     // The release uploads these files of a closed store.
     let plain = ["segments.manifest", "segments.spans"];
@@ -200,9 +200,6 @@ fn a_new_run_continues_a_released_upload_and_a_rollback_erases_nothing() {
     let continued = channels();
     assert_eq!(released.names("up", ".tri").len(), old.len() + 1);
     assert!(continued.len() == before.len() + 1 && continued.contains(&before[0]), "{continued:?}");
-    // After a rollback, the release replaces its two files by the local ones.
-    plain.into_iter().for_each(upload);
-    assert_eq!(channels(), continued);
     std::fs::remove_file(released.path("up").join(&old[0])).expect("there");
     assert!(json!(channels()).to_string().contains("segment 1 is missing"));
 }

@@ -4,7 +4,8 @@
 
 use serde_json::{Value, json};
 
-use super::{EIGHTH, FIFTH, Released, Rows, SEVENTH, SIXTH, copy};
+use super::{EIGHTH, FIFTH, NINTH, Released, Rows, SEVENTH, SIXTH, copy};
+use crate::feed::gap_truth::payloads;
 use crate::support::command::sluice_in;
 
 /// The first of these times ends before the only loss of `store-repaired`, and the second includes it.
@@ -145,4 +146,38 @@ fn a_released_salvage_is_complete_and_has_each_message_once() {
     assert_eq!(verdict(&released, "store-salvaged", &[]), complete());
     released.output(&["store", "verify", "store-salvaged"]);
     assert!(std::fs::read(&original).is_ok_and(|bytes| bytes == damaged), "the original segment stays as it is");
+}
+
+#[test]
+fn released_late_fills_in_their_own_segment_are_complete_and_exported_in_order() {
+    let Some(released) = Released::copy(NINTH) else { return };
+    let (mut rows, mut printed) = (rows(&released, "store-repaired"), released.printed("store-repaired.csv.gz"));
+    for table in [&mut rows, &mut printed] {
+        let arrival = table.columns["arrival"];
+        table.rows.sort_by(|one, other| one[arrival].cmp(&other[arrival]));
+    }
+    rows.equal(&printed, 1_519);
+    assert_eq!(verdict(&released, "store-repaired", &[]), complete());
+
+    released.output(&["store", "export", "store-repaired", "--out", "exported.pcap"]);
+    let sent = mold_messages(&released, "whole.pcap.gz");
+    assert_eq!(sent.len(), 1_500);
+    assert_eq!(mold_messages(&released, "exported.pcap"), sent);
+}
+
+/// The sequence number and the bytes of each message in a capture of MoldUDP64.
+fn mold_messages(released: &Released, capture: &str) -> Vec<(u64, Vec<u8>)> {
+    let mut messages = Vec::new();
+    for (_, _, payload) in payloads(&released.path(capture)) {
+        // The header has 10 bytes of the session, 8 of the first sequence number, and 2 of the count.
+        let mut sequence = u64::from_be_bytes(*payload[10..].first_chunk().expect("a header"));
+        let mut rest = &payload[20..];
+        while let Some((length, after)) = rest.split_first_chunk() {
+            let (message, next) = after.split_at(u16::from_be_bytes(*length).into());
+            messages.push((sequence, message.to_vec()));
+            sequence += 1;
+            rest = next;
+        }
+    }
+    messages
 }
