@@ -37,10 +37,6 @@ empty_cache() {
 # Makes the copy equal to the clone in the current folder, and changes into it.
 enter_copy() {
     local copy=$cache/copy/sluice lists=$cache/copy/lists
-    # The script of 0.6.0 builds in its own clone, and leaves this mark. New file times make cargo replace what it has built.
-    if [ -e "$cache/clone" ]; then
-        rm -rf --one-file-system "$copy" && rm "$cache/clone" || return
-    fi
     mkdir -p "$copy" "$lists" && ln -sfn "$(realpath -m ../shared)" "$cache/copy/shared" || return
 
     # Git also lists a tracked file that was deleted, but that name then comes twice.

@@ -116,11 +116,9 @@ groups:
             "source", "$1", "queue", "(.*):.*"
           ))
 
-      # Messages that this process still lacks. Earlier releases have only the gauge.
+      # Messages that this process still lacks.
       - record: sluice:lost_messages
-        expr: >-
-          sluice_capture_feed_lost_messages_total - sluice_capture_feed_late_fill_messages_total
-          or sluice_capture_feed_gap_messages
+        expr: sluice_capture_feed_lost_messages_total - sluice_capture_feed_late_fill_messages_total
 
       # A request server sends only after a loss, and files have an end.
       - alert: SluiceNoPackets

@@ -52,11 +52,11 @@ enum Task {
     Test(test::Args),
     /// Check the format, the lints, and the rules of tidy.
     Lint(checks::steps::Args),
-    /// Check that the library and the program offer all that the releases offered. Needs the history in git.
-    Released(checks::released::Args),
+    /// Check that the flags, keys, metrics and examples of the last release still work. Needs the history in git.
+    Released(checks::steps::Args),
     /// Run the other tests: virtual networks, installation on Debian, a real NIC driver, status page in a browser,
     /// dependencies, benchmarks. Needs root.
-    Verify(verify::Args),
+    Verify(checks::steps::Args),
     /// The beginning and the end of .ci/run.
     #[command(subcommand, hide = true)]
     Ci(checks::ci::Task),
@@ -97,7 +97,7 @@ enum Task {
     Stellar,
     /// Check the dependencies: licences, sources, duplicates, known vulnerabilities.
     Deny(deny::Args),
-    /// Run the tests that take long or need nightly Rust: loom, Miri, 100,000 seeds, fuzzing, slow deliveries, rollbacks.
+    /// Run the tests that take long or need nightly Rust: loom, Miri, 100,000 seeds, fuzzing, slow deliveries, pairs of hosts.
     /// Record each run in bench/results/deep-runs.md.
     Deep(deep::Args),
 }

@@ -2,8 +2,8 @@
 
 pub mod debian;
 pub mod dist;
-pub mod earlier;
 pub mod install;
+pub mod last;
 pub mod library;
 pub mod python;
 mod start_page;

@@ -12,7 +12,7 @@ mod pages;
 mod reports;
 mod running;
 
-const FILE: &str = "docs/reference/surface.txt";
+pub const FILE: &str = "docs/reference/surface.txt";
 
 #[derive(clap::Args)]
 pub struct Args {
@@ -58,7 +58,7 @@ pub fn check(binary: &Path) -> Result<(), String> {
 }
 
 /// All lines of the program.
-fn collect(binary: &Path) -> Result<BTreeSet<String>, String> {
+pub fn collect(binary: &Path) -> Result<BTreeSet<String>, String> {
     let page = |name: &str| shell::output(shell::command(binary).args(["__reference", name]));
     let schema = page("sluice.schema.json")?;
     let schema = serde_json::from_str(&schema).map_err(|error| format!("the schema of the configuration: {error}"))?;
@@ -76,18 +76,21 @@ fn collect(binary: &Path) -> Result<BTreeSet<String>, String> {
 }
 
 #[derive(Default, PartialEq, Debug)]
-struct Difference {
-    lost: Vec<String>,
+pub struct Difference {
+    pub lost: Vec<String>,
     new: Vec<String>,
 }
 
-/// The name is the text before ": ".
-fn compare(old: &BTreeSet<String>, now: &BTreeSet<String>) -> Difference {
-    let name = |line: &str| line.split(": ").next().unwrap_or_default().to_string();
-    let mut added: BTreeMap<String, &String> = now.difference(old).map(|line| (name(line), line)).collect();
+/// The text of a line before its values.
+pub fn name(line: &str) -> &str {
+    line.split(": ").next().unwrap_or_default()
+}
+
+pub fn compare(old: &BTreeSet<String>, now: &BTreeSet<String>) -> Difference {
+    let mut added: BTreeMap<&str, &String> = now.difference(old).map(|line| (name(line), line)).collect();
     let mut difference = Difference::default();
     for line in old.difference(now) {
-        difference.lost.push(match added.remove(&name(line)) {
+        difference.lost.push(match added.remove(name(line)) {
             Some(other) => format!("changed: {line}  →  {other}"),
             None => format!("gone: {line}"),
         });

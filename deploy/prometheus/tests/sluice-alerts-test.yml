@@ -75,7 +75,6 @@ tests:
       - {series: 'sluice_process_start_time_seconds{instance="SluiceMessagesLost in a long stop"}', values: '-900x9 stale _x39 745x30'}
       - {series: 'sluice_capture_feed_lost_messages_total{instance="SluiceMessagesLost while scrapes fail"}', values: '5x9 stale _x39 6x30'}
       - {series: 'sluice_capture_feed_late_fill_messages_total{instance="SluiceMessagesLost while scrapes fail"}', values: '0x9 stale _x39 0x30'}
-      - {series: 'sluice_capture_feed_gap_messages{instance="SluiceMessagesLost in an earlier release"}', values: '0x39 5x40'}
       - {series: 'sluice_capture_ring_missed_messages_total{instance="SluiceRingMissedMessages"}', values: '0x39 5x40'}
       - {series: 'sluice_capture_unplaced_packets_total{instance="SluicePacketsRefused",reason="sender"}', values: '0x39 5x40'}
       - {series: 'sluice_capture_recover_server_failing{instance="SluiceRecoverFails"}', values: '1x80'}

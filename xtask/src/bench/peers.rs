@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use clap::builder::{PossibleValue, PossibleValuesParser};
 use serde_json::{Value, json};
 
 use super::{figures, host, live};
@@ -30,7 +29,7 @@ pub struct Args {
     /// live (highest rate and receive cost of all capture programs), paced (the
     /// same at a low rate), keys (sluice with other keys), compilers (loss on a busy host), delay (from the wire to a reader), rings,
     /// mirrors, ledgers. The page keeps the other tables.
-    #[arg(long, value_parser = parts(), value_delimiter = ',')]
+    #[arg(long, value_parser = PARTS, value_delimiter = ',')]
     only: Vec<String>,
     /// Number of trials for each cell of the tables; ledgers get half as many. The page shows the number.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..))]
@@ -60,8 +59,6 @@ pub struct Args {
 }
 
 const PARTS: [&str; 9] = ["sustained", "live", "paced", "keys", "compilers", "delay", "rings", "mirrors", "ledgers"];
-/// Earlier names of parts, and the parts that they select.
-const OLD_PARTS: [(&str, &[&str]); 2] = [("raw", &["live", "paced", "compilers"]), ("stages", &["keys"])];
 /// The name of each record has this after its day and commit.
 const RECORD_MARK: &str = "-peers";
 /// Time limit for the build of Aeron.
@@ -69,16 +66,10 @@ const AERON_PATIENCE: Duration = Duration::from_secs(600);
 /// Time limit for all trials of one program.
 const PATIENCE: Duration = Duration::from_secs(3_600);
 
-fn parts() -> PossibleValuesParser {
-    let old = OLD_PARTS.map(|(name, _)| PossibleValue::new(name).hide(true));
-    PossibleValuesParser::new(PARTS.map(PossibleValue::new).into_iter().chain(old))
-}
-
 impl Args {
     fn wants(&self, part: &str) -> bool {
-        let selects =
-            |only: &String| only == part || OLD_PARTS.iter().any(|(old, new)| old == only && new.contains(&part));
-        (self.only.is_empty() || self.only.iter().any(selects)) && !(self.without_conditions && part == "compilers")
+        let is_selected = self.only.is_empty() || self.only.iter().any(|only| only == part);
+        is_selected && !(self.without_conditions && part == "compilers")
     }
 
     /// Whether `--also` has added this tool.
@@ -399,15 +390,15 @@ mod tests {
     }
 
     #[test]
-    fn earlier_names_of_parts_still_select() {
+    fn flags_select_the_parts() {
         let wanted = |words: &[&str]| {
             let found = <Args as clap::Args>::augment_args(clap::Command::new("peers")).get_matches_from(words);
             let args = <Args as clap::FromArgMatches>::from_arg_matches(&found).expect("arguments");
             PARTS.into_iter().filter(|part| args.wants(part)).collect::<Vec<_>>()
         };
         assert_eq!(wanted(&["peers"]), PARTS);
-        assert_eq!(wanted(&["peers", "--only", "stages,delay"]), ["keys", "delay"]);
-        assert_eq!(wanted(&["peers", "--only", "raw", "--without-conditions"]), ["live", "paced"]);
+        assert_eq!(wanted(&["peers", "--only", "keys,delay"]), ["keys", "delay"]);
+        assert_eq!(wanted(&["peers", "--only", "live,compilers", "--without-conditions"]), ["live"]);
     }
 
     #[test]

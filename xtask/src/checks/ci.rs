@@ -112,9 +112,6 @@ mod tests {
         assert_eq!(run_in_cache(&old, "git add .; rm 'old one/file'", "git status >&2"), compiled("old"));
         assert_eq!(run_in_cache(&old, ":", "empty_cache"), compiled("old"));
         assert_eq!(run_in_cache(&old, "CACHE_GIB_MAX=0", ":"), compiled("old"));
-
-        let released = "rm -r $cache/target; (cd ../new; cargo build --target-dir $cache/target); touch $cache/clone";
-        assert_eq!(run_in_cache(&old, released, ":"), compiled("old"));
     }
 
     #[test]

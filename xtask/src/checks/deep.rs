@@ -7,19 +7,17 @@
 //! | `seeds` | the simulations with many seeds |
 //! | `fuzz` | each fuzz target |
 //! | `delivery` | deliveries over a slow link, through an outage, and to a command that hangs |
-//! | `rollback` | the accounting test, in which the program of an earlier release continues the store |
 //! | `pairs` | the nightly job of two live hosts: each incident for each kind of numbering, and some beside the last release |
 //! | `repairs` | each reader of a repaired store: each loss and each kind of store, for each kind of numbering, and 400 seeds with several faults |
 //! | `twins` | each built-in description under another name, without any flag |
 //! | `outages` | 8 and 16 multicast mirrors behind one link: each kind of outage, with a release build and a limit on the time to catch up |
-//! | `features` | a check of the library with the feature `runtime` alone, and with `store` alone |
+//! | `features` | a check of the library with the feature `runtime` alone. `cargo xtask released` checks the features of the manual |
 //! | `dist` | the release package on a minimal Debian |
 //! | `scripts` | all scripts of bench/nic in their short form |
 //! | `soak` | many rounds of load and faults, to find leaks of memory and file descriptors |
 
 mod fuzz;
 mod record;
-mod rollback;
 mod seeds;
 
 use std::process::Command;
@@ -27,7 +25,7 @@ use std::time::Instant;
 
 use crate::checks::tally::Tally;
 use crate::checks::tiers::Tier;
-use crate::release::earlier::RELEASES;
+use crate::release::last;
 use crate::shell;
 
 #[derive(clap::Args)]
@@ -47,13 +45,12 @@ pub struct Args {
 
 type Part = (&'static str, fn(&Args) -> Result<String, String>);
 
-const PARTS: [Part; 14] = [
+const PARTS: [Part; 13] = [
     ("loom", |_| tests(&mut loom())),
     ("miri", miri),
     ("seeds", seeds::run),
     ("fuzz", fuzz::run),
     ("delivery", delivery),
-    ("rollback", rollback::run),
     ("pairs", pairs),
     ("repairs", repairs),
     ("twins", twins),
@@ -134,11 +131,8 @@ fn miri(_: &Args) -> Result<String, String> {
 }
 
 fn features(_: &Args) -> Result<String, String> {
-    let check = |feature| {
-        let args = ["check", "--quiet", "-p", "sluice", "--no-default-features", "--features", feature];
-        (feature, shell::run(&mut shell::cargo(&args)).map(|()| "compiles".into()))
-    };
-    all(["runtime", "store"].into_iter().map(check))
+    let args = ["check", "--quiet", "-p", "sluice", "--no-default-features", "--features=runtime"];
+    shell::run(&mut shell::cargo(&args)).map(|()| "runtime compiles".into())
 }
 
 fn delivery(_: &Args) -> Result<String, String> {
@@ -151,11 +145,10 @@ fn pairs(_: &Args) -> Result<String, String> {
         return Err("needs root".into());
     }
 
-    let [.., release] = RELEASES;
     let mut python = shell::command(crate::release::python::environment()?.join("python"));
-    python.env("SLUICE_RELEASED_PROGRAM", rollback::program(release)?);
+    python.env("SLUICE_RELEASED_PROGRAM", last::program()?);
     crate::checks::accounting::play("accounting", python, &["--two-hosts".into(), "*".into()])?;
-    Ok(format!("all incidents, and some beside {release}"))
+    Ok(format!("all incidents, and some beside {}", last::COMMIT))
 }
 
 fn repairs(_: &Args) -> Result<String, String> {

@@ -25,7 +25,7 @@ pub fn run(args: steps::Args) -> Result<(), String> {
         setup::ensure(&[Group::Build])?;
         steps.run(&COMPILING);
     }
-    steps.end(&args, "cargo xtask lint")
+    steps.end("cargo xtask lint")
 }
 
 /// Runs clippy twice. `--all-targets` does not check the test programs with `test = false` (`it`, `net` and `page`), so the second

@@ -1,82 +1,86 @@
-//! `cargo xtask released`: checks that this commit offers all that the releases offered, and counts its public items.
+//! `cargo xtask released`: checks that a program or a configuration which follows the manual of the last release still works.
 //!
-//! The releases come from git, so this needs a clone with its history.
+//! That release comes from git, so this needs a clone with its history.
 
-mod joined;
-mod public;
-mod rustdoc;
+mod rust;
 
-use std::path::PathBuf;
+use std::collections::BTreeSet;
 
 use crate::checks::steps::{self, Step, Steps};
-use crate::checks::tally::{Tally, all};
-use crate::release::earlier::{self, FIRST, RELEASES};
+use crate::checks::tally::Tally;
+use crate::release::{last, library, python};
 use crate::setup::{self, Group};
-use crate::shell;
+use crate::{docs, shell, surface};
 
-/// The folder with the two programs that compare.
-pub const TOOLS: &str = "xtask/src/checks/released";
+/// The lines of the last release's surface.txt that are changed or deleted on purpose, each without its ": " and the values after it.
+/// The changelog of the next version must have the last word of each. A release empties this list.
+const CHANGED: &[&str] = &[];
 
-pub const STEPS: [Step; 2] = [("released-names", names), ("released-items", items)];
+pub const STEPS: [Step; 2] = [("released-names", names), ("released-rust", rust::check)];
 
-#[derive(clap::Args)]
-pub struct Args {
-    /// Has no effect: the clone has all that the check needs.
-    folder: Option<PathBuf>,
-    /// Add a line with the numbers of passed, failed and skipped tests to FILE.
-    #[arg(long, value_name = "FILE")]
-    counts: Option<PathBuf>,
-}
+/// `cargo xtask verify` runs these examples in its steps `library` and `python`, which build the packages in any case.
+const WITH_PACKAGES: [Step; 2] = [("released-c", library::released_step), ("released-python", python::released_step)];
 
-pub fn run(args: Args) -> Result<(), String> {
-    let args = steps::Args::all(args.counts);
-    let steps = Steps::begin(&args, &steps::names(&[&STEPS]))?;
-    setup::components()?;
+pub fn run(args: steps::Args) -> Result<(), String> {
+    let steps = Steps::begin(&args, &steps::names(&[&STEPS, &WITH_PACKAGES]))?;
     setup::ensure(&[Group::Build])?;
     steps.run(&STEPS);
-    steps.end(&args, "cargo xtask verify")
+    steps.run(&WITH_PACKAGES);
+    steps.end("cargo xtask released")
 }
 
-/// Checks that the program has the flags, keys and metrics of the releases.
+/// Compares the program's commands, flags, keys, defaults, metrics, JSON keys and exit codes with those of the release.
 fn names(tally: &mut Tally) -> Result<(), String> {
-    RELEASES.into_iter().try_for_each(earlier::require)?;
-    let mut tool = shell::command("python3");
-    tool.arg(format!("{TOOLS}/check_released.py")).arg(crate::docs::binary()?).args(RELEASES);
-    shell::run(&mut tool).map(|()| tally.passed += 1)
-}
+    let released = last::read(surface::FILE)?.lines().map(String::from).collect();
+    let today = surface::collect(&docs::binary()?)?;
+    let changelog = shell::read(&shell::root().join("CHANGELOG.md"))?;
 
-/// Compares the Rust items.
-fn items(tally: &mut Tally) -> Result<(), String> {
-    RELEASES.into_iter().try_for_each(earlier::require)?;
-    rustdoc::describe()?;
-    let mut report = String::new();
-    let mut results = RELEASES.map(|commit| compare(commit, &mut report)).to_vec();
-    let [.., newest] = RELEASES;
-    results.push(public::check(&report, &rustdoc::file(newest), &rustdoc::file(rustdoc::TODAY)));
-    tally.passed += results.iter().flatten().count() as u64;
-    all(results)
-}
+    let faults = faults(&released, &today, CHANGED, &changelog);
+    if !faults.is_empty() {
+        faults.iter().for_each(|fault| println!("{fault}"));
+        let rules = "\"What users rely on\" in docs/contributing.md";
+        return Err(format!("the program differs from the release {}: see {rules}", last::COMMIT));
+    }
 
-/// Compares the library of a release with today's, and prints each break. `report` gets the complete output.
-fn compare(commit: &str, report: &mut String) -> Result<(), String> {
-    let mut tool = shell::command("python3");
-    tool.arg(format!("{TOOLS}/api_diff.py")).args([commit, rustdoc::TODAY].map(rustdoc::file)).arg("--list");
-    match commit {
-        // It also offered the hidden items. To undo its known breaks would break the later releases. That list never grows.
-        FIRST => tool.arg("--known").arg(format!("{TOOLS}/api-breaks.tsv")),
-        _ => tool.arg("--documented"),
-    };
-    let output = shell::counted(tool.output()).map_err(|error| format!("cannot start python3: {error}"))?;
-    *report = String::from_utf8_lossy(&output.stdout).into_owned();
-    // A parameter that became generic is no break.
-    let is_shown =
-        |line: &&str| !(line.starts_with("old: ") || line.starts_with("new: ") || line.contains("\tmore general\t"));
-    report.lines().filter(is_shown).for_each(|line| println!("{commit}: {line}"));
-    if !output.stderr.is_empty() {
-        return Err(format!("\"{}\": {}", shell::shown(&tool), String::from_utf8_lossy(&output.stderr)));
-    }
-    if !output.status.success() {
-        return Err(format!("programs of {commit} would not compile: see \"Released names\" in docs/contributing.md"));
-    }
+    tally.passed += 1;
     Ok(())
+}
+
+/// Describes each lost line that `changed` lacks, and each entry of `changed` that is needless or not in the changelog.
+fn faults(released: &BTreeSet<String>, today: &BTreeSet<String>, changed: &[&str], changelog: &str) -> Vec<String> {
+    let (listed, others): (BTreeSet<String>, BTreeSet<String>) =
+        released.difference(today).cloned().partition(|line| changed.contains(&surface::name(line)));
+    let mut faults = surface::compare(&others, today).lost;
+
+    // The heading of the release's section has its commit.
+    let news = changelog.split(last::COMMIT).next().unwrap_or_default();
+    for name in changed {
+        let word = name.rsplit([' ', '.']).next().unwrap_or_default().trim_end_matches("[]");
+        if !listed.iter().any(|line| surface::name(line) == *name) {
+            faults.push(format!("listed as changed, but the release has no such line that differs: {name}"));
+        } else if !news.contains(word) {
+            faults.push(format!("listed as changed, but the changelog lacks \"{word}\": {name}"));
+        }
+    }
+    faults
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lost_line_needs_its_entry_in_the_list_and_in_the_next_changelog() {
+        let set = |lines: &[&str]| lines.iter().map(ToString::to_string).collect();
+        let released = set(&["flag a --same", "key store[].zstd: default 0"]);
+        let today = set(&["flag a --new", "flag a --same", "key store[].zstd: default 1"]);
+        let in_next = format!("## 2\n`zstd` is on.\n## 1, commit {}\n", last::COMMIT);
+        let in_released = format!("## 2\n## 1, commit {}\n`zstd` is new.\n", last::COMMIT);
+        let faults = |changed: &[&str], changelog: &str| faults(&released, &today, changed, changelog).join("\n");
+
+        assert_eq!(faults(&["key store[].zstd"], &in_next), "");
+        assert_eq!(faults(&[], &in_next), "changed: key store[].zstd: default 0  →  key store[].zstd: default 1");
+        assert!(faults(&["key store[].zstd"], &in_released).contains("the changelog lacks \"zstd\""));
+        assert!(faults(&["key store[].zstd", "flag a --same"], &in_next).ends_with("that differs: flag a --same"));
+    }
 }

@@ -25,16 +25,6 @@ pub struct Args {
     /// Run the steps that this log of `.ci/run` waits for, and write their results into it.
     #[arg(long, value_name = "FILE", conflicts_with = "steps", hide = true)]
     log: Option<PathBuf>,
-    /// Add a line with the numbers of passed, failed and skipped tests to FILE.
-    #[arg(long, value_name = "FILE")]
-    counts: Option<PathBuf>,
-}
-
-impl Args {
-    /// Asks for all steps.
-    pub fn all(counts: Option<PathBuf>) -> Args {
-        Args { counts, ..Args::default() }
-    }
 }
 
 /// The state of a run.
@@ -145,13 +135,8 @@ impl Steps {
     }
 
     /// Prints the results, or leaves that to `.ci/run`. `command` takes the names of steps.
-    pub fn end(self, args: &Args, command: &str) -> Result<(), String> {
+    pub fn end(self, command: &str) -> Result<(), String> {
         let log = self.log();
-        if let Some(file) = &args.counts {
-            let Tally { passed, failed, skipped, .. } = &log.tally;
-            let earlier = if file.exists() { shell::read(file)? } else { String::new() };
-            shell::write(file, &format!("{earlier}{passed} {failed} {}\n", skipped.len()))?;
-        }
         match &self.file {
             Some(file) => log.write(file),
             None => log.report(command),
@@ -234,14 +219,11 @@ mod tests {
 
     #[test]
     fn a_failed_step_is_counted_and_the_next_one_runs() {
-        let folder = tempfile::tempdir().unwrap();
-        let counts = folder.path().join("counts");
-        let args = Args { counts: Some(counts.clone()), ..Args::default() };
-        let steps = Steps::begin(&args, &names(&[&STEPS])).unwrap();
+        let steps = Steps::begin(&Args::default(), &names(&[&STEPS])).unwrap();
         both(|| steps.run(&STEPS[..1]), || steps.run(&STEPS[1..]));
-        assert!(steps.end(&args, "test").is_err());
-        assert_eq!(Steps::begin(&args, &[]).unwrap().end(&args, "test"), Ok(()));
-        assert_eq!(shell::read(&counts).unwrap(), "5 3 0\n0 0 0\n");
+        let counts = |tally: &Tally| (tally.passed, tally.failed);
+        assert_eq!(counts(&steps.log().tally), (5, 3));
+        assert!(steps.end("test").is_err());
     }
 
     #[test]
@@ -250,7 +232,7 @@ mod tests {
         let steps = Steps::begin(&args, &names(&[&STEPS])).unwrap();
         steps.run(&STEPS);
         assert_eq!(steps.log().tally.passed, 5);
-        assert_eq!(steps.end(&args, "test"), Ok(()));
+        assert_eq!(steps.end("test"), Ok(()));
         assert!(Steps::begin(&args, &["net"]).is_err());
     }
 

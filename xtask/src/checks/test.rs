@@ -51,7 +51,7 @@ pub fn run(args: Args) -> Result<(), String> {
     if let Some(list) = &args.only {
         let steps = Steps::begin(&args.steps, &[DATA])?;
         steps.step(DATA, |tally| only(tally, list));
-        return steps.end(&args.steps, &format!("cargo xtask test --only {}", list.display()));
+        return steps.end(&format!("cargo xtask test --only {}", list.display()));
     }
     let steps = Steps::begin(&args.steps, &names())?;
     if !steps.is_done() {
@@ -74,7 +74,7 @@ pub fn run(args: Args) -> Result<(), String> {
         let names = steps.log().tally.take_without_data();
         shell::write(list, &names.iter().map(|name| format!("{name}\n")).collect::<String>())?;
     }
-    steps.end(&args.steps, if args.all { "cargo xtask test --all" } else { "cargo xtask test" })
+    steps.end(if args.all { "cargo xtask test --all" } else { "cargo xtask test" })
 }
 
 /// Runs the integration tests of a list. Each name must be a test, so that none is left out unnoticed.

@@ -5,7 +5,7 @@
 //! | none | always |
 //! | `#[ignore = "needs …"]` | in both tiers. For a unit test that can call `skip`, which plain `cargo test` would show as passed |
 //! | `#[ignore = "slow"]` | in the tier [`Tier::All`] |
-//! | any other reason | only on request: child processes of other tests, nested builds, and `cargo xtask deep` |
+//! | any other reason | only on request: child processes of other tests, and `cargo xtask deep` |
 //!
 //! Because of the last row, `--include-ignored` would be wrong. The test harness prints the reasons only when it runs. So a first run
 //! takes the tests without a mark, and a second run takes the marked ones by their names.

@@ -2,7 +2,6 @@
 //! Debian, an emulated host for a real NIC driver, a browser for the status page, a second compiler for the XDP program, packages
 //! for Python, SQL engines, and other programs.
 
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::checks::steps::{self, Step, Steps};
@@ -12,9 +11,6 @@ use crate::checks::tiers::Tier;
 use crate::checks::{accounting, deep, deny, engines, lint, net, refused, released, stellar};
 use crate::release::{install, library, python};
 use crate::{docs, setup, shell, vm};
-
-/// In the names of the tests that build the library again, with single features.
-const OUTSIDE: &str = "cargo_builds";
 
 /// These steps start cargo, so they run before other builds hold its lock.
 const FIRST: [Step; 2] =
@@ -30,14 +26,7 @@ const PUNCTUAL: [Step; 5] = [
 ];
 
 /// These steps only compute, so they take the CPU time that the tests leave.
-const IN_IDLE_TIME: [&[Step]; 3] = [
-    &lint::COMPILING,
-    &released::STEPS,
-    &[
-        ("features", |_| features()),
-        ("outside", |tally| cargo_test(tally, Tier::All, &INTEGRATION, &["--ignored", OUTSIDE])),
-    ],
-];
+const IN_IDLE_TIME: [&[Step]; 3] = [&lint::COMPILING, &released::STEPS, &[("features", |_| features())]];
 /// The same, without the lock of the target folder.
 const ALSO_IN_IDLE_TIME: [Step; 4] =
     [("lint-python", python::lint), ("loom", deep::loom_step), ("bpf", bpf_check), ("deny", deny::step)];
@@ -55,28 +44,19 @@ const IN_PAIRS: [Step; 9] = [
     ("demo", demo),
 ];
 
-#[derive(clap::Args)]
-pub struct Args {
-    /// Has no effect: each run compares with the releases.
-    #[arg(long, value_name = "FOLDER", hide = true)]
-    released: Option<PathBuf>,
-    #[command(flatten)]
-    steps: steps::Args,
-}
-
 pub fn names() -> Vec<&'static str> {
     steps::names(&[&FIRST, &PUNCTUAL, &IN_IDLE_TIME.concat(), &ALSO_IN_IDLE_TIME, &IN_PAIRS])
 }
 
-pub fn run(args: Args) -> Result<(), String> {
-    let steps = Steps::begin(&args.steps, &names())?;
+pub fn run(args: steps::Args) -> Result<(), String> {
+    let steps = Steps::begin(&args, &names())?;
     if !steps.is_done() {
         setup::components()?;
         setup::ensure(setup::VERIFY)?;
         steps::both(|| steps.run(&FIRST), || prepare(&steps));
         tests(&steps);
     }
-    steps.end(&args.steps, "cargo xtask verify")
+    steps.end("cargo xtask verify")
 }
 
 /// Builds test programs and benchmarks at once, so that two compilers can run at the same time.
@@ -132,7 +112,7 @@ fn take_only_idle_time() -> Result<(), String> {
     shell::quiet(shell::command("chrt").args(["--idle", "--pid", "0"]).arg(thread.file_name().unwrap_or_default()))
 }
 
-/// Checks the program with the demo's features. The step `outside` does so with the features of each job.
+/// Checks the program with the demo's features. The step `released-rust` checks each feature of the library.
 fn features() -> Result<(), String> {
     let args = ["clippy", "--quiet", "-p", "sluice", "--no-default-features", "--features=cli"];
     shell::run(shell::cargo(&args).args(["--", "-D", "warnings"]))

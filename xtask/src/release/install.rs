@@ -341,13 +341,12 @@ fn units(root: &Root, checks: &mut Checks) -> Result<(), String> {
         |most: u32| format!("systemd-analyze security --offline=true --no-pager --threshold={most} sluice.service");
     checks.hold("systemd-analyze verify", root.shell(verify))?;
     checks.hold("systemd-analyze security", root.shell(&security(EXPOSURE_MAX)))?;
-    let examples = "sluice-serve@a.service sluice-repair@a.service sluice-repair@a.timer";
-    let in_examples = |command: &str| format!("export SYSTEMD_UNIT_PATH=/usr/share/sluice/systemd:; {command}");
-    let verify_examples = verify.replace("sluice.service sluice-tune.service", examples);
-    checks.hold("systemd-analyze verify of the examples", root.shell(&in_examples(&verify_examples)))?;
-    for unit in examples.split(' ').filter(|unit| unit.ends_with(".service")) {
+    let of_the_job = "sluice-serve@a.service sluice-repair@a.service sluice-repair@a.timer";
+    let verify_job = verify.replace("sluice.service sluice-tune.service", of_the_job);
+    checks.hold("systemd-analyze verify of the nightly job", root.shell(&verify_job))?;
+    for unit in of_the_job.split(' ').filter(|unit| unit.ends_with(".service")) {
         let command = security(EXPOSURE_MAX).replace("sluice.service", unit);
-        checks.hold(&format!("systemd-analyze security of {unit}"), root.shell(&in_examples(&command)))?;
+        checks.hold(&format!("systemd-analyze security of {unit}"), root.shell(&command))?;
     }
     for (name, most) in DROP_INS {
         let there = format!("/etc/systemd/system/sluice.service.d/{name}.conf");

@@ -9,7 +9,7 @@ mod released;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use super::{dist, earlier};
+use super::dist;
 use crate::checks::tally::Tally;
 use crate::shell;
 
@@ -57,14 +57,12 @@ pub fn run() -> Result<(), String> {
 
 /// The step of `cargo xtask verify`.
 pub fn step(tally: &mut Tally) -> Result<(), String> {
-    let folder = shell::target_folder().join("library");
-    let libraries = installed(&folder)?;
-    let flags = [flags(&folder, &libraries, &[])?, flags(&folder, &libraries, &["--static"])?];
-    let ring = format!("/dev/shm/sluice-library-{}", std::process::id());
-    let bench = Bench { store: folder.join("store"), folder, libraries, flags, ring };
-    let result = bench.run(tally);
-    _ = std::fs::remove_file(&bench.ring);
-    result
+    Bench::new()?.run(tally)
+}
+
+/// The step of `cargo xtask released`: only the examples of the last release.
+pub fn released_step(tally: &mut Tally) -> Result<(), String> {
+    Bench::new()?.released(tally)
 }
 
 /// Makes the package and installs it into an empty root. Returns the folder with the library.
@@ -93,7 +91,21 @@ fn flags(folder: &Path, libraries: &Path, options: &[&str]) -> Result<Vec<String
     Ok(flags.split_whitespace().map(str::to_string).collect())
 }
 
+impl Drop for Bench {
+    fn drop(&mut self) {
+        _ = std::fs::remove_file(&self.ring);
+    }
+}
+
 impl Bench {
+    fn new() -> Result<Bench, String> {
+        let folder = shell::target_folder().join("library");
+        let libraries = installed(&folder)?;
+        let flags = [flags(&folder, &libraries, &[])?, flags(&folder, &libraries, &["--static"])?];
+        let ring = format!("/dev/shm/sluice-library-{}", std::process::id());
+        Ok(Bench { store: folder.join("store"), folder, libraries, flags, ring })
+    }
+
     /// Compiles and runs all programs with all compilers. sluice reads the records of C, and C reads the messages of sluice.
     fn run(&self, tally: &mut Tally) -> Result<(), String> {
         let program = crate::docs::binary()?;
@@ -133,7 +145,7 @@ impl Bench {
         tally.passed += 1;
         self.history(&tests, &examples)?;
         self.damage().map(|()| tally.passed += 1)?;
-        earlier::test(tally, "examples in C and C++", |release| self.released(release))
+        self.released(tally)
     }
 
     /// Checks that sluice reads the records of `write_ticks`.

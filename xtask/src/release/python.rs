@@ -8,9 +8,7 @@ mod released;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-use super::earlier;
 use crate::checks::accounting::SUPPORT;
-use crate::checks::released::TOOLS;
 use crate::checks::tally::{Tally, all};
 use crate::shell;
 use crate::tools::{self, PIP};
@@ -36,22 +34,21 @@ const UNCHECKED: [&str; 13] = [
 ];
 
 /// Programs beside the package whose format and types are checked too.
-const TYPED: [&str; 5] = [
-    "dataplane/tests/accounting",
-    "dataplane/tests/node",
-    "dataplane/tests/real_node",
-    "dataplane/tests/promise",
-    TOOLS,
-];
+const TYPED: [&str; 4] =
+    ["dataplane/tests/accounting", "dataplane/tests/node", "dataplane/tests/real_node", "dataplane/tests/promise"];
 
 /// The step of `cargo xtask verify`: builds and tests the package.
 pub fn step(tally: &mut Tally) -> Result<(), String> {
     let Some(programs) = environment_or_skip(tally, "python")? else { return Ok(()) };
     install(&programs, "dev")?;
-    all([
-        check(&programs).map(|()| tally.passed += 1),
-        earlier::test(tally, "examples in Python", |release| released::examples(release, &programs)),
-    ])
+    all([check(&programs).map(|()| tally.passed += 1), released::examples(tally, &programs)])
+}
+
+/// The step of `cargo xtask released`: only the examples of the last release.
+pub fn released_step(tally: &mut Tally) -> Result<(), String> {
+    let Some(programs) = environment_or_skip(tally, "examples in Python")? else { return Ok(()) };
+    install(&programs, "dev")?;
+    released::examples(tally, &programs)
 }
 
 /// The step that checks style, format and types.

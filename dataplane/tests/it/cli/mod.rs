@@ -12,7 +12,6 @@ pub mod names;
 pub mod operator_input;
 pub mod output;
 pub mod output_files;
-pub mod outside;
 mod paths;
 pub mod released_data;
 pub mod slow_clients;

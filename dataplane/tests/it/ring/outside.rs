@@ -1,31 +1,19 @@
-//! A program outside of the workspace that uses the library only for its rings: the packages that it must build.
+//! Programs outside of the workspace that use one small feature of the library: the packages that they must build.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use crate::support;
 
-/// Packages that such a program builds at most, itself not counted.
-const PACKAGES_MAX: usize = 12;
-
-const PROGRAM: &str = r#"
-use sluice::ring::{ConsumerSettings, RingConsumer, RingProducer, RingSettings, StartAt};
-
-fn main() {
-    let path = std::path::PathBuf::from(std::env::args().nth(1).expect("a path"));
-    let settings = RingSettings { capacity: 8, ..RingSettings::default() };
-    let mut producer = RingProducer::<[u64; 7]>::create(&path, &settings).expect("a ring");
-    let mut reader = RingConsumer::<[u64; 7]>::open(&path, StartAt::Oldest, &ConsumerSettings::default()).expect("it");
-    producer.push(&[5; 7]);
-    println!("{:?}", reader.try_recv());
-}
-"#;
+/// Packages that a program with the feature `ring` builds at most, itself not counted.
+const RING_PACKAGES_MAX: usize = 12;
+/// The same for `ledger-client`: zstd with what compiles it, the WebSocket header codec with its random numbers, SHA-1, httparse,
+/// and the macros behind error types.
+const LEDGER_CLIENT_PACKAGES_MAX: usize = 40;
 
 pub fn cargo(folder: &Path) -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.current_dir(folder).env_remove("RUSTFLAGS").env("CARGO_TERM_COLOR", "never");
-    // CI sets it for the test harness. With it, build scripts would run again.
-    command.env_remove("RUSTC_BOOTSTRAP");
     command
 }
 
@@ -36,78 +24,37 @@ fn output(command: &mut Command) -> String {
     String::from_utf8(output.stdout).expect("text")
 }
 
-/// Writes the program's crate; the lock file is the workspace's, so that nothing is asked of a registry.
-pub fn write_crate(folder: &Path, library: &Path, feature: &str, program: &str) {
+/// Writes the crate of a program. The lock file is the workspace's, so that nothing is asked of a registry.
+fn outside_crate(feature: &str) -> tempfile::TempDir {
+    let library = Path::new(env!("CARGO_MANIFEST_DIR"));
     let manifest = format!(
         "[package]\nname = \"outside-{feature}\"\nversion = \"0.0.0\"\nedition = \"2024\"\n\n[dependencies]\nsluice = {{ path = \
          {library:?}, default-features = false, features = [{feature:?}] }}\n\n[workspace]\n"
     );
-    std::fs::write(folder.join("Cargo.toml"), manifest).expect("room");
-    std::fs::create_dir(folder.join("src")).expect("room");
-    std::fs::write(folder.join("src/main.rs"), program).expect("room");
-    std::fs::copy(library.join("../Cargo.lock"), folder.join("Cargo.lock")).expect("the workspace's");
-}
 
-/// Runs a cargo command that compiles `program`, and returns its standard output. `None`: the test counts as skipped.
-///
-/// The first build takes minutes. So the names of these tests begin with `cargo_builds`, and a filter can select them.
-pub fn build(feature: &str, program: &str, command: &[&str]) -> Option<String> {
-    let (library, scratch) = (Path::new(env!("CARGO_MANIFEST_DIR")), Path::new(env!("CARGO_TARGET_TMPDIR")));
-    // The same folder each time: cargo keeps results for each path.
-    let folder = scratch.join("outside").join(feature);
-    _ = std::fs::remove_dir_all(&folder);
-    if let Err(error) = std::fs::create_dir_all(&folder) {
-        support::skip(&format!("this user cannot write to the target folder: {error}"), true);
-        return None;
-    }
-    write_crate(&folder, library, feature, program);
-    add_profiles(&folder, library);
-    if !cargo(&folder).args(["tree", "--offline", "--quiet"]).output().is_ok_and(|tree| tree.status.success()) {
-        support::skip("this user has no cargo, or not all packages: run \"cargo fetch\"", true);
-        return None;
-    }
-    // The workspace's own target folder has most dependencies already.
-    let target = scratch.parent().expect("a folder in the target folder");
-    let done = cargo(&folder).args(["--offline", "--quiet"]).args(command).env("CARGO_TARGET_DIR", target).output();
-    let done = done.expect("cargo runs");
-    // A build with all features does not show the warnings of a single one.
-    let messages = String::from_utf8_lossy(&done.stderr);
-    assert!(done.status.success() && !messages.contains("warning:"), "{feature}: {messages}");
-    Some(String::from_utf8(done.stdout).expect("text"))
-}
-
-/// The workspace's profiles: with others every dependency would be built again.
-fn add_profiles(folder: &Path, library: &Path) {
-    let read = |path: PathBuf| std::fs::read_to_string(path).expect("a manifest");
-    let mut workspace: toml::Table = read(library.join("../Cargo.toml")).parse().expect("TOML");
-    workspace.retain(|key, _| key == "profile");
-    // Our own crates are built again in any case, and need no optimisation here.
-    let packages = workspace["profile"]["dev"]["package"].as_table_mut().expect("a table");
-    packages.retain(|name, _| !name.starts_with("sluice"));
-    let manifest = read(folder.join("Cargo.toml")) + "\n" + &workspace.to_string();
-    std::fs::write(folder.join("Cargo.toml"), manifest).expect("room");
+    let folder = tempfile::tempdir().expect("room");
+    std::fs::write(folder.path().join("Cargo.toml"), manifest).expect("room");
+    std::fs::create_dir(folder.path().join("src")).expect("room");
+    std::fs::write(folder.path().join("src/main.rs"), "fn main() {}\n").expect("room");
+    std::fs::copy(library.join("../Cargo.lock"), folder.path().join("Cargo.lock")).expect("the workspace's");
+    folder
 }
 
 #[test]
 fn an_outside_consumer_builds_little() {
-    let library = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
-    let folder = tempfile::tempdir().expect("room");
-    write_crate(folder.path(), &library, "ring", PROGRAM);
-    let Some(packages) = packages(folder.path(), PACKAGES_MAX) else { return };
+    let folder = outside_crate("ring");
+    let Some(packages) = packages(folder.path(), RING_PACKAGES_MAX) else { return };
     build_scripts_are_tame(folder.path(), &packages);
 }
 
 #[test]
-#[ignore = "builds the library again: cargo xtask verify outside"]
-fn cargo_builds_an_outside_consumer() {
-    let ring = support::ring::mirrors::Shm::new("outside");
-    let Some(program) = build("ring", PROGRAM, &["run", "--", ring.text()]) else { return };
-    assert_eq!(program.trim(), "Some([5, 5, 5, 5, 5, 5, 5])");
+fn an_outside_follower_builds_no_kernel_crate() {
+    packages(outside_crate("ledger-client").path(), LEDGER_CLIENT_PACKAGES_MAX);
 }
 
 /// What the program in `folder` has to build: at most so many packages, and none of the heavy ones. `None` for a user without cargo or
 /// without the packages: the test counts as skipped.
-pub fn packages(folder: &Path, most: usize) -> Option<Vec<String>> {
+fn packages(folder: &Path, most: usize) -> Option<Vec<String>> {
     // Packages that the lock names but that were never fetched cannot be built without a network.
     let tree = ["tree", "--offline", "--edges", "normal,build", "--prefix", "none", "--format", "{p}"];
     let asked = match cargo(folder).args(tree).output() {

@@ -146,7 +146,7 @@ mod tests {
             "usr/sbin/sluice-tune",
             "usr/share/sluice/config/first-start.toml",
             "usr/share/sluice/sluice.service.d/20-ring.conf.example",
-            "usr/share/sluice/systemd/sluice-repair@.timer",
+            "usr/lib/systemd/system/sluice-repair@.timer",
             "etc/sluice/default.toml",
         ] {
             assert!(dests.iter().any(|dest| dest == wanted), "{wanted} is not in {dests:#?}");

@@ -27,13 +27,8 @@ const PAGES: [&str; 11] = [
 const FOLDERS: [&str; 3] = ["docs", "bench/results", "examples"];
 
 /// Links to what the package has in another place.
-const ELSEWHERE: [(&str, &str); 4] = [
-    ("config", "../../sluice/config"),
-    ("deploy/prometheus", "../../../sluice/prometheus"),
-    // The paths of 0.2.0. dpkg does not replace a folder with a link (Debian Policy 6.6), so each file has one.
-    ("dataplane/src/tables/schema/iex.xml", "../../../crates/history/src/tables/schema/iex.xml"),
-    ("dataplane/src/tables/schema/itch.xml", "../../../crates/history/src/tables/schema/itch.xml"),
-];
+const ELSEWHERE: [(&str, &str); 2] =
+    [("config", "../../sluice/config"), ("deploy/prometheus", "../../../sluice/prometheus")];
 
 pub fn put(tree: &Tree) -> Result<(), String> {
     let root = shell::root();

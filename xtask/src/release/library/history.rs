@@ -6,7 +6,7 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use super::Bench;
-use crate::release::earlier::Running;
+use crate::release::last::Running;
 use crate::shell;
 
 /// Number of messages in the feed.

@@ -3,6 +3,5 @@
 pub mod connections;
 pub mod cuts;
 pub mod follow;
-pub mod outside;
 #[cfg(feature = "ledger-async")]
 pub mod stream;

@@ -1,4 +1,4 @@
-//! Earlier releases: their sources from git, and the input for their examples.
+//! The last release: its files from git, its program, and the input for its examples.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
@@ -6,67 +6,75 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::checks::tally::Tally;
-use crate::shell;
+use crate::{shell, tools};
 
-/// The commits of the releases.
-pub const FIRST: &str = "39fc011";
-pub const SECOND: &str = "ab1974bc";
-pub const RELEASES: [&str; 8] = [FIRST, SECOND, "4b3a5073", "f6515726", "0e89cce2", "059f6fac", "a4590974", "b0170c71"];
+/// The commit of version 0.8.0.
+pub const COMMIT: &str = "46c544ff";
 
 /// Number of messages in a [`Feed`]. A third of them come before the market opens.
 pub const MESSAGES: usize = 12_000;
 /// Time for a step that takes milliseconds.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Unpacks a commit into the folder `root`.
-pub fn unpack(commit: &str, root: &Path) -> Result<(), String> {
-    require(commit)?;
+/// Fails if git does not have the release.
+fn require() -> Result<(), String> {
+    match shell::succeeds(shell::command("git").args(["cat-file", "-e", &format!("{COMMIT}^{{commit}}")])) {
+        true => Ok(()),
+        false => Err(format!("the release {COMMIT} is not in git: this needs a clone with its history")),
+    }
+}
+
+/// The text of a file of the release.
+pub fn read(file: &str) -> Result<String, String> {
+    require()?;
+    shell::output(shell::command("git").args(["show", &format!("{COMMIT}:{file}")]))
+}
+
+/// The code blocks of a page of the release in one language.
+pub fn blocks(page: &str, language: &str) -> Result<Vec<String>, String> {
+    let (text, fence) = (read(page)?, format!("```{language}\n"));
+    Ok(text.split(&fence).skip(1).filter_map(|rest| rest.split("```").next()).map(String::from).collect())
+}
+
+/// Unpacks these paths of the release into the folder `root`.
+pub fn unpack(paths: &[&str], root: &Path) -> Result<(), String> {
+    require()?;
     shell::empty_folder(root)?;
     let archive = root.with_extension("tar");
-    shell::output(shell::command("git").args(["archive", commit, "--output"]).arg(&archive))?;
-    // With the commit's old file times, cargo would take an earlier build of another release for current.
-    shell::output(
-        shell::command("tar")
-            .args(["--extract", "--no-same-owner", "--touch", "--file"])
-            .arg(&archive)
-            .current_dir(root),
-    )?;
-    Ok(())
+    shell::output(shell::command("git").args(["archive", "--output"]).arg(&archive).arg(COMMIT).args(paths))?;
+    shell::quiet(shell::command("tar").args(["--extract", "--no-same-owner", "--file"]).arg(&archive).current_dir(root))
 }
 
-/// Fails if git does not have a release.
-pub fn require(commit: &str) -> Result<(), String> {
-    let missing = || format!("the release {commit} is not in git: this needs a clone with its history");
-    is_in_git(commit).then_some(()).ok_or_else(missing)
+/// Builds the program of the release once, and returns its path.
+pub fn program() -> Result<PathBuf, String> {
+    let folder = shell::target_folder().join("released/program");
+    let program = folder.join("sluice");
+    tools::make_once(&folder, "", || {
+        let sources = folder.join("sources");
+        unpack(&["."], &sources)?;
+
+        // Not in today's target folder: cargo gives our crates the same file names in both.
+        let mut cargo = shell::cargo(&["build", "--locked", "-p", "sluice", "--bin", "sluice"]);
+        cargo.current_dir(&sources).env("CARGO_TARGET_DIR", sources.join("target")).env("CARGO_INCREMENTAL", "0");
+        std::fs::copy(shell::built(&mut cargo)?, &program)
+            .map_err(|error| format!("{}: {error}", program.display()))?;
+        shell::remove_folder(&sources)
+    })?;
+    Ok(program)
 }
 
-fn is_in_git(commit: &str) -> bool {
-    shell::succeeds(shell::command("git").args(["cat-file", "-e", &format!("{commit}^{{commit}}")]))
-}
-
-/// Runs `test` with the sources of the second release, and counts it. Without the history it counts as skipped, and fails in CI.
-pub fn test(tally: &mut Tally, name: &str, test: impl FnOnce(&Path) -> Result<(), String>) -> Result<(), String> {
-    if !is_in_git(SECOND) && !shell::is_ci() {
-        tally.skip(name, &format!("the release {SECOND} is not in git"));
+/// Runs a test of the release's examples, and counts it. Without the history it counts as skipped, and fails in CI.
+pub fn test(tally: &mut Tally, name: &str, test: impl FnOnce() -> Result<(), String>) -> Result<(), String> {
+    if let Err(reason) = require()
+        && !shell::is_ci()
+    {
+        tally.skip(name, &reason);
         return Ok(());
     }
-    // Each test has its own copy, because tests can run at the same time.
-    let root = shell::target_folder().join("released").join(name.replace(' ', "-"));
-    unpack(SECOND, &root)?;
-    test(&root).map_err(|error| format!("{name} of {SECOND}: {error}"))?;
+
+    test().map_err(|error| format!("{name} of {COMMIT}: {error}"))?;
     tally.passed += 1;
     Ok(())
-}
-
-/// A page for programmers in the sources of an earlier release. Its manual had other folders than today's.
-pub fn page(release: &Path, name: &str) -> PathBuf {
-    release.join("docs").join("operating").join(name)
-}
-
-/// The code blocks of a page in one language.
-pub fn blocks(page: &Path, language: &str) -> Result<Vec<String>, String> {
-    let (text, fence) = (shell::read(page)?, format!("```{language}\n"));
-    Ok(text.split(&fence).skip(1).filter_map(|rest| rest.split("```").next()).map(String::from).collect())
 }
 
 /// A feed as today's program writes it: two captures, a store, and a ring whose producer has ended.
@@ -81,7 +89,7 @@ impl Feed {
         shell::empty_folder(&folder)?;
         static FEEDS: AtomicUsize = AtomicUsize::new(0);
         let number = FEEDS.fetch_add(1, Ordering::Relaxed);
-        let feed = Feed { folder, ring: format!("/dev/shm/sluice-earlier-{}-{number}", std::process::id()) };
+        let feed = Feed { folder, ring: format!("/dev/shm/sluice-released-{}-{number}", std::process::id()) };
         let program = crate::docs::binary()?;
         let sluice = |line: &str| {
             let mut command = shell::command(&program);
@@ -107,7 +115,13 @@ impl Feed {
 
     /// An example of the manual, with the paths of this feed.
     pub fn in_example(&self, example: &str) -> String {
-        example.replace("/dev/shm/deep", &self.ring).replace("/var/lib/sluice/deep", "store")
+        let example = example.replace("/dev/shm/deep", &self.ring).replace("/dev/shm/ticks", &self.own_ring());
+        example.replace("/var/lib/sluice/deep", "store")
+    }
+
+    /// The path of a ring that an example writes itself.
+    fn own_ring(&self) -> String {
+        format!("{}-ticks", self.ring)
     }
 
     /// Runs a program in the folder, and returns its output. An example that does not end is a failure.
@@ -121,6 +135,7 @@ impl Feed {
 impl Drop for Feed {
     fn drop(&mut self) {
         _ = std::fs::remove_file(&self.ring);
+        _ = std::fs::remove_file(self.own_ring());
     }
 }
 
