@@ -1,6 +1,5 @@
 """One seed: chooses the events, plays the day and the week, asks the readers, and shrinks a failure."""
 
-import os
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
@@ -137,7 +136,7 @@ def play(seed: int, events: list[Event], keep: Path | None = None, plant: str | 
     with ExitStack() as cleanup:
         host = Host(str(seed), cleanup, keep)
         exchange = Exchange(PROTOCOLS[settings.protocol], Random(seed), settings.sides)
-        day = Day(host, exchange, settings, os.environ.get("SLUICE_RELEASED_PROGRAM"))
+        day = Day(host, exchange, settings)
         if plant:
             host.program = planted.wrap(host.program, plant, host.folder)
         is_quiet = not any(event.name in ACTIONS for event in events)
