@@ -23,7 +23,7 @@ spec:
       securityContext: { runAsNonRoot: true, fsGroup: 65532, seccompProfile: { type: RuntimeDefault } }
       containers:
         - name: sluice
-          image: registry.example.net/sluice:0.8.0
+          image: registry.example.net/sluice:0.9.0
           args:
             - ledger
             - serve
