@@ -26,6 +26,7 @@ const LAYERS: &[&str] = &[
     "segments",
     "headers",
     "streams",
+    "cause",
     "error",
     "threads",
 ];

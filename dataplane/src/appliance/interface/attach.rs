@@ -5,7 +5,8 @@ use crate::appliance::interface::{HostInterface, destinations};
 use crate::capture::source::af_xdp::QueueFacts;
 use crate::capture::stats::InterfaceMode;
 use crate::config::{self, AttachMode, Config, Stamp, ZeroCopy};
-use crate::sys::net::interface::{FrameChoice, Interface, XdpAttached};
+use crate::sys::net::interface::{Interface, XdpAttached};
+use crate::sys::xdp::frame_size::FrameChoice;
 use crate::sys::xdp::program::{BpfError, KeptLinks, XdpMode, XdpProgram, XdpSettings};
 
 /// The settings of an interface's program.

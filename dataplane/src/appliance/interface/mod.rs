@@ -17,8 +17,9 @@ use std::sync::{Arc, Mutex, OnceLock};
 use crate::capture::source::af_xdp::QueueFacts;
 use crate::config::{self, Config, Through};
 use crate::needs::reach::{Reach, lasts};
-use crate::sys::net::interface::{FRAME_OVERHEAD_BYTES, FrameChoice, Interface, XdpAttached, frame_bytes_max};
+use crate::sys::net::interface::{Interface, XdpAttached};
 use crate::sys::net::nic_time::NicTime;
+use crate::sys::xdp::frame_size::{FRAME_OVERHEAD_BYTES, FrameChoice, frame_bytes_max};
 use crate::sys::xdp::program::{Destination, Reason, XdpProgram};
 
 /// One captured interface, as the kernel reports it.

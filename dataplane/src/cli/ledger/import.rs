@@ -11,15 +11,14 @@ use crate::disk::location::Location;
 use crate::disk::location::is_same;
 use crate::ledger::archive::format::Bounds;
 use crate::ledger::archive::writer::WriterSettings;
-use crate::ledger::archive::{
-    ArchiveError, ArchiveSettings, IMPORTED, Opened, Reader, RecordError, Recorder, Unwritten, directory_of,
-};
+use crate::ledger::archive::{ArchiveError, ArchiveSettings, IMPORTED, Opened, Reader, directory_of};
 use crate::ledger::ranges::Ranges;
 use crate::ledger::source::network_of;
 use crate::ledger::transfer::galexie;
 use crate::ledger::transfer::import;
 use crate::ledger::transfer::import::{ImportError, ImportSettings, Imported, UnreadRest};
 use crate::ledger::transfer::names;
+use crate::ledger::transfer::recorder::{RecordError, Recorder, Unwritten};
 use crate::units::size_text;
 use crate::values;
 use crate::wire::url_secrets::without_secrets;

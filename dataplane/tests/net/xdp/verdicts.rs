@@ -5,7 +5,8 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use sluice::internal::sys::clock;
-use sluice::internal::sys::net::interface::{FrameChoice, Interface};
+use sluice::internal::sys::net::interface::Interface;
+use sluice::internal::sys::xdp::frame_size::FrameChoice;
 use sluice::internal::sys::xdp::program::{
     Destination, METADATA_BYTES, METADATA_MAGIC, OBJECT, QueueCounters, Reason, XDP_PASS, XDP_REDIRECT, XdpProgram,
     XdpSettings,

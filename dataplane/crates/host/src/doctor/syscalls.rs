@@ -251,10 +251,11 @@ fn trial_bind(interface: &Interface, forced: bool) -> Trial {
     if let Some((mode, program)) = interface.xdp {
         return Trial::LeftAlone(format!("XDP program {program} is attached ({})", mode.label()));
     }
-    let frames = match nic::FrameRequest::default().choose(&DriverFacts::of(interface), interface.mtu) {
-        Ok(frames) => frames,
-        Err(refusal) => return Trial::Refused(refusal.message(&interface.name)),
-    };
+    let frames =
+        match crate::sys::xdp::frame_size::FrameRequest::default().choose(&DriverFacts::of(interface), interface.mtu) {
+            Ok(frames) => frames,
+            Err(refusal) => return Trial::Refused(refusal.message(&interface.name)),
+        };
     let settings = XskSettings {
         frame_count: TRIAL_FRAMES,
         fill_ring: TRIAL_RING,

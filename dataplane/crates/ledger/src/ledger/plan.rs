@@ -614,7 +614,8 @@ fn listen(listen: Listen) -> SocketAddr {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ledger::archive::{IMPORTED, Recorder};
+    use crate::ledger::archive::IMPORTED;
+    use crate::ledger::transfer::recorder::Recorder;
 
     #[test]
     fn a_node_continues_after_the_stored_ledgers() {

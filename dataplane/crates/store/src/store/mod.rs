@@ -15,12 +15,13 @@
 //! | `retention` | deletes the oldest segments when a limit is reached |
 //! | `block` | packs records into blocks, without I/O |
 //! | `parts`, `segments` | find and read the directories and the files |
-//! | `headers`, `streams`, `error`, `threads` | the packets' headers, the streams' names, the errors, and work on several threads |
+//! | `headers`, `streams`, `cause`, `error`, `threads` | the packets' headers, the streams' names, the causes of losses, the errors, and work on several threads |
 //!
 //! Never does: keep a frame after a turn; write a sector twice; stop the capture.
 
 pub mod archive;
 pub mod block;
+mod cause;
 pub mod coverage;
 mod error;
 mod headers;
@@ -70,10 +71,10 @@ pub use read::time_border::TimeBorder;
 pub use read::whole_store::WholeStore;
 pub use segments::codec::Packer;
 pub use segments::copies::SegmentCopy;
-pub use segments::holes::whole_file;
 pub use segments::known_runs::{KnownRuns, known_runs};
 pub use segments::missing::MissingSegments;
 pub use segments::scan;
+pub use segments::scan::whole_file;
 pub use segments::segment::Segment;
 pub use segments::summary::{ClassTotals, SegmentSummary, StreamTotals};
 use streams::keys::RAW_PREFIX;

@@ -16,11 +16,12 @@ use rand_pcg::Pcg64Mcg;
 use sluice::internal::ledger::archive::Purpose;
 use sluice::internal::ledger::archive::writer::SyncPolicy;
 use sluice::internal::ledger::archive::{
-    Archive, ArchiveError, ArchiveSettings, ArchiveStart, IMPORTED, Reader, RecordError, Recorder, segment_name,
+    Archive, ArchiveError, ArchiveSettings, ArchiveStart, IMPORTED, Reader, segment_name,
 };
 use sluice::internal::ledger::buffer::StoredLedger;
 use sluice::internal::ledger::source::generator;
 use sluice::internal::ledger::source::generator::PayloadKind;
+use sluice::internal::ledger::transfer::recorder::{RecordError, Recorder};
 use sluice::internal::sys::clock;
 
 use crate::support::Process;

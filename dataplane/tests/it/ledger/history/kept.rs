@@ -7,7 +7,8 @@ use std::process::{Command, Stdio};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use sluice::internal::ledger::archive::writer::WriterSettings;
-use sluice::internal::ledger::archive::{ArchiveSettings, Recorder, segment_name};
+use sluice::internal::ledger::archive::{ArchiveSettings, segment_name};
+use sluice::internal::ledger::transfer::recorder::Recorder;
 
 use super::gaps::{configure, damage};
 use super::site::{HISTORY, NETWORK, PUBNET, Site, framed};

@@ -1,10 +1,11 @@
 //! Ledgers from files.
 
-use sluice::internal::ledger::archive::{ArchiveSettings, Recorder};
+use sluice::internal::ledger::archive::ArchiveSettings;
 use sluice::internal::ledger::client::files::DumpWriter;
 use sluice::internal::ledger::meta_stream::order::SequenceCheck;
 use sluice::internal::ledger::source::file;
 use sluice::internal::ledger::source::file::FileSettings;
+use sluice::internal::ledger::transfer::recorder::Recorder;
 
 use super::*;
 

@@ -14,9 +14,10 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use sluice::internal::sys::clock;
-use sluice::internal::sys::net::interface::{FrameChoice, Interface, NicError, XdpAttached};
+use sluice::internal::sys::net::interface::{Interface, NicError, XdpAttached};
 use sluice::internal::sys::net::multicast::Memberships;
 use sluice::internal::sys::xdp::frame::{FrameArea, FrameToken};
+use sluice::internal::sys::xdp::frame_size::FrameChoice;
 use sluice::internal::sys::xdp::program::{BpfError, Destination, Reason, XdpMode, XdpProgram, XdpSettings};
 use sluice::internal::sys::xdp::socket::{XskQueue, XskSettings};
 use sluice::internal::units::{AreaId, NANOS_PER_SECOND};

@@ -5,7 +5,6 @@ use std::os::fd::AsRawFd;
 
 use super::netlink::{self, Netlink};
 use super::socket_calls::open_socket;
-pub use crate::sys::xdp::frame_size::*;
 
 const IFLA_ADDRESS: u16 = 1;
 const IFLA_IFNAME: u16 = 3;

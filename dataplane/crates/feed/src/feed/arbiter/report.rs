@@ -1,6 +1,6 @@
 //! Reports of an arbiter, and the check of its message balance. Not for the hot path.
 
-use std::net::SocketAddr;
+use core::net::SocketAddr;
 
 use super::delays::{Delays, LATE_NS, Total};
 use super::stream::StreamCounts;

@@ -8,7 +8,7 @@ mod detector;
 pub mod edges;
 mod first_messages;
 
-use std::net::SocketAddr;
+use core::net::SocketAddr;
 
 pub use self::detector::{GapCounts, GapDetector};
 use self::edges::{Edges, Trace};

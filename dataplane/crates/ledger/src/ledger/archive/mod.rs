@@ -61,8 +61,6 @@ use sample::{Sampled, Sampler};
 #[cfg(feature = "cli")]
 pub use take_back::{TakeBackError, take_back};
 
-pub use super::transfer::recorder::{RecordError, Recorder, Unwritten};
-
 /// How many tags of completions an archive uses, from [`ArchivePort::tag`] on.
 pub const ARCHIVE_TAGS: u64 = 1;
 

@@ -27,7 +27,7 @@ pub use {
 /// Whether a directory is the destination of a store's `upload`.
 #[cfg(feature = "cli")]
 pub fn is_upload(directory: &std::path::Path) -> bool {
-    [delivery::folder_choice::CLAIM_NAME, super::coverage::manifest::dates::MANIFEST_KEY]
+    [delivery::folder_choice::CLAIM_NAME, super::segments::file_list::MANIFEST_KEY]
         .iter()
         .any(|name| directory.join(name).is_file())
 }

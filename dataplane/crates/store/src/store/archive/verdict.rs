@@ -5,8 +5,9 @@
 use super::fetch::listing::Listing;
 use super::fetch::remote::Remote;
 use crate::store::StoreError;
+use crate::store::cause::Cause;
 use crate::store::coverage::judge::{Question, Scope, around_day};
-use crate::store::coverage::report::{Cause, DayRange, Report, Span};
+use crate::store::coverage::report::{DayRange, Report, Span};
 use crate::store::coverage::time_range::{ALL_TIMES, TimeRange};
 use crate::store::coverage::verdict::store_facts::{answer_listed, scopes_listed};
 use crate::sys::clock;

@@ -10,6 +10,7 @@ pub(super) mod report;
 pub(super) mod time_range;
 pub(super) mod verdict;
 
+pub use super::cause::{Cause, State};
 pub use judge::addresses;
 pub use judge::{AskedDay, Facts, HOW_TO_GIVE_HOURS, NO_CAPTURE, Question, Rules, Run, judge};
 pub use manifest::capture_period::{Expected, Watched};
@@ -21,7 +22,7 @@ pub use manifest::notes::{FileProgress, Notes};
 #[cfg(feature = "cli")]
 pub use manifest::{maintenance::describe, stored_descriptions::stored_descriptions};
 pub use report::{CAN_DIFFER, CHECKSUM_DAMAGE};
-pub use report::{Cause, Channel, PacketDoubt, Reason, Report, Span, State};
+pub use report::{Channel, PacketDoubt, Reason, Report, Span};
 pub use time_range::ALL_TIMES;
 #[cfg(feature = "cli")]
 pub use verdict::empty_files::remove_refilled;

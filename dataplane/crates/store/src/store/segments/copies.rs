@@ -4,8 +4,9 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::store::segments::holes::{Extent, Hole, whole_file};
+use crate::store::segments::holes::{Extent, Hole};
 use crate::store::segments::scan::LostSequences;
+use crate::store::segments::scan::whole_file;
 use crate::store::segments::summary::{SegmentSummary, StreamTotals};
 use crate::wire::tri::RangeClass;
 

@@ -13,6 +13,8 @@ pub const SEALED_SUFFIX: &str = ".tri";
 pub const PARTIAL_SUFFIX: &str = ".tri.partial";
 /// The file beside the segments that says what they should have.
 pub(crate) const MANIFEST_NAME: &str = "segments.manifest";
+/// The manifest of an archive, beside its days.
+pub(crate) const MANIFEST_KEY: &str = "days/manifest";
 /// The file that says which time of an archive a restored copy has.
 pub const RESTORED_NAME: &str = "segments.restored";
 /// Suffix that a writer adds to a sealed file without records.

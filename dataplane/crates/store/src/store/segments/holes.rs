@@ -1,8 +1,6 @@
 //! The places where a store cannot give what it should have, and the queries that they concern.
 
-use std::path::Path;
-
-use crate::store::segments::scan::{Damage, DamageKind, LostSequences};
+use crate::store::segments::scan::{Damage, LostSequences};
 use crate::store::segments::summary::{SegmentSummary, StreamTotals};
 use crate::wire::tri::{RangeClass, SegmentIndex};
 
@@ -108,9 +106,4 @@ pub(crate) fn arrivals_between(next: u64, after: u64) -> (u64, u64) {
 /// The capture times between two records. The clock may have gone back.
 pub(crate) fn times_between(before: i64, after: i64) -> (i64, i64) {
     (before.min(after), before.max(after))
-}
-
-/// Damage of a complete file.
-pub fn whole_file(path: &Path, bytes: u64, what: String) -> Damage {
-    Damage { file: path.into(), offset: 0, bytes, what, records: None, lost: Vec::new(), kind: DamageKind::Other }
 }

@@ -5,11 +5,12 @@ use std::path::PathBuf;
 use xxhash_rust::xxh64::xxh64;
 
 use super::ImportError;
-use crate::ledger::archive::{Reader, Recorder};
+use crate::ledger::archive::Reader;
 use crate::ledger::meta_stream::chain::{Hex, Link, Suspect};
 use crate::ledger::meta_stream::contents;
 use crate::ledger::meta_stream::copies::{self, Copies, PoorerCopy};
 use crate::ledger::ranges::Ranges;
+use crate::ledger::transfer::recorder::Recorder;
 use crate::ledger::transfer::verify;
 
 /// Most stored ledgers that an import reads to find damage: those of about a day.

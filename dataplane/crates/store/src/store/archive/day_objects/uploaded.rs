@@ -1,7 +1,7 @@
 //! The manifest of an uploaded part, from its two objects.
 
-use crate::store::coverage::manifest::dates::MANIFEST_KEY;
 use crate::store::coverage::manifest::file::{self, ManifestState};
+use crate::store::segments::file_list::MANIFEST_KEY;
 
 /// Fetches an object by its key in the part. `None` if it does not exist.
 type Get<'a> = &'a mut dyn FnMut(&str) -> Result<Option<Vec<u8>>, String>;

@@ -6,7 +6,8 @@ use super::day_end::{NO_MARKS, end_missing};
 use super::facts::heartbeat_ns;
 use super::session::Session;
 use super::time_set::TimeSet;
-use crate::store::coverage::report::{Cause, Reason, Span};
+use crate::store::cause::Cause;
+use crate::store::coverage::report::{Reason, Span};
 use crate::store::coverage::time_range::TimeRange;
 use crate::units::NANOS_PER_SECOND;
 

@@ -36,9 +36,10 @@ pub use self::trading_day::HOW_TO_GIVE_HOURS;
 use self::trading_day::NEEDS_HOURS;
 #[cfg(feature = "cli")]
 pub(crate) use self::trading_day::around as around_day;
-use super::report::{Cause, DayRange, Report, Span};
+use super::report::{DayRange, Report, Span};
 use super::time_range::TimeRange;
 use crate::store::StoreError;
+use crate::store::cause::Cause;
 use crate::units::counted;
 use crate::values::day::{DAY_NS, Day};
 

@@ -1,7 +1,8 @@
 //! Joins the verdicts of the channels into one: complete, closed, not proved or incomplete.
 
 use super::channel_verdict::{ChannelVerdict, Proof};
-use crate::store::coverage::report::{self, Report, State};
+use crate::store::cause::State;
+use crate::store::coverage::report::{self, Report};
 use crate::store::coverage::time_range::TimeRange;
 
 /// Adds the channels to a report that has the spans of no single channel, and gives it its state.

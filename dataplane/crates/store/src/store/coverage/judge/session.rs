@@ -1,7 +1,8 @@
 //! A run with its marks. Runs that a pause or an import has split become one again.
 
 use super::facts::{Rules, Run};
-use crate::store::coverage::report::{Cause, Span};
+use crate::store::cause::Cause;
+use crate::store::coverage::report::Span;
 use crate::store::coverage::time_range::TimeRange;
 use crate::store::{parse_key, session_key, without_run};
 use crate::values::day::DAY_NS;

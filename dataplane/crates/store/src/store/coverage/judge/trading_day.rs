@@ -10,7 +10,8 @@ use super::facts::AskedDay;
 use super::session::Session;
 use super::time_set::TimeSet;
 use crate::store::StoreError;
-use crate::store::coverage::report::{Cause, DayRange};
+use crate::store::cause::Cause;
+use crate::store::coverage::report::DayRange;
 use crate::store::coverage::time_range::TimeRange;
 use crate::values::day::{DAY_NS, Day};
 

@@ -5,13 +5,12 @@ use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 
-use crate::store::coverage::report::{Cause, Span};
+use crate::store::cause::Cause;
+use crate::store::coverage::report::Span;
 use crate::values::day::{DAY_NS, Day};
 
-/// The folder of a part's upload that version 0.3.0 never writes.
+/// The folder of a part's upload that has its days.
 pub(crate) const FOLDER: &str = "days";
-/// The manifest in it. It survives a rollback.
-pub(crate) const MANIFEST_KEY: &str = "days/manifest";
 /// The last date that ends within the range of the timestamps.
 const LAST: i64 = i64::MAX / DAY_NS - 1;
 

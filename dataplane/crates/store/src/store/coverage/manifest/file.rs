@@ -78,7 +78,8 @@ impl ManifestState {
         if !days.is_dir() {
             return Ok(plain);
         }
-        let mut found = plain.join(ManifestState::read_file(&directory.join(dates::MANIFEST_KEY))?);
+        let mut found =
+            plain.join(ManifestState::read_file(&directory.join(crate::store::segments::file_list::MANIFEST_KEY))?);
         if let ManifestState::Whole(manifest) = &mut found
             && manifest.archive.is_none()
         {

@@ -8,8 +8,9 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
+use crate::store::cause::Cause;
 use crate::store::coverage::ranges::uncovered;
-use crate::store::coverage::report::{Cause, Report, Span};
+use crate::store::coverage::report::{Report, Span};
 use crate::store::coverage::time_range::TimeRange;
 use crate::store::segments::file_list::RESTORED_NAME;
 use crate::sys::file::{self, SmallFileError};

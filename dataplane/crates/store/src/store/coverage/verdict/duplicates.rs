@@ -13,7 +13,8 @@ use crate::store::coverage::manifest::part::{Part, Source, info_of, open_listed}
 use crate::store::coverage::ranges::{around, meet};
 use crate::store::coverage::verdict::missing::is_other_run;
 use crate::store::segments::copies::Overlaps;
-use crate::store::segments::holes::{Extent, Hole, whole_file};
+use crate::store::segments::holes::{Extent, Hole};
+use crate::store::segments::scan::whole_file;
 use crate::store::segments::scan::{Damage, DamageKind, LostSequences, read_footer, read_info};
 use crate::store::segments::segment::read_summary;
 use crate::store::streams::number_set::NumberSet;

@@ -7,9 +7,9 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use super::missing::{MissingRecords, RecordRange};
+use crate::store::cause::Cause;
 use crate::store::coverage::manifest::fact::{Fact, Kind};
 use crate::store::coverage::manifest::part::{Part, Source};
-use crate::store::coverage::report::Cause;
 use crate::store::segments::file_list::{EMPTY_SUFFIX, SegmentFile};
 use crate::store::segments::recover::holds_nothing;
 use crate::store::{StoreError, parts};

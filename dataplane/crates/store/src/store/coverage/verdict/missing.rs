@@ -6,16 +6,18 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::frames::RawFeeds;
+use crate::store::cause::Cause;
 use crate::store::coverage::manifest::evidence::Evidence;
 use crate::store::coverage::manifest::fact::{Fact, Kind, LAPPED};
 use crate::store::coverage::manifest::file::ManifestState;
 use crate::store::coverage::manifest::part::{Faults, Part, Source};
 use crate::store::coverage::manifest::segment_facts::is_numbered;
 use crate::store::coverage::ranges::{around, count, meet};
-use crate::store::coverage::report::{Cause, Reason};
+use crate::store::coverage::report::Reason;
 use crate::store::coverage::time_range::ALL_TIMES;
 use crate::store::parts::number_of;
-use crate::store::segments::holes::{Position, times_between, whole_file};
+use crate::store::segments::holes::{Position, times_between};
+use crate::store::segments::scan::whole_file;
 use crate::store::segments::scan::{Damage, DamageKind, LostSequences};
 use crate::store::streams::number_set::NumberSet;
 use crate::store::{LostCause, RAW_PREFIX, SegmentSummary, StoreError};

@@ -5,12 +5,13 @@ use std::path::Path;
 
 use super::store_facts::{answer_with_notes, complete_from, losses, pruned_text, silences};
 use crate::store::StoreError;
+use crate::store::cause::Cause;
 use crate::store::coverage::judge::{NO_CAPTURE, Question};
 use crate::store::coverage::manifest::file_notes::FileNotes;
 use crate::store::coverage::manifest::restored_times::RestoredTimes;
-use crate::store::coverage::report::{Cause, Span};
+use crate::store::coverage::report::Span;
 use crate::store::coverage::time_range::{ALL_TIMES, TimeRange};
-use crate::store::segments::holes::whole_file;
+use crate::store::segments::scan::whole_file;
 use crate::store::segments::scan::{Damage, DamageKind};
 use crate::units::{counted, message_range, quoted};
 use crate::values::day::instant;

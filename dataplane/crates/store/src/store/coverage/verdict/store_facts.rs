@@ -8,6 +8,7 @@ use super::frames::RawFeeds;
 use super::missing::{Certainty, MissingRecords, RecordRange, reason_text};
 use super::stream_spans::Stream;
 use crate::metrics::refused::Refused;
+use crate::store::cause::{Cause, State};
 use crate::store::coverage::judge::{CapturePeriod, ChannelConfig, Facts, Judge, Question, Run, Scope, addresses};
 use crate::store::coverage::manifest::dates::lost_span;
 use crate::store::coverage::manifest::evidence::Evidence;
@@ -19,9 +20,7 @@ use crate::store::coverage::manifest::restored_times::RestoredTimes;
 use crate::store::coverage::manifest::segment_facts::is_numbered;
 use crate::store::coverage::manifest::spans::Spans;
 use crate::store::coverage::ranges::{around, count, has_pause, meet, uncovered};
-use crate::store::coverage::report::{
-    CAN_DIFFER, CHECKSUM_DAMAGE, Cause, DayRange, PacketDoubt, Reason, Report, Span, State,
-};
+use crate::store::coverage::report::{CAN_DIFFER, CHECKSUM_DAMAGE, DayRange, PacketDoubt, Reason, Report, Span};
 use crate::store::coverage::time_range::{ALL_TIMES, TimeRange};
 use crate::store::parts;
 use crate::store::segments::segment::read_summary;

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use crate::store::cause::Cause;
 use crate::store::coverage::judge::Run;
 use crate::store::coverage::manifest::fact::{Fact, Kind};
 use crate::store::coverage::ranges::around;
-use crate::store::coverage::report::{Cause, Span};
+use crate::store::coverage::report::Span;
 use crate::store::segments::holes::times_between;
 use crate::store::streams::number_set::NumberSet;
 

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use super::block::BlockChecker;
 use crate::store::read::query::chunk_damage;
-use crate::store::segments::holes::whole_file;
+use crate::store::segments::scan::whole_file;
 use crate::store::segments::scan::{Damage, DamageKind, Scan, StoredBlock, scan_checking};
 use crate::store::{Segment, StoreError};
 use crate::sys::file::drop_cache;

@@ -2,8 +2,8 @@
 
 use super::cases::{date, kept, live, state};
 use super::model::{ALL_MARKS, HOUR, LATER_NS, MINUTE, Packet, capture_period, feed, judge, runs_of};
+use crate::store::cause::{Cause, State};
 use crate::store::coverage::judge::{Facts, Question, Rules};
-use crate::store::coverage::report::{Cause, State};
 use crate::units::NANOS_PER_SECOND;
 use crate::values::day::DAY_NS;
 use crate::wire::framing::marks::Point;

@@ -3,8 +3,9 @@
 use super::model::{
     ALL_MARKS, DAYS, HOUR, LATER_NS, Packet, capture_period, feed, groups_of, judge, runs_of, with_hours,
 };
+use crate::store::cause::{Cause, State};
 use crate::store::coverage::judge::{Facts, Question, Rules, Run};
-use crate::store::coverage::report::{Cause, Span, State};
+use crate::store::coverage::report::Span;
 use crate::units::NANOS_PER_SECOND;
 use crate::values::day::DAY_NS;
 use crate::wire::framing::marks::Point;

@@ -3,8 +3,9 @@
 use super::cases::{date, kept, live, state};
 use super::model::{ALL_MARKS, DAYS, HOUR, LATER_NS, MINUTE, Packet, capture_period, feed, judge, runs_of};
 use crate::config::capture::hours::SiteHours;
+use crate::store::cause::{Cause, State};
 use crate::store::coverage::judge::{AskedDay, CapturePeriod, ChannelConfig, Facts, NEEDS_HOURS, Question, Rules};
-use crate::store::coverage::report::{Cause, Report, State};
+use crate::store::coverage::report::Report;
 use crate::values::day::{DAY_NS, Day};
 
 use State::{Complete, Incomplete, NotProved};

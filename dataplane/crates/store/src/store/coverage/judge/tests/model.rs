@@ -1,7 +1,8 @@
 //! A model that knows each packet that a feed has sent, and the facts that a writer keeps of the packets that arrive.
 
+use crate::store::cause::Cause;
 use crate::store::coverage::judge::{CapturePeriod, ChannelConfig, Facts, Question, Rules, Run};
-use crate::store::coverage::report::{Cause, Report, Span};
+use crate::store::coverage::report::{Report, Span};
 use crate::values::day::DAY_NS;
 use crate::wire::framing::marks::{Marks, Point};
 

@@ -6,8 +6,9 @@ use proptest::test_runner::RngSeed;
 use super::model::{
     ALL_MARKS, CHANNELS_MAX, Capture, DAYS, HOUR, Live, MINUTE, Outage, Packet, Sent, feed, groups_of, judge,
 };
+use crate::store::cause::{Cause, State};
 use crate::store::coverage::judge::{Question, Rules};
-use crate::store::coverage::report::{Cause, Report, Span, State};
+use crate::store::coverage::report::{Report, Span};
 use crate::values::day::DAY_NS;
 
 const HOURS: i64 = 24 * DAYS;

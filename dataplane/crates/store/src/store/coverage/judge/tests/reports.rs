@@ -2,8 +2,9 @@
 
 use super::cases::{date, kept, live, state};
 use super::model::{ALL_MARKS, DAYS, HOUR, MINUTE, capture_period, feed, groups_of, judge, runs_of};
+use crate::store::cause::{Cause, State};
 use crate::store::coverage::judge::{Facts, Question};
-use crate::store::coverage::report::{Cause, Report, Span, State};
+use crate::store::coverage::report::{Report, Span};
 use crate::values::day::DAY_NS;
 
 const OPEN: Option<&str> = Some("Mon-Sun 07:00-17:00");
