@@ -85,14 +85,10 @@ class Night:
                 assert server.stdout
                 url = server.stdout.readline().split()[-1]
                 before = server_cpu()
-                flags += f" {feed.times(0.01, 0.99)} --check" + " --no-verify" * self.has_flag("--no-verify")
+                flags += f" {feed.times(0.01, 0.99)} --check --no-verify"
                 return self.cost(folder, f"store repair repaired {url} {flags}"), server_cpu() - before
             finally:
                 server.terminate()
-
-    def has_flag(self, flag: str) -> bool:
-        """Tell whether `store repair` takes a flag. An earlier release may not."""
-        return flag.encode() in commands.run(self.program, None, "store repair --help", subprocess.PIPE)[1]
 
     def scattered(self, name: str, feed: Feed, gaps: int, old_segments: int = 0) -> tuple[Cost, float]:
         """Repair single lost packets."""
@@ -138,9 +134,8 @@ class Night:
         yield "export_cpu", "ns/message", captured.cpu * to_ns
         yield "repaired_export_of_captured", "x", repaired.cpu / captured.cpu
 
-        if self.has_flag("--threads"):
-            threaded, _ = self.repair(folder, feed, "--threads 8")
-            yield "busiest_of_8_threads", "x", threaded.busiest_thread / threaded.cpu
+        threaded, _ = self.repair(folder, feed, "--threads 8")
+        yield "busiest_of_8_threads", "x", threaded.busiest_thread / threaded.cpu
 
 
 def main() -> None:

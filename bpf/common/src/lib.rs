@@ -13,8 +13,6 @@ pub const MAP_SOCKETS: &str = "SOCKETS";
 pub const MAP_COUNTERS: &str = "COUNTERS";
 /// Name of the array of 64-bit words that user space maps.
 pub const MAP_SHARED: &str = "SHARED";
-/// The program no longer reads this word of [`MAP_SHARED`]. The libraries of earlier releases name it.
-pub const SHARED_TAI_AHEAD: u32 = 0;
 /// Index in [`MAP_SHARED`] of a word that is not 0 once the sockets must get no more frames.
 pub const SHARED_RELEASED: u32 = 1;
 /// Index in [`MAP_SHARED`] of UTC minus the monotonic clock, in ns.

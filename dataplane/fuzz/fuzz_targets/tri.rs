@@ -125,7 +125,7 @@ fn restore_changed(records: &[u8], changes: &[u8]) -> Option<()> {
 }
 
 fn unpacked(stored: &[u8], raw_bytes: usize) -> Option<Vec<u8>> {
-    let any = BlockHeader::parse(&INFO.encode(Format::V2)).expect("a header");
+    let any = BlockHeader::parse(&INFO.encode(Format::NEW)).expect("a header");
     let header = BlockHeader {
         codec: Codec::Zstd,
         records_bytes: stored.len() as u32,
@@ -165,7 +165,7 @@ fuzz_target!(|input: &[u8]| {
             let _ = check_records(&header, &index, records);
         }
     }
-    let mut segment = INFO.encode(Format::V2).to_vec();
+    let mut segment = INFO.encode(Format::NEW).to_vec();
     segment.extend_from_slice(&block);
     segment.extend_from_slice(&vec![0; SECTOR_BYTES]);
     segment.extend_from_slice(&block);

@@ -101,7 +101,7 @@ pub fn open_output(
     mornings: Mornings,
 ) -> Result<Output, StoreError> {
     let settings = store_settings(zstd, input_bytes);
-    Ok(output_of(path.map(|path| Target::open_for(path, settings, mornings)).transpose()?))
+    Ok(output_of(path.map(|path| Target::open(path, settings, mornings)).transpose()?))
 }
 
 /// The settings of [`open_output`].

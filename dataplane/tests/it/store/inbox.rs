@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::thread::JoinHandle;
 
-use sluice::internal::store::repair::import::target::Target;
+use sluice::internal::store::repair::import::target::{Mornings, Target};
 use sluice::internal::store::repair::inbox::{Inbox, Repair};
 use sluice::internal::store::{
     FLAG_LATE_FILL, Reader, RecordKind, RecordMeta, Select, StoreError, SyncSettings, SyncStore, coverage,
@@ -169,7 +169,7 @@ fn a_repair_without_messages_ends_a_lap_of_a_running_writer() {
 
     let path = folder.path().to_owned();
     let command = std::thread::spawn(move || {
-        let mut opened = Target::open(&path, SyncSettings::default()).unwrap();
+        let mut opened = Target::open(&path, SyncSettings::default(), Mornings::OwnRun).unwrap();
         opened.writer.notes().lap_repaired((0, 500));
         let notes = coverage::FileNotes::of(opened.writer.notes()).unwrap();
         opened.writer.close().unwrap();

@@ -203,7 +203,7 @@ fn a_loss_that_only_the_manifest_has_outlives_a_restart_and_can_be_filled() {
     let (directory, retention) = (folder.store(), Default::default());
     let files =
         FilesSettings { directory, single: None, preallocate_bytes: 0, block_bytes: 8192, direct: false, retention };
-    let (files, next) = Files::start(files, Box::new(|| ())).unwrap();
+    let (files, next) = Files::start(files, Box::new(|| ()), |_| ()).unwrap();
     let loss = Loss { stream: KEY.into(), first: 101, last: 150, reason: 1, times: (101 * SECOND, 150 * SECOND) };
     while !files
         .notes()

@@ -15,7 +15,6 @@ use crate::config::Config;
 use crate::needs;
 use crate::needs::verdict::Quotas;
 use crate::sys::file;
-use crate::sys::net::interface as nic;
 use crate::sys::net::interface::Interface;
 use crate::sys::process::host::WallClock;
 use crate::sys::process::{cpu, host};

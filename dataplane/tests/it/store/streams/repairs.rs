@@ -94,7 +94,14 @@ fn a_segment_that_is_pruned_during_the_comparison_is_not_stored_again() {
     let (session, run) = parse_key(span["stream"].as_str().unwrap()).unwrap();
     let time_ns = |number: u64| span["from_ns"].as_i64().unwrap() + (number as i64 - 1) * 1_000_000;
     let meta = |number| RecordMeta::message(StreamId(0), Side::A, number, time_ns(number));
-    let mut importer = Target::open(&folder.path("s"), SyncSettings::default()).unwrap().importer.unwrap();
+    let mut importer = Target::open(
+        &folder.path("s"),
+        SyncSettings::default(),
+        sluice::internal::store::repair::import::target::Mornings::OwnRun,
+    )
+    .unwrap()
+    .importer
+    .unwrap();
     delete_oldest_segment(&folder);
     importer.begin(0, &RecordMeta { kind: RecordKind::StreamBegin, ..meta(1) }, session, run);
     (1..=90).for_each(|number| importer.push(&meta(number), &mold::body(number << 1)));

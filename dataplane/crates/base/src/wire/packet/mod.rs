@@ -180,10 +180,6 @@ impl UdpView<'_> {
         SocketAddr::new(self.dst, self.dst_port)
     }
 
-    pub fn dst_v4(&self) -> Option<Ipv4Addr> {
-        if let IpAddr::V4(address) = self.dst { Some(address) } else { None }
-    }
-
     /// The VLAN that it was sent on, by the outer tag; 0 for none, as a tag that only gives a priority has it (IEEE 802.1Q).
     #[inline]
     pub fn vlan_id(&self) -> u16 {

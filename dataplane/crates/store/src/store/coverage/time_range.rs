@@ -2,7 +2,7 @@
 
 use crate::values::day::{DAY_NS, Day};
 
-/// All times, as the files and the released functions write it.
+/// All times, as the files write it.
 pub const ALL_TIMES: (i64, i64) = (i64::MIN, i64::MAX);
 
 /// The time from one moment until another, in UTC ns.

@@ -57,7 +57,7 @@ impl KnownRuns {
 
 /// Everything that a writer must know about the files in its directory.
 #[derive(Debug, Default)]
-pub(crate) struct KnownFiles {
+pub struct KnownFiles {
     pub(crate) runs: KnownRuns,
     /// Sealed files that cannot be read.
     pub(crate) unreadable: Vec<PathBuf>,

@@ -18,7 +18,7 @@ const NAME_START: &str = "xdp-";
 /// The end of the name when the program takes frames of several buffers. The kernel does not say it of a link, and some drivers
 /// set up their rings by it.
 const NAME_FRAGS: &str = "-frags";
-/// The one name of all sockets with memberships. With this beginning, release 0.7.0 removes them too, after it has joined.
+/// The one name of all sockets with memberships.
 const NAME_JOINS: &str = "xdp-joins";
 /// Descriptors in one notification. The kernel takes at most 253 (`SCM_MAX_FD`).
 const NOTIFIED_MAX: usize = 128;

@@ -156,12 +156,8 @@ pub struct Files {
 impl Files {
     /// Locks the directory, finds the last numbers in use, and starts the thread. The thread first seals segments of an earlier crash.
     /// Returns the arrival index of the first new record.
-    pub fn start(settings: FilesSettings, notify: Notify) -> Result<(Files, u64), StoreError> {
-        Files::start_after(settings, notify, |_| ())
-    }
-
-    /// As [`Files::start`]. `read` can read the segments before the thread renames or deletes any.
-    pub(super) fn start_after(
+    /// `read` can read the segments before the thread renames or deletes any.
+    pub fn start(
         settings: FilesSettings,
         notify: Notify,
         read: impl FnOnce(&KnownFiles),
@@ -169,7 +165,7 @@ impl Files {
         Files::start_guarded(settings, Some(notify), None, read, |_| Ok(None))
     }
 
-    /// As [`Files::start_after`]. `deliveries` gets the directory's lock, and returns what retention must ask before a deletion.
+    /// As [`Files::start`]. `deliveries` gets the directory's lock, and returns what retention must ask before a deletion.
     /// Without `notify` there is no worker, and the reports go to the log.
     pub(crate) fn start_guarded(
         settings: FilesSettings,

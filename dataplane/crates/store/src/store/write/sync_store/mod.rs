@@ -142,7 +142,7 @@ impl SyncStore {
         let buffers = AlignedBuffer::pool(settings.blocks_in_flight, settings.block_bytes)
             .map_err(|source| StoreError::io("reserve block memory for", path, source))?;
         let ring = if settings.uring { make_ring(&buffers) } else { None };
-        let (files, arrival_first) = Files::start_after(files_settings, Box::new(|| ()), read)?;
+        let (files, arrival_first) = Files::start(files_settings, Box::new(|| ()), read)?;
         let writer_settings = WriterSettings {
             block_bytes: settings.block_bytes,
             flush_ns: settings.flush_ns,

@@ -138,11 +138,7 @@ pub fn store_around(path: &Path) -> Option<PathBuf> {
 }
 
 impl Target {
-    pub fn open(path: &Path, settings: SyncSettings) -> Result<Opened, StoreError> {
-        Target::open_for(path, settings, Mornings::OwnRun)
-    }
-
-    pub fn open_for(path: &Path, settings: SyncSettings, mornings: Mornings) -> Result<Opened, StoreError> {
+    pub fn open(path: &Path, settings: SyncSettings, mornings: Mornings) -> Result<Opened, StoreError> {
         Target::open_with(path, settings, mornings, settings.codec)
     }
 
