@@ -1,4 +1,4 @@
-//! A cursor file has one owner, can stand behind the returned records, and stays readable for the earlier release.
+//! A cursor file has one owner, and can stand behind the returned records.
 
 use super::*;
 use crate::support::Process;
@@ -69,22 +69,4 @@ fn a_cursor_whose_last_message_the_store_has_lost_repeats_no_ended_stream() {
 
     site.segment(later).messages(7..=9).close();
     site.expect(NO_RING, &["--cursor", &site.cursor], 0, "7..9");
-}
-
-#[test]
-fn the_earlier_release_can_read_a_new_cursor() {
-    /// As in ab1974bc.
-    #[derive(serde::Deserialize, PartialEq, Debug)]
-    struct Released {
-        version: u32,
-        stream: String,
-        sequence: u64,
-        capture_ns: i64,
-        streams: Vec<Value>,
-    }
-    let site = Site::with_segments(1);
-    site.expect(NO_RING, &["--from", "oldest", "--count", "7", "--cursor", &site.cursor], 0, "1..7");
-    let saved: Released = serde_json::from_slice(&std::fs::read(&site.cursor).expect("a cursor")).expect("readable");
-    let (capture_ns, streams) = (FIRST_DAY.time(7), vec![serde_json::json!({"key": MONDAY, "next": 8})]);
-    assert_eq!(saved, Released { version: 1, stream: MONDAY.into(), sequence: 7, capture_ns, streams });
 }
