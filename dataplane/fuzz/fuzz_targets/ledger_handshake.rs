@@ -3,11 +3,10 @@
 
 use libfuzzer_sys::fuzz_target;
 use sluice::internal::ledger::buffer::LedgerBuffer;
-use sluice::internal::ledger::client::Client;
 use sluice::internal::ledger::client::assemble::Limits;
-use sluice::internal::ledger::client::query;
 use sluice::internal::ledger::client::query::Range;
 use sluice::internal::ledger::client::url::Url;
+use sluice::internal::ledger::client::{Client, query};
 use sluice::internal::ledger::server::subscriber::{Connection, Server, Step};
 
 struct AllowAll;

@@ -5,8 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 
 use libfuzzer_sys::fuzz_target;
 use sluice::internal::ring::mirror::auth::PresharedKey;
-use sluice::internal::ring::mirror::sender::SendBudget;
-use sluice::internal::ring::mirror::sender::{MulticastSettings, Sender, ServeSettings};
+use sluice::internal::ring::mirror::sender::{MulticastSettings, SendBudget, Sender, ServeSettings};
 use sluice::internal::ring::mirror::{Datagrams, Destination, SendOutcome, StreamPoll};
 use sluice::internal::ring::raw::RawWriter;
 use sluice::internal::wire::mirror::{Hello, WANT_OLDEST};

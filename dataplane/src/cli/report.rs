@@ -8,9 +8,8 @@ use super::{Exit, Failure, Outcome};
 use crate::appliance::daily_report;
 use crate::appliance::report_verdicts::LiveStores;
 use crate::capture::quality::{Day, DayReport};
-use crate::config;
 use crate::metrics::server::NO_REPORT;
-use crate::values;
+use crate::{config, values};
 
 /// Arguments of `sluice report`.
 #[derive(clap::Args, Debug)]

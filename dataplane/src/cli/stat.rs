@@ -5,9 +5,8 @@ use std::path::{Path, PathBuf};
 
 use super::{Exit, Failure, Outcome, status_text};
 use crate::appliance::output;
-use crate::config;
 use crate::metrics::{client, tables};
-use crate::values;
+use crate::{config, values};
 
 /// Parts of a status. Every status has at least one of them.
 const PARTS: [&str; 4] = ["appliance", "capture", "ring", "ledger"];

@@ -26,9 +26,8 @@ use crate::appliance::exit::{Exit, Failure};
 use crate::config::{self, Config, Finding, Through, Transport};
 use crate::needs::ports::{OnlyGeneric, only_generic};
 use crate::sys::net::interface::{Interface, NicError};
-use crate::sys::process::host;
-use crate::sys::process::privilege;
 use crate::sys::process::privilege::{Identity, Rights};
+use crate::sys::process::{host, privilege};
 
 /// Things that a configuration names and this host does not have.
 #[derive(Default)]

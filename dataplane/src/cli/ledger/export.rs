@@ -8,8 +8,7 @@ use serde_json::json;
 use super::{check_directory_name, gaps, progress_bar};
 use crate::appliance::output::remove_when_interrupted;
 use crate::cli::{Exit, Failure, Outcome};
-use crate::disk::location::is_same;
-use crate::disk::location::{Location, LocationError};
+use crate::disk::location::{Location, LocationError, is_same};
 use crate::disk::output::Writer;
 use crate::ledger::archive::{ReadError, Reader, Watch, directory_of};
 use crate::ledger::transfer::export::{

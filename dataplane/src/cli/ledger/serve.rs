@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use super::server::Running;
 use crate::cli::{Exit, Failure, Outcome, take_signals};
-use crate::config::Rpc;
 use crate::config::{
-    self, Bytes, Compress, Config, Control, Core, KeyNames, Ledger, LedgerServe, LedgerSource, LedgerSpin, Listen, Span,
+    self, Bytes, Compress, Config, Control, Core, KeyNames, Ledger, LedgerServe, LedgerSource, LedgerSpin, Listen, Rpc,
+    Span,
 };
 use crate::ledger::counters::FanoutCounter;
 use crate::ledger::preflight;

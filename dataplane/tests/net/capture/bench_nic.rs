@@ -5,8 +5,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-use crate::support::Process;
-use crate::support::netns;
+use crate::support::{Process, netns};
 
 const LABEL: &str = "veth: software path, not a NIC";
 

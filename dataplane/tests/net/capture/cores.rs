@@ -8,13 +8,12 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 
 use crate::appliance::{Config, PORT, Publisher, Run, done, emitted, get, output, stored, streams, workspace};
-use crate::support::Process;
 use crate::support::command::tied_in;
 use crate::support::frames::Udp;
-use crate::support::mold;
 use crate::support::netns::{self, Raw, Veth};
 use crate::support::ring::mirrors::Shm;
 use crate::support::wait::until;
+use crate::support::{Process, mold};
 
 const CHANNELS: u8 = 4;
 

@@ -10,10 +10,9 @@ use sluice::internal::sys::net::interface::Interface;
 use sluice::internal::units::{NANOS_PER_MILLI as MS, NANOS_PER_SECOND as S};
 
 use crate::appliance::{Config, Publisher, Run, check_store, done, emitted, get, output, queues, workspace};
-use crate::support::Process;
 use crate::support::command::tied_in;
 use crate::support::netns::{self, Raw, Veth, command};
-use crate::support::status_keys;
+use crate::support::{Process, status_keys};
 
 /// TAI − UTC since 2017 (IERS, Bulletin C 52).
 const TAI_NS: i64 = 37 * S;

@@ -13,8 +13,7 @@ use sluice::internal::units::{AreaId, CaptureClock, NANOS_PER_SECOND};
 
 use crate::appliance::{Config, PORT, Publisher, Run, check_sent, check_store, done, emitted, queues, workspace};
 use crate::support::frames::Udp;
-use crate::support::netns::default_frames;
-use crate::support::netns::{self, Raw, Veth};
+use crate::support::netns::{self, Raw, Veth, default_frames};
 use crate::support::wait::BOUND;
 
 /// The end of a frame that MetaWatch has passed on.

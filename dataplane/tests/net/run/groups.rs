@@ -12,13 +12,12 @@ use serde_json::{Value, json};
 
 use super::clock_step::WallClock;
 use crate::appliance::{CONTROL, Config, PORT, Run, done, emitted, get, output, queues, streams, workspace};
-use crate::support::Process;
 use crate::support::command::tied_in;
 use crate::support::frames::{Udp, UdpV6};
 use crate::support::netns::{self, Raw, Veth};
 use crate::support::ring::mirrors::Shm;
 use crate::support::wait::{together, until};
-use crate::support::{control, mold, status_keys};
+use crate::support::{Process, control, mold, status_keys};
 
 const BOTH: &[usize] = &[0, 1];
 const END_OF_SESSION: u16 = 0xffff;

@@ -22,8 +22,7 @@ use crate::appliance::{Config, Publisher, Run, check_sent, check_store, done, em
 use crate::support::Process;
 use crate::support::command::tied_program;
 use crate::support::frames::Udp;
-use crate::support::netns::default_frames;
-use crate::support::netns::{self, Raw, Veth};
+use crate::support::netns::{self, Raw, Veth, default_frames};
 use crate::support::wait::{BOUND, until};
 
 const GROUP: Ipv4Addr = Ipv4Addr::new(239, 1, 2, 3);

@@ -4,10 +4,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sluice::internal::ledger::archive::Purpose;
 use sluice::internal::ledger::archive::format::{Bounds, LedgerFacts};
 use sluice::internal::ledger::archive::writer::{SyncPolicy, WriterSettings};
-use sluice::internal::ledger::archive::{Archive, ArchivePort, ArchiveSettings, LostLedger, Opened, StoredFrames};
+use sluice::internal::ledger::archive::{
+    Archive, ArchivePort, ArchiveSettings, LostLedger, Opened, Purpose, StoredFrames,
+};
 use sluice::internal::ledger::buffer::{LedgerBuffer, LedgerLocation, StoredLedger};
 use sluice::internal::ledger::client::assemble::{Assembler, Limits};
 use sluice::internal::ledger::client::query::Range;

@@ -7,10 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sluice::internal::config::Idle;
-use sluice::internal::ledger::archive::Purpose;
 use sluice::internal::ledger::archive::format::Bounds;
 use sluice::internal::ledger::archive::writer::WriterSettings;
-use sluice::internal::ledger::archive::{Archive, ArchiveSettings};
+use sluice::internal::ledger::archive::{Archive, ArchiveSettings, Purpose};
 use sluice::internal::ledger::buffer::Outcome;
 use sluice::internal::ledger::counters::{FanoutCounter, FanoutView, fanout_metrics};
 use sluice::internal::ledger::encode::chunker::{ChunkSizes, Chunker};

@@ -15,8 +15,7 @@ use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, PosixFadviseAdvice as Advice, fallocate, posix_fadvise};
 use nix::unistd::{Whence, lseek};
 
-pub use super::lock::{LOCK_NAME, is_name_locked, lock_name};
-pub use super::lock::{Lock, is_locked, lock_exclusive};
+pub use super::lock::{LOCK_NAME, Lock, is_locked, is_name_locked, lock_exclusive, lock_name};
 
 /// Alignment of block memory: a page, and the largest logical sector for O_DIRECT.
 pub const ALIGN_BYTES: usize = 4096;

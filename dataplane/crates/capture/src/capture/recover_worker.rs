@@ -5,11 +5,9 @@
 
 mod requests;
 mod round_trip;
-#[cfg_attr(not(feature = "cli"), allow(dead_code, reason = "only the program shows it"))]
 pub mod server_status;
 #[cfg(test)]
 mod tests;
-#[cfg_attr(not(feature = "cli"), allow(dead_code, reason = "only the program shows it"))]
 mod trouble;
 
 use std::io;

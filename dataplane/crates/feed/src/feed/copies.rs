@@ -55,7 +55,6 @@ pub struct CopyGaps {
 }
 
 /// A session with all groups of its channel.
-#[cfg_attr(not(feature = "cli"), allow(dead_code))]
 pub struct Joined<'a> {
     pub key: SessionKey,
     pub gaps: SessionGaps,

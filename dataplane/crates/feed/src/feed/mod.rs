@@ -5,7 +5,6 @@
 
 pub mod arbiter;
 pub mod bursts;
-#[cfg_attr(not(feature = "cli"), allow(dead_code))]
 pub mod channels;
 pub mod copies;
 pub mod fingerprint;

@@ -187,7 +187,6 @@ fn examine(protocol: Protocol, samples: &[&Sample], is_named: bool) -> (Evidence
 struct Evidence {
     read: u32,
     broken: u32,
-    #[cfg_attr(not(feature = "cli"), allow(dead_code))]
     unnumbered: u32,
     /// Messages with lengths of their own fill the packet exactly, or not.
     filled: u32,

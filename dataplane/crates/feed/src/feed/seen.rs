@@ -7,8 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::wire::framing::{iextp, moldudp64};
-use crate::wire::packet::Found;
-use crate::wire::packet::{self, LinkType, PacketReason};
+use crate::wire::packet::{self, Found, LinkType, PacketReason};
 
 /// UDP destinations that are counted separately. Further ones count as one kind, so that memory is bounded.
 const DESTINATIONS_MAX: usize = 1_024;

@@ -1,9 +1,8 @@
 //! The position of a reader in a feed, stored in a file.
 
-use std::fs;
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
 

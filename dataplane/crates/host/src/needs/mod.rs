@@ -17,12 +17,10 @@ pub mod verdict;
 
 use std::collections::BTreeMap;
 
-pub use descriptors::connections;
-pub use descriptors::{descriptors, threads};
+pub use descriptors::{connections, descriptors, threads};
 pub use frames::{frames, frames_risk, sized, spare};
 pub use memory::{Kind, Memory, locked, memory, published_bytes, total};
-pub use rings::stored_bytes;
-pub use rings::{RingRoom, rings, taken_bytes};
+pub use rings::{RingRoom, rings, stored_bytes, taken_bytes};
 
 use self::reach::{QUEUES_MAX, QueueChoice, Reach};
 use crate::config::{Config, Interface, Through};

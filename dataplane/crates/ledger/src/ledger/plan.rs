@@ -17,8 +17,7 @@ use super::counters::{FanoutCounter, FanoutView, fanout_metrics};
 use super::encode::chunker::{ChunkLayout, ChunkSizes};
 use super::encode::encode_worker::{EncodeParts, EncodeWorker};
 use super::encode::item::SourceEvent;
-use super::encode::load::LedgerOpenFlag;
-use super::encode::load::SubscriberLoad;
+use super::encode::load::{LedgerOpenFlag, SubscriberLoad};
 use super::encode::message::Encoded;
 use super::encode::policy::Policy;
 use super::metrics::LedgerStatus;
@@ -31,7 +30,6 @@ use super::server::fanout_worker::{
     ConnectionSettings, FanoutParts, FanoutSettings, FanoutWorker, SubscriberLimits, TokenCheck,
 };
 use super::server::subscriber::TimeLimits;
-use super::source::absent;
 use super::source::captive::{self, CaptiveSettings};
 use super::source::common_disk::CommonDisk;
 use super::source::file::{self, FileSettings};
@@ -43,7 +41,7 @@ use super::source::source_worker::{
 };
 use super::source::start_when_ready::StartWhenReady;
 use super::source::synthetic::{self as generator, SyntheticSettings};
-use super::source::{Source, network_of};
+use super::source::{Source, absent, network_of};
 use crate::config::{Compress, Config, LedgerServe, LedgerSource, LedgerSpin, LedgerSync, Listen};
 use crate::metrics::counter::counters;
 use crate::runtime::link::{Doorbell, LinkReceiver, LinkSender, link};

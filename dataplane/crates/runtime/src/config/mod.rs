@@ -51,5 +51,4 @@ pub use report::LogFormat;
 pub use ring::{Linger, Mirror, MirrorStart, Ring, Serve};
 pub use root::Config;
 pub use sockets::{Socket, Transport, sockets};
-pub use umem::sized_for_nic;
-pub use umem::{frames_needed, sized};
+pub use umem::{frames_needed, sized, sized_for_nic};

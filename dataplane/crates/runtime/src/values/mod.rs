@@ -21,9 +21,7 @@ pub use duration::{Span, duration, duration_range, nanos};
 pub use near::near;
 pub use path::path;
 #[cfg(feature = "cli")]
-pub use path::path_argument;
-#[cfg(feature = "cli")]
-pub use path::{archive_argument, is_archive_url, with_variables};
+pub use path::{archive_argument, is_archive_url, path_argument, with_variables};
 pub use path::{local, path_or_url};
 pub use range::{TimeRange, range, time_range};
 pub use rate::rate;

@@ -45,8 +45,7 @@ pub use block::block_writer::settings::{
     BlockBuffer, Counters, DiskError, Op, SegmentGrant, SyncPolicy, WriterSettings,
 };
 pub use coverage::verdict::lost_segments::LostStream;
-pub use error::StoreError;
-pub use error::some_keys;
+pub use error::{StoreError, some_keys};
 pub use headers::{count_envelopes, is_header};
 #[cfg(feature = "ring")]
 pub use parts::has_parts;
@@ -78,9 +77,9 @@ pub use segments::scan::whole_file;
 pub use segments::segment::Segment;
 pub use segments::summary::{ClassTotals, SegmentSummary, StreamTotals};
 use streams::keys::RAW_PREFIX;
-pub use streams::keys::RING_PREFIX;
 pub use streams::keys::{
-    UNNAMED_PREFIX, UNPLACED_PREFIX, is_of_feed, is_unplaced, reported_name, selects, split_run, without_run,
+    RING_PREFIX, UNNAMED_PREFIX, UNPLACED_PREFIX, is_of_feed, is_unplaced, reported_name, selects, split_run,
+    without_run,
 };
 #[doc(inline)]
 pub use streams::keys::{parse_key, raw_key, session_key, stream_key};

@@ -6,10 +6,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::store::StoreError;
-use crate::store::segments::file_list::MANIFEST_KEY;
-use crate::store::segments::file_list::{self, MANIFEST_NAME};
-use crate::store::segments::scan::whole_file;
-use crate::store::segments::scan::{Damage, ScanMode, read_footer, read_info, scan};
+use crate::store::segments::file_list::{self, MANIFEST_KEY, MANIFEST_NAME};
+use crate::store::segments::scan::{Damage, ScanMode, read_footer, read_info, scan, whole_file};
 use crate::store::segments::segment::retry_on_shortage;
 use crate::sys::file;
 use crate::units::quoted;

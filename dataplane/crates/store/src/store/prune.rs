@@ -4,15 +4,14 @@ use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::store::StoreError;
 use crate::store::coverage::note_pruned;
-use crate::store::parts;
 use crate::store::retention::delivered::{self, Entry, Label};
 use crate::store::retention::{BOUNDS, Removed, Retention, missing, over_bytes, reachable, remove};
 use crate::store::segments::file_list::{SegmentFile, list, number_in};
 use crate::store::segments::index_file::INDEX_NAME;
 use crate::store::segments::recover::holds_records;
 use crate::store::segments::scan::{read_footer, read_info};
+use crate::store::{StoreError, parts};
 use crate::sys::{clock, file};
 use crate::units::counted;
 

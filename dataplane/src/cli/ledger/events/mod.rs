@@ -22,10 +22,9 @@ use crate::ledger::transfer::in_order::{InOrder, Unread};
 use crate::ledger::{EventError, EventFilter, EventId};
 use crate::sys::clock;
 use crate::sys::file::read_small;
-use crate::text_file;
 use crate::units::NANOS_PER_MILLI;
-use crate::values;
 use crate::wire::ledger::SEQUENCE_MAX;
+use crate::{text_file, values};
 
 mod cursor;
 mod output;

@@ -6,12 +6,11 @@ use std::path::Path;
 
 use super::{Access, Item, Request, RunRequests, Take, check_stop};
 use crate::feed::channels::known::Known;
-use crate::offline::arbitrate::Merged;
 use crate::offline::arbitrate::error::MergeError;
-use crate::offline::arbitrate::for_repair;
 use crate::offline::arbitrate::layout::KeptChannels;
 use crate::offline::arbitrate::settings::Settings;
 use crate::offline::arbitrate::tap::Event;
+use crate::offline::arbitrate::{Merged, for_repair};
 use crate::offline::folder::CaptureList;
 use crate::offline::protocol::Transport;
 use crate::offline::repair::offer::{Offer, OfferedChannel, shares_group};

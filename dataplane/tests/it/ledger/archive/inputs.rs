@@ -9,8 +9,7 @@ use std::process::{Command, Stdio};
 use flate2::write::GzEncoder;
 use nix::sys::signal::Signal;
 use sha2::{Digest, Sha256};
-use sluice::internal::ledger::meta_stream::newer;
-use sluice::internal::ledger::meta_stream::{Part, RecordReader, mark};
+use sluice::internal::ledger::meta_stream::{Part, RecordReader, mark, newer};
 
 use crate::support::ledger::command::{
     PASSPHRASE, command, import, import_of, path_text, printed, run, run_command, stored,

@@ -13,10 +13,9 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
-use sluice::internal::ledger::archive::Purpose;
 use sluice::internal::ledger::archive::writer::SyncPolicy;
 use sluice::internal::ledger::archive::{
-    Archive, ArchiveError, ArchiveSettings, ArchiveStart, IMPORTED, Reader, segment_name,
+    Archive, ArchiveError, ArchiveSettings, ArchiveStart, IMPORTED, Purpose, Reader, segment_name,
 };
 use sluice::internal::ledger::buffer::StoredLedger;
 use sluice::internal::ledger::source::generator;

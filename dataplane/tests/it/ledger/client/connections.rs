@@ -4,12 +4,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use sluice::internal::access::tls::TlsServer;
-use sluice::internal::ledger::client::ClientError;
 use sluice::internal::ledger::client::assemble::{AssemblyError, Limits, StreamError};
 use sluice::internal::ledger::client::follow::{FollowError, FollowSettings, Follower, Notice};
 use sluice::internal::ledger::client::query::Range;
 use sluice::internal::ledger::client::socket::tls::TlsError;
-use sluice::internal::ledger::client::token;
+use sluice::internal::ledger::client::{ClientError, token};
 use sluice::internal::ledger::counters::FanoutCounter;
 use sluice::internal::ledger::meta_stream::mark;
 

@@ -4,10 +4,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use sluice::internal::ledger::client::assemble::{AssemblyError, StreamError};
-use sluice::internal::ledger::client::files;
 use sluice::internal::ledger::client::follow::{FollowError, FollowSettings, Follower, Notice};
 use sluice::internal::ledger::client::query::Range;
-use sluice::internal::ledger::client::{ClientError, Truncated};
+use sluice::internal::ledger::client::{ClientError, Truncated, files};
 use sluice::internal::ledger::meta_stream::order::{OrderError, SequenceCheck};
 use sluice::internal::ledger::meta_stream::{Part, RecordReader, ledger_sequence, mark};
 

@@ -1,10 +1,9 @@
 //! Upstreams behind a slow path, with a new token, or with an expired certificate.
 
-use std::fs;
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::thread;
 use std::time::Duration;
+use std::{fs, thread};
 
 use nix::sys::signal::Signal;
 

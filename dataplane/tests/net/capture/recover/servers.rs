@@ -12,8 +12,7 @@ use serde_json::Value;
 use sluice::internal::sys::clock;
 
 use super::Server;
-use crate::appliance::workspace;
-use crate::appliance::{Config, GROUP, PORT, Run, done, emitted, get, number, stored, streams};
+use crate::appliance::{Config, GROUP, PORT, Run, done, emitted, get, number, stored, streams, workspace};
 use crate::support::command::tied_in;
 use crate::support::frames::Udp;
 use crate::support::mold::{self, SESSION, body, header, packet};

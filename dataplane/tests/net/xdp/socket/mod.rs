@@ -24,8 +24,7 @@ use sluice::internal::units::{AreaId, NANOS_PER_SECOND};
 
 use crate::support::frames::Udp;
 use crate::support::netns;
-use crate::support::netns::default_frames;
-use crate::support::netns::{Raw, Veth, ip};
+use crate::support::netns::{Raw, Veth, default_frames, ip};
 use crate::support::wait::Deadline;
 
 const GROUP: Ipv4Addr = Ipv4Addr::new(239, 1, 2, 3);

@@ -4,11 +4,10 @@
 //! [`renounce`] as soon as it has what it needs. [`left`] shows whether a thread still has some.
 
 use std::ffi::CString;
-use std::fs;
-use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::{fs, io};
 
 use nix::sys::mman::{MlockAllFlags, mlockall};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};

@@ -66,7 +66,6 @@ const LAST_NS: i64 = 500 * NANOS_PER_MILLI;
 
 /// Opens a file for reading. After [`listen`] it does not wait for the writer of a named pipe, because no signal would end that
 /// wait (fifo(7)). [`Stoppable`] then waits: until the first writer comes, poll(2) reports no end of the pipe.
-#[cfg_attr(not(any(feature = "cli", feature = "ledger")), allow(dead_code, reason = "only commands read pipes"))]
 pub fn open(path: &Path) -> io::Result<File> {
     if STOP.get().is_none() || !std::fs::metadata(path)?.file_type().is_fifo() {
         return File::open(path);

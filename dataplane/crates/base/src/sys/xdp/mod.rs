@@ -3,7 +3,6 @@
 #[cfg(feature = "cli")]
 pub mod added_queues;
 #[cfg(feature = "capture")]
-#[cfg_attr(not(feature = "cli"), allow(dead_code))]
 pub mod drivers;
 pub mod frame;
 #[cfg(feature = "capture")]

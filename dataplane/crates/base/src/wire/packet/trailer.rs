@@ -4,8 +4,7 @@
 //! sequence follows. NICs remove it, but some captures contain it. Arista's 7280 puts the time between the addresses and the ether
 //! type. No checksum covers these values, so each is compared with the recorder's own clock.
 
-use super::tunnel;
-use super::{ETHERNET_BYTES, IPV4_BYTES, IPV6_BYTES, LinkType, VLAN_BYTES};
+use super::{ETHERNET_BYTES, IPV4_BYTES, IPV6_BYTES, LinkType, VLAN_BYTES, tunnel};
 use crate::units::{NANOS_PER_SECOND, tai_utc_seconds};
 
 /// How a device writes its time.

@@ -42,7 +42,6 @@ pub const SERVED_BYTE: u64 = 0;
 
 /// Position of each header field, in bytes from the start of the file.
 pub mod offset {
-    #![allow(missing_docs)]
     pub const MAGIC: usize = 0;
     pub const VERSION: usize = 8;
     pub const ELEMENT_SIZE: usize = 12;

@@ -4,8 +4,7 @@ use std::fmt;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::index::RangeEntry;
-use super::index::{BlockIndex, encode_stream, stream_entry};
+use super::index::{BlockIndex, RangeEntry, encode_stream, stream_entry};
 use super::record::RangeClass;
 use super::{
     BLOCK_BYTES_MAX, BLOCK_STREAMS_MAX, BlockError, BlockHeader, BlockKind, CHUNK_BYTES, Codec, Format, Get,

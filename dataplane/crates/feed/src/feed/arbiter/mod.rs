@@ -37,13 +37,13 @@ pub mod unplaced;
 
 use core::net::SocketAddr;
 
-pub use self::report::SUM_OF_ENDED;
-pub use self::report::{ArbiterReport, Residue, SideBursts, SideReport, StreamGroups, StreamReport, Unattributed};
+pub use self::report::{
+    ArbiterReport, Residue, SUM_OF_ENDED, SideBursts, SideReport, StreamGroups, StreamReport, Unattributed,
+};
 pub use self::settings::{
     ArbiterSettings, InjectedBug, RUNS_MAX_DEFAULT, SIDE_TIMEOUT_NS_LIVE, WINDOW_MESSAGES_DEFAULT, WINDOW_MESSAGES_MAX,
 };
-pub use self::stream::Stream;
-pub use self::stream::{InOrder, Leads};
+pub use self::stream::{InOrder, Leads, Stream};
 pub use self::stream_slots::{StoredRun, StoredRuns};
 pub use super::gap::STREAMS_MAX_FILES;
 

@@ -4,7 +4,6 @@
 //! runs, unconfirmed packets and a detector for each run, as `feed gaps` prints them.
 
 mod detector;
-#[cfg_attr(not(feature = "cli"), allow(dead_code))]
 pub mod edges;
 mod first_messages;
 

@@ -406,7 +406,6 @@ impl Decoder {
     }
 
     /// Packets that could not be unpacked or cut into messages. Each has a row for its unread bytes.
-    #[cfg_attr(not(feature = "cli"), allow(dead_code))]
     pub fn uncut(&self) -> u64 {
         self.unread.uncut
     }

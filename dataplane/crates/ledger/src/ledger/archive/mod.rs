@@ -41,9 +41,8 @@ pub mod writer;
 
 use damage::DamageList;
 use directory::Survey;
-pub use directory::sealed_ledgers;
 pub use directory::{
-    DirectoryError, IncompleteRecord, OpenMode, UnreadableFile, directory_of, number_of, segment_name,
+    DirectoryError, IncompleteRecord, OpenMode, UnreadableFile, directory_of, number_of, sealed_ledgers, segment_name,
 };
 use disk::{Disk, DiskResult};
 pub use frames::StoredFrames;

@@ -12,10 +12,8 @@ use super::continuity::{Continuity, Foreign};
 use super::query::Range;
 use super::socket::tls::{ClientTls, TlsError};
 use super::socket::{Socket, SocketError, SocketRead, nanos};
-use super::token;
-use super::upstreams;
 use super::url::{Url, UrlError};
-use super::{Advanced, Client, ClientError};
+use super::{Advanced, Client, ClientError, token, upstreams};
 use crate::sys::poll::{self, PollEvents};
 use crate::sys::{clock, random};
 

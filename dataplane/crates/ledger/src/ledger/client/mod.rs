@@ -84,7 +84,6 @@ pub struct Client {
     /// The ledger of a `tip` that was given up, because the next connection had another run.
     dropped_tip: Option<u32>,
     /// Another run has followed one of these two servers, and this is its next ledger. Its earlier ones may have come while the client waited.
-    #[cfg_attr(not(feature = "ledger"), allow(dead_code))]
     late_start: Option<u32>,
 }
 

@@ -167,7 +167,6 @@ pub(crate) enum Evidence {
     /// Another version has the same parent, so the network was not reset. Either version can be the wrong one.
     TwoVersions,
     /// The network has continued with that other version.
-    #[cfg_attr(not(feature = "ledger"), allow(dead_code))]
     Proved,
 }
 

@@ -159,7 +159,6 @@ pub fn next(bytes: &[u8], header: &Header) -> Option<usize> {
 }
 
 /// Call it if [`next`] finds nothing. If an intact header follows all the same, its meta begins in an unknown way. Returns the message for that.
-#[cfg_attr(not(feature = "ledger"), allow(dead_code))]
 pub(crate) fn newer_successor(bytes: &[u8], header: &Header) -> Option<String> {
     // The hash stands once before its own header, and then first in the next header.
     let mut places = (0..bytes.len()).step_by(4).filter(|&at| bytes[at..].first_chunk() == Some(&header.hash));

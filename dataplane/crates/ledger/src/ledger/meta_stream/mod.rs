@@ -4,7 +4,6 @@
 //! the other 31 bits, then the meta. Only the part before `LedgerHeader.ledgerSeq` is parsed.
 
 // A client alone needs only a part of it.
-#[cfg_attr(not(feature = "ledger"), allow(dead_code))]
 pub mod chain;
 #[cfg(feature = "check-xdr")]
 pub mod check_xdr;

@@ -10,10 +10,9 @@ use crate::disk::location::{Location, is_same};
 use crate::ledger::archive::Reader;
 use crate::ledger::client::files as dump;
 use crate::ledger::encode::chunker::ChunkLayout;
-use crate::ledger::transfer::input;
 use crate::ledger::transfer::input::{InputError, LedgerFile};
-use crate::ledger::transfer::names;
 use crate::ledger::transfer::names::Names;
+use crate::ledger::transfer::{input, names};
 
 /// The ledgers to play, and their speed.
 #[derive(Clone, Debug)]

@@ -4,9 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ledger::meta_stream::MetaError;
-use crate::ledger::meta_stream::header;
 use crate::ledger::meta_stream::header::Header;
+use crate::ledger::meta_stream::{MetaError, header};
 use crate::wire::ledger::{LEDGER_BYTES_MAX, SEQUENCE_MAX};
 
 /// The manifest's key.

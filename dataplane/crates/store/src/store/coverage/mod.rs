@@ -11,8 +11,7 @@ pub(super) mod time_range;
 pub(super) mod verdict;
 
 pub use super::cause::{Cause, State};
-pub use judge::addresses;
-pub use judge::{AskedDay, Facts, HOW_TO_GIVE_HOURS, NO_CAPTURE, Question, Rules, Run, judge};
+pub use judge::{AskedDay, Facts, HOW_TO_GIVE_HOURS, NO_CAPTURE, Question, Rules, Run, addresses, judge};
 pub use manifest::capture_period::{Expected, Watched};
 pub use manifest::file::Import;
 pub use manifest::file_notes::FileNotes;
@@ -21,8 +20,7 @@ pub use manifest::maintenance::repair;
 pub use manifest::notes::{FileProgress, Notes};
 #[cfg(feature = "cli")]
 pub use manifest::{maintenance::describe, stored_descriptions::stored_descriptions};
-pub use report::{CAN_DIFFER, CHECKSUM_DAMAGE};
-pub use report::{Channel, PacketDoubt, Reason, Report, Span};
+pub use report::{CAN_DIFFER, CHECKSUM_DAMAGE, Channel, PacketDoubt, Reason, Report, Span};
 pub use time_range::ALL_TIMES;
 #[cfg(feature = "cli")]
 pub use verdict::empty_files::remove_refilled;

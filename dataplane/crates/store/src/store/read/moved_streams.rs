@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 
-use crate::store::segments::scan::Damage;
-use crate::store::segments::scan::whole_file;
+use crate::store::segments::scan::{Damage, whole_file};
 use crate::store::{RAW_PREFIX, Reader, is_unplaced, split_run};
 use crate::wire::tri::RangeClass;
 

@@ -3,11 +3,10 @@
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 
-use crate::store::parts;
 use crate::store::read::moved_streams;
 use crate::store::segments::scan::{Damage, ScanMode};
 use crate::store::segments::stream_totals::{merge, stream_place};
-use crate::store::{Reader, StoreError, StreamInfo};
+use crate::store::{Reader, StoreError, StreamInfo, parts};
 use crate::sys::file;
 
 /// An open store, with or without parts.

@@ -5,8 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::store::segments::holes::{Extent, Hole};
-use crate::store::segments::scan::LostSequences;
-use crate::store::segments::scan::whole_file;
+use crate::store::segments::scan::{LostSequences, whole_file};
 use crate::store::segments::summary::{SegmentSummary, StreamTotals};
 use crate::wire::tri::RangeClass;
 

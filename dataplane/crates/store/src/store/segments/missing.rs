@@ -7,8 +7,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::path::Path;
 
 use crate::store::segments::holes::{Extent, Hole, arrivals_between, times_between};
-use crate::store::segments::scan::whole_file;
-use crate::store::segments::scan::{Damage, LostSequences};
+use crate::store::segments::scan::{Damage, LostSequences, whole_file};
 use crate::store::segments::summary::SegmentSummary;
 use crate::wire::tri::{RangeClass, StampSource};
 

@@ -39,7 +39,6 @@ pub struct FrameChoice {
 
 /// The settings that the choice depends on. The default leaves everything open.
 #[derive(Clone, Copy, Debug, Default)]
-#[cfg_attr(not(feature = "cli"), allow(dead_code))]
 pub struct FrameRequest {
     pub frame_bytes: Option<u32>,
     pub multi_buffer: Option<bool>,

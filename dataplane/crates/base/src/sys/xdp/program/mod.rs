@@ -15,10 +15,9 @@ mod maps;
 mod native;
 mod shared;
 
-use std::fmt;
-use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
+use std::{fmt, io};
 
 use aya::Ebpf;
 use aya::maps::{MapData, PerCpuArray, XskMap};
@@ -29,8 +28,7 @@ pub use sluice_bpf_common::{METADATA_BYTES, METADATA_MAGIC, METADATA_NIC_TIME, R
 pub(crate) use self::error::missing_capabilities;
 pub use self::error::{BpfError, lacking_capabilities};
 use self::error::{map_error, program_error};
-pub use self::kept::keep_joins;
-pub use self::kept::{KeptLinks, is_own_program};
+pub use self::kept::{KeptLinks, is_own_program, keep_joins};
 use self::link::{driver_reason, remove_program};
 use self::maps::{
     Loaded, MapSizes, Table, fill_groups, group_entries, load_maps, load_program, program_name, take, xdp,

@@ -11,10 +11,9 @@ mod open;
 mod settings;
 mod wake;
 
-use std::fmt;
-use std::io;
 use std::os::fd::{AsRawFd, RawFd};
 use std::sync::Arc;
+use std::{fmt, io};
 
 use xsk_rs::{CompQueue, FillQueue, FrameDesc, RxQueue, TxQueue, Umem};
 

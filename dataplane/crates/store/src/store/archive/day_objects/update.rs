@@ -16,8 +16,7 @@ use crate::store::coverage::manifest::file::{Manifest, ManifestState, SegmentEnd
 use crate::store::coverage::manifest::segment_facts;
 use crate::store::coverage::manifest::spans::{self, Entry, Spans, Subject};
 use crate::store::retention::delivered::name;
-use crate::store::segments::file_list::MANIFEST_KEY;
-use crate::store::segments::file_list::{SEALED_SUFFIX, has_writer_name, number_in, segment_paths};
+use crate::store::segments::file_list::{MANIFEST_KEY, SEALED_SUFFIX, has_writer_name, number_in, segment_paths};
 use crate::store::segments::originals::is_salvaged;
 use crate::store::streams::groups;
 

@@ -31,11 +31,10 @@ pub use self::facts::{AskedDay, Facts, Question, Rules, Run};
 pub(crate) use self::facts::{CapturePeriod, ChannelConfig};
 use self::time_set::TimeSet;
 use self::timeline::Timeline;
-use self::trading_day::ChannelDay;
 pub use self::trading_day::HOW_TO_GIVE_HOURS;
-use self::trading_day::NEEDS_HOURS;
 #[cfg(feature = "cli")]
 pub(crate) use self::trading_day::around as around_day;
+use self::trading_day::{ChannelDay, NEEDS_HOURS};
 use super::report::{DayRange, Report, Span};
 use super::time_range::TimeRange;
 use crate::store::StoreError;

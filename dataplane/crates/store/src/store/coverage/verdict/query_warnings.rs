@@ -11,8 +11,7 @@ use crate::store::coverage::manifest::file_notes::FileNotes;
 use crate::store::coverage::manifest::restored_times::RestoredTimes;
 use crate::store::coverage::report::Span;
 use crate::store::coverage::time_range::{ALL_TIMES, TimeRange};
-use crate::store::segments::scan::whole_file;
-use crate::store::segments::scan::{Damage, DamageKind};
+use crate::store::segments::scan::{Damage, DamageKind, whole_file};
 use crate::units::{counted, message_range, quoted};
 use crate::values::day::instant;
 

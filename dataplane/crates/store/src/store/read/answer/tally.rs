@@ -6,8 +6,7 @@
 use std::path::PathBuf;
 
 use super::{Answer, Part};
-use crate::store::segments::scan::Damage;
-use crate::store::segments::scan::whole_file;
+use crate::store::segments::scan::{Damage, whole_file};
 use crate::store::streams::keys::is_of_feed;
 use crate::store::{ClassTotals, Segment, Selection};
 use crate::wire::tri::{RangeClass, RecordHeader, RecordKind};

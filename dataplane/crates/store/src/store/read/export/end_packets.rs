@@ -9,7 +9,6 @@ use crate::wire::tri::{RecordHeader, RecordKind};
 
 /// The end of one run.
 #[derive(Clone, Copy)]
-#[cfg_attr(not(feature = "cli"), allow(dead_code, reason = "only the commands export end packets"))]
 struct End {
     /// `None` without the description of its protocol.
     session: Option<SessionKey>,

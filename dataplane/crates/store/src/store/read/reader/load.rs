@@ -11,8 +11,7 @@ use crate::store::segments::file_list::{SEALED_SUFFIX, SegmentFile, has_writer_n
 use crate::store::segments::holes::{Extent, Hole};
 use crate::store::segments::missing::MissingFinder;
 use crate::store::segments::recover::holds_nothing;
-use crate::store::segments::scan::whole_file;
-use crate::store::segments::scan::{Damage, read_footer, read_info, scan};
+use crate::store::segments::scan::{Damage, read_footer, read_info, scan, whole_file};
 use crate::store::segments::segment::{Segment, missing_footer, open, retry_on_shortage};
 use crate::store::segments::stream_totals::SkippedTotals;
 use crate::store::segments::summary::SegmentSummary;

@@ -4,8 +4,7 @@ use std::ops::ControlFlow;
 
 use super::block::BlockChecker;
 use crate::store::read::query::chunk_damage;
-use crate::store::segments::scan::whole_file;
-use crate::store::segments::scan::{Damage, DamageKind, Scan, StoredBlock, scan_checking};
+use crate::store::segments::scan::{Damage, DamageKind, Scan, StoredBlock, scan_checking, whole_file};
 use crate::store::{Segment, StoreError};
 use crate::sys::file::drop_cache;
 use crate::wire::tri::{BlockEntry, BlockError, SegmentIndex};

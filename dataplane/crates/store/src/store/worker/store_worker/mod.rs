@@ -35,13 +35,12 @@ use crate::runtime::lending::LendingStore;
 use crate::runtime::link::{Doorbell, LinkReceiver, LinkSender};
 use crate::runtime::worker::{Turn, Worker};
 use crate::store::archive::delivery::Backlog;
-use crate::store::clock_flag;
 use crate::store::coverage::FileProgress;
 use crate::store::repair::inbox::Inbox;
 use crate::store::write::segment_files::{Files, FilesReport, FilesRequest};
 use crate::store::{
     ClockState, DiskError, FLAG_LATE_FILL, LostCause, NO_TIME, Op, RecordKind, RecordMeta, StampSource, StoreError,
-    StoreWriter, WriterSettings,
+    StoreWriter, WriterSettings, clock_flag,
 };
 use crate::sys::clock;
 use crate::sys::file::AlignedBuffer;
