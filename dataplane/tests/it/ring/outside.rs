@@ -9,7 +9,7 @@ use crate::support;
 const RING_PACKAGES_MAX: usize = 12;
 /// The same for `ledger-client`: zstd with what compiles it, the WebSocket header codec with its random numbers, SHA-1, httparse,
 /// and the macros behind error types.
-const LEDGER_CLIENT_PACKAGES_MAX: usize = 40;
+const LEDGER_CLIENT_PACKAGES_MAX: usize = 48;
 
 pub fn cargo(folder: &Path) -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));

@@ -74,7 +74,7 @@ fn an_import_onto_a_disk_that_fills_deletes_nothing_and_continues_later() {
     assert_eq!(second["bytes"], (last - 25) * 20_000);
     let full = fs::read_to_string(home.join("full")).expect("written");
     let stored = format!("the disk is full: ledgers 1 to {last} are stored; ledgers {} to 75 are missing", last + 1);
-    let room = indicatif::HumanBytes((75 - last) * 20_512 + 16_384).to_string();
+    let room = sluice::internal::units::size_text((75 - last) * 20_512 + 16_384);
     assert!(full.contains(&stored) && full.contains(&format!("need about {room} more")), "{full}");
     assert_eq!(json(home, "third")["first"], last + 1);
     assert_eq!(
