@@ -127,6 +127,40 @@ fn an_upload_without_its_last_part_is_incomplete() {
 }
 
 #[test]
+fn an_archive_that_loses_its_manifest_and_its_last_segments_is_not_complete() {
+    for has_old_copy in [false, true] {
+        let site = Site::new();
+        site.trade(11);
+        if has_old_copy {
+            // Version 0.8.0 sent it, and no later upload replaces it.
+            fs::copy(site.path("up/days/manifest"), site.path("up/segments.manifest")).expect("copied");
+        }
+        site.trade(12);
+        let newest = segments(&site.path("up")).into_keys().next_back().expect("a segment");
+        for key in ["days/manifest", &newest] {
+            fs::remove_file(site.path("up").join(key)).expect("there");
+        }
+
+        let url = format!("file://{}", site.path("up").display());
+        for (line, code) in [
+            (format!("store coverage {url} --check"), 1),
+            (format!("store coverage {url} --check --time 2024-03-12"), 1),
+            (format!("store restore {url} --out copy"), 3),
+            ("store query up".into(), 3),
+        ] {
+            let told = site.sluice(&line, code);
+            assert!(told.contains("days/manifest is missing"), "{line}: {told}");
+        }
+        assert!(!site.sluice("store coverage up", 0).starts_with("Complete"));
+        assert!(!site.sluice("store coverage copy", 0).starts_with("Complete"));
+        assert_eq!(segments(&site.path("copy")), segments(&site.path("up")), "the restore fetches all that is left");
+
+        site.trade(13);
+        site.verdict(&url, 11, 0);
+    }
+}
+
+#[test]
 fn an_archive_gets_back_its_claim_and_all_its_dates() {
     let site = Site::new();
     site.trade(11);

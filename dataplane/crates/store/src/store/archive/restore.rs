@@ -32,7 +32,7 @@ pub struct Restored {
     pub fetched_bytes: u64,
     /// The segments that the copy had already.
     pub kept_segments: u64,
-    /// A line for each segment that came with damage.
+    /// A line for each lost manifest, and for each segment that came with damage.
     pub damage: Vec<String>,
     pub warnings: Vec<String>,
 }
@@ -47,10 +47,10 @@ pub fn restore(
     let remote = Remote::open(url)?;
     let times_before = times_in(store)?;
     let times = with_time(&times_before, asked.unwrap_or(ALL_TIMES));
-    let Listing { parts: mut all, part_count, missing, warnings, .. } = Listing::of(&remote, &times)?;
+    let Listing { parts: mut all, part_count, missing, lost_manifests, warnings, .. } = Listing::of(&remote, &times)?;
     all.iter_mut().try_for_each(|part| add_unknown(&remote, part, &times))?;
     if missing.is_empty() && all.iter().all(|part| part.choice.numbers.is_empty()) {
-        return Ok(Restored { warnings, ..Restored::default() });
+        return Ok(Restored { warnings: [warnings, lost_manifests].concat(), ..Restored::default() });
     }
 
     refuse_later_format(store)?;
@@ -79,7 +79,7 @@ pub fn restore(
         downloads.extend(part.choice.objects.iter().map(|object| Download::new(part.key_of(object), store, *object)));
     }
     let waiting = Vec::from_iter(downloads.iter().filter(|download| !download.is_done()));
-    let damage = download::fetch(&remote, &waiting, progress)?;
+    let damage = [lost_manifests, download::fetch(&remote, &waiting, progress)?].concat();
     // The top folder comes last.
     for part in all.iter().rev() {
         write_restored_times(&store.join(&part.folder), &part.restored(&remote, &times))?;

@@ -38,8 +38,10 @@ pub(super) fn day_in(remote: &Remote, question: &Question) -> Result<FoundDay, S
 pub fn answer(url: &str, question: &Question) -> Result<Report, StoreError> {
     let remote = Remote::open(url)?;
     let asked = day_in(&remote, question)?.day.map_or(question.asked(), |day| day.widest_ns.into());
-    let Listing { parts, missing, has_other_store, warnings, .. } = Listing::of(&remote, &[asked.into()])?;
-    let mut spans = Vec::from_iter(missing.into_iter().map(|text| Span::during(Cause::Damaged, ALL_TIMES, text)));
+    let Listing { parts, missing, lost_manifests, has_other_store, warnings, .. } =
+        Listing::of(&remote, &[asked.into()])?;
+    let damage = missing.into_iter().chain(lost_manifests);
+    let mut spans = Vec::from_iter(damage.map(|text| Span::during(Cause::Damaged, ALL_TIMES, text)));
     let unknown: usize = parts.iter().map(|part| part.choice.unknown.len()).sum();
     let doubt = (unknown > 0).then(|| {
         let segments = counted(unknown as u64, "segment");

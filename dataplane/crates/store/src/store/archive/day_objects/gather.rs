@@ -24,6 +24,8 @@ pub(crate) struct Gathered {
     pub(crate) manifest: Manifest,
     pub(crate) spans: Vec<u8>,
     pub(crate) groups: String,
+    /// Whether the manifest beside the days is readable.
+    pub(crate) lists_days: bool,
 }
 
 /// `None` if the part has no manifest. A date whose object is missing or damaged gets a fact that reports it.
@@ -32,7 +34,7 @@ pub(crate) fn gather(get: GetAll<'_>, times: &[(i64, i64)]) -> Result<Option<Gat
     let uploaded = Uploaded::fetch(&mut get_one)?;
     let mut manifest = match uploaded.found {
         ManifestState::Nothing => return Ok(None),
-        ManifestState::Broken(why) => return Err(format!("the manifest {why}")),
+        ManifestState::Broken(why) => return Err(format!("the manifest {why}: move it away to restore without it")),
         ManifestState::Whole(manifest) => *manifest,
     };
     let archive = manifest.archive.take().unwrap_or_default();
@@ -72,7 +74,7 @@ pub(crate) fn gather(get: GetAll<'_>, times: &[(i64, i64)]) -> Result<Option<Gat
     manifest.facts.extend(by_stream.iter().map(|(key, groups)| Evidence::Groups.fact(&format!("{key}\t{groups}"))));
     by_stream.extend(groups_in(&all));
     let groups = by_stream.into_iter().flat_map(|(key, groups)| [key, "\t", groups, "\n"]).collect();
-    Ok(Some(Gathered { spans: all.file(manifest.id), groups, manifest }))
+    Ok(Some(Gathered { spans: all.file(manifest.id), groups, manifest, lists_days: uploaded.lists_days }))
 }
 
 /// Version 0.3.0 deletes the facts of its older segments. A session that began in them would seem to lack its start,

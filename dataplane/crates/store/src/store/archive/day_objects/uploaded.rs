@@ -11,7 +11,6 @@ pub(crate) struct Uploaded {
     /// The last upload was by version 0.3.0, or without the right to read. So `segments.spans` can have facts that no day has.
     pub(super) is_ahead_of_days: bool,
     /// Whether the manifest beside the days is readable.
-    #[cfg(feature = "capture")]
     pub(super) lists_days: bool,
     /// Of the manifest beside the days; `None` without that object.
     #[cfg(feature = "capture")]
@@ -27,7 +26,6 @@ impl Uploaded {
 
         let is_ahead_of_days = plain.supersedes(&of_days);
         Ok(Uploaded {
-            #[cfg(feature = "capture")]
             lists_days: of_days.whole().is_some(),
             found: plain.join(of_days),
             is_ahead_of_days,

@@ -9,7 +9,7 @@ use crate::store::coverage::manifest::file::{Manifest, ManifestState, SegmentEnd
 use crate::store::coverage::manifest::part::Part;
 use crate::store::coverage::manifest::restored_times::RestoredTimes;
 use crate::store::coverage::manifest::spans::Spans;
-use crate::store::segments::file_list::SegmentFile;
+use crate::store::segments::file_list::{MANIFEST_KEY, SegmentFile};
 use crate::store::{StoreError, parts};
 use crate::units::counted;
 use crate::wire::parts::store_name;
@@ -21,6 +21,8 @@ pub(crate) struct Listing {
     pub part_count: usize,
     /// A line for each missing part.
     pub missing: Vec<String>,
+    /// A line for each part that has lost its manifest.
+    pub lost_manifests: Vec<String>,
     /// It has a folder such as `store-2`.
     pub has_other_store: bool,
     pub warnings: Vec<String>,
@@ -32,6 +34,8 @@ pub(crate) struct ListedPart {
     /// `None` without a manifest.
     pub facts: Option<Gathered>,
     pub choice: Choice,
+    /// It has days, but not the manifest that names its newest segment.
+    has_lost_manifest: bool,
 }
 
 impl Listing {
@@ -46,6 +50,13 @@ impl Listing {
         }
         let absent = all.extract_if(1.., |part| part.is_empty()).map(|part| remote.name_of(&part.folder));
         let missing = absent.map(|name| parts::missing_damage(Path::new(&name)).to_string()).collect();
+        let lost = all.iter().filter(|part| part.has_lost_manifest);
+        let lost_manifests = Vec::from_iter(lost.map(|part| {
+            let name = remote.name_of(&format!("{}{MANIFEST_KEY}", part.folder));
+            format!(
+                "{name} is missing or damaged, so the last segments can be missing too: the next upload writes it again"
+            )
+        }));
         let others = top.iter().filter(|name| parts::other_store(name).is_some());
         let mut warnings = Vec::from_iter(others.map(|name| parts::other_store_text(remote.name_of(name))));
         let has_other_store = !warnings.is_empty();
@@ -57,7 +68,7 @@ impl Listing {
             let segments = counted(part.choice.foreign as u64, "segment");
             warnings.push(format!("left out {segments} of another store in {}", remote.name_of(&part.folder)));
         }
-        Ok(Listing { parts: all, part_count, missing, has_other_store, warnings })
+        Ok(Listing { parts: all, part_count, missing, lost_manifests, has_other_store, warnings })
     }
 }
 
@@ -85,13 +96,17 @@ impl ListedPart {
             side_by_side(keys, &|key| remote.get(&format!("{folder}{key}"))).map_err(|error| error.to_string())
         };
         let facts = gather(&mut get, times).map_err(|why| failed(std::io::Error::other(why)))?;
+        // Beside days, `segments.manifest` lacks all uploads since it was sent. It would prove an archive that has lost them.
+        let has_lost_manifest = !facts.as_ref().is_some_and(|facts| facts.lists_days) && remote.has_days(folder)?;
+        let facts = facts.filter(|_| !has_lost_manifest);
+
         let spans = facts.as_ref().map(|facts| Spans::of_bytes(facts.spans.clone())).transpose().map_err(failed)?;
         let no_manifest = Manifest::default();
         let manifest = facts.as_ref().map_or(&no_manifest, |facts| &facts.manifest);
         let candidates = Candidates::new(manifest, spans.as_ref(), times);
         // A segment is uploaded before its facts. So the listing comes last, and has all that they name.
         let choice = candidates.choose(&remote.segments(folder, candidates.numbers())?);
-        Ok(ListedPart { folder: folder.into(), facts, choice })
+        Ok(ListedPart { folder: folder.into(), facts, choice, has_lost_manifest })
     }
 
     pub(crate) fn is_empty(&self) -> bool {

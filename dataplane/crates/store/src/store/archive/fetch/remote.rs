@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use crate::disk::location::{Location, LocationError};
 use crate::store::StoreError;
 use crate::store::archive::limits::{BEHIND_SEGMENTS, object_bytes_max};
+use crate::store::coverage::manifest::dates::{self, Archive};
 use crate::store::coverage::manifest::notes::lock;
 use crate::store::coverage::manifest::part::{Name, name_of};
 use crate::store::segments::file_list::{SEALED_SUFFIX, has_writer_name};
@@ -63,6 +64,12 @@ impl Remote {
     pub(crate) fn top(&self) -> Result<Vec<String>, StoreError> {
         let entries = self.location.list_between("", BEHIND_SEGMENTS, "z").map_err(failed)?;
         Ok(entries.into_iter().map(|(name, _)| name).collect())
+    }
+
+    /// Whether a part has the object of any date.
+    pub(crate) fn has_days(&self, folder: &str) -> Result<bool, StoreError> {
+        let entries = self.location.list_between(&format!("{folder}{}/", dates::FOLDER), "0", "a").map_err(failed)?;
+        Ok(!Archive::of_names(entries.into_iter().map(|(name, _)| name)).dates.0.is_empty())
     }
 
     /// The sizes of at least the segments with these numbers.

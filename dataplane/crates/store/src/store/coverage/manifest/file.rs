@@ -11,6 +11,7 @@ use super::dates::{self, Archive};
 use super::fact::{Fact, Kind, put, words};
 use crate::store::StoreError;
 use crate::store::coverage::ranges::around;
+use crate::store::segments::file_list::MANIFEST_KEY;
 pub(crate) use crate::store::segments::file_list::MANIFEST_NAME as NAME;
 use crate::store::segments::segment::retry_on_shortage;
 use crate::store::streams::descriptions::Description;
@@ -78,16 +79,22 @@ impl ManifestState {
         if !days.is_dir() {
             return Ok(plain);
         }
-        let mut found =
-            plain.join(ManifestState::read_file(&directory.join(crate::store::segments::file_list::MANIFEST_KEY))?);
-        if let ManifestState::Whole(manifest) = &mut found
-            && manifest.archive.is_none()
-        {
-            let entries = std::fs::read_dir(days).into_iter().flatten().flatten();
-            let archive = Archive::of_names(entries.filter_map(|entry| entry.file_name().into_string().ok()));
-            manifest.archive = Some(archive).filter(|archive| !archive.dates.0.is_empty());
+        let of_days = ManifestState::read_file(&directory.join(MANIFEST_KEY))?;
+        if of_days.whole().is_some() {
+            return Ok(plain.join(of_days));
         }
-        Ok(found)
+
+        let entries = std::fs::read_dir(days).into_iter().flatten().flatten();
+        let archive = Archive::of_names(entries.filter_map(|entry| entry.file_name().into_string().ok()));
+        Ok(match plain {
+            _ if archive.dates.0.is_empty() => plain.join(of_days),
+            ManifestState::Whole(mut own) if own.archive.is_none() => {
+                own.archive = Some(archive);
+                ManifestState::Whole(own)
+            }
+            // Versions up to 0.8.0 sent a copy of the lost one. It lacks all later uploads, so it cannot replace it.
+            _ => ManifestState::Broken(format!("{MANIFEST_KEY} is missing or damaged")),
+        })
     }
 
     pub(crate) fn of_bytes(bytes: &[u8]) -> ManifestState {
