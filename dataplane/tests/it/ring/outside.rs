@@ -8,7 +8,7 @@ use crate::support;
 /// Packages that a program with the feature `ring` builds at most, itself not counted.
 const RING_PACKAGES_MAX: usize = 12;
 /// The same for `ledger-client`: zstd with what compiles it, the WebSocket header codec with its random numbers, SHA-1, httparse,
-/// and the macros behind error types.
+/// base64, serde_json, encoding_rs, and the macros behind error types.
 const LEDGER_CLIENT_PACKAGES_MAX: usize = 48;
 
 pub fn cargo(folder: &Path) -> Command {

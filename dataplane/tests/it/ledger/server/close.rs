@@ -222,7 +222,7 @@ fn a_consumer_can_end_the_stream() {
     let url = sluice::internal::ledger::client::url::Url::parse("ws://h").expect("a URL");
     client.connect(&url, None, [7; 24]);
     let key = "BwcHBwcHBwcHBwcHBwcHBw==";
-    let accept = sluice::internal::wire::http::accept_of(&key);
+    let accept = sluice::internal::wire::http::accept_of(key);
     let request_bytes = client.line(0).output().len();
     client.line(0).sent(request_bytes);
     client.line(0).feed(&sluice::internal::wire::http::upgrade_response(&accept, &[]));

@@ -69,7 +69,7 @@ impl Mapping {
     }
 
     /// Bytes of it.
-    pub fn len(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         self.0.bytes
     }
 

@@ -413,7 +413,7 @@ impl RingFile {
         if options.huge_pages {
             mapping.advise(libc::MADV_HUGEPAGE).map_err(|_| self.no_huge_pages(": this kernel has none"))?;
         }
-        let whole = options.writable && mapping.len() as u64 == self.bytes;
+        let whole = options.writable && mapping.bytes() as u64 == self.bytes;
         // Room reserved by the file alone is small pages: with huge ones the mapping touches it first.
         if whole && !options.huge_pages {
             self.reserve()?;
@@ -422,7 +422,7 @@ impl RingFile {
             mapping.populate().map_err(|source| error(&self.path, "load its pages", source))?;
         }
         if options.huge_pages && !mapping.has_huge_pages() {
-            return Err(self.no_huge_pages(match mapping.len() < HUGE_PAGE_BYTES {
+            return Err(self.no_huge_pages(match mapping.bytes() < HUGE_PAGE_BYTES {
                 true => ": the ring is smaller than one page of 2 MiB",
                 // A mounted tmpfs follows its own option, and not `shmem_enabled`.
                 false => ": mount its file system with huge=advise, such as \"mount -o remount,huge=advise /dev/shm\"",

@@ -95,6 +95,7 @@ impl FrameCheck {
 }
 
 /// Bytes of a segment's file.
+#[allow(clippy::len_without_is_empty)]
 pub trait SegmentBytes {
     /// How many there are.
     fn len(&self) -> u64;

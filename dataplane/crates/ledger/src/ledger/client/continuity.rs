@@ -45,7 +45,6 @@ pub(crate) struct Continuity {
     /// A ledger was not real. The following ones are not examined.
     generated: bool,
     /// The run that the last ledger came with.
-    #[cfg(feature = "ledger")]
     run: Option<String>,
     /// The run of the connection.
     run_now: Option<String>,
