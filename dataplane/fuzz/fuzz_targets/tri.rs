@@ -69,10 +69,9 @@ fn walk(input: &[u8]) {
     assert_eq!(counted, Records::new(input).try_fold(0, |count, record| record.map(|_| count + 1)));
 
     for _ in 0..64 {
-        let position = records.position();
+        let bookmark = records.bookmark();
         let record = records.next();
-        assert_eq!(Records::from(input, position).next(), record);
-        assert!(record.is_none() || records.position() > position);
+        assert_eq!(Records::resumed(input, bookmark).next(), record);
     }
 }
 

@@ -263,13 +263,11 @@ fn a_walk_continues_at_each_of_its_positions() {
         assert!(!inner_sequences(&store).is_empty());
 
         let (_, bytes) = records(&store);
-        let mut position = 0;
-        let mut resumed = Vec::new();
-        while position < bytes.len() {
-            let mut walk = Records::from(&bytes, position);
-            resumed.extend(walk.next());
-            position = walk.position();
-        }
+        let mut walk = Records::new(&bytes);
+        let resumed = Vec::from_iter(std::iter::from_fn(|| {
+            walk = Records::resumed(&bytes, walk.bookmark());
+            walk.next()
+        }));
         assert_eq!(resumed, Vec::from_iter(Records::new(&bytes)));
     }
 }

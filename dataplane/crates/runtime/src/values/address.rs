@@ -10,7 +10,7 @@ use crate::sys::process::host;
 const EXAMPLE: &str = "write an address such as 10.0.0.5, the name of an interface, or the name of a host";
 
 /// Reads an IPv4 or IPv6 address, the name of an interface (its first IPv4 address), or the name of a host (IPv4 first).
-/// Resolving a name takes at most [`resolve::WAIT_MAX`].
+/// Resolving a name takes at most [`dns::WAIT_MAX`].
 pub fn address(text: &str) -> Result<IpAddr, String> {
     let plain = text.trim();
     let bare = plain.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(plain);

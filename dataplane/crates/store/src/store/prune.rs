@@ -145,7 +145,7 @@ impl Plan {
         !self.going.is_empty() && !self.staying.iter().rev().any(has_records)
     }
 
-    /// Makes [`Plan::carry_out`] stop before it would delete the last sealed segment with records.
+    /// Makes [`Plan::delete`] stop before it would delete the last sealed segment with records.
     #[must_use]
     pub fn keep_last(self) -> Plan {
         Plan { keeps_last: true, ..self }
@@ -306,7 +306,7 @@ pub struct LimitNotReached {
     pub live: bool,
 }
 
-/// The limit that [`enforce`] could not keep, if there is one. It deletes only sealed segments.
+/// The limit that [`Plan::delete`] could not keep, if there is one. It deletes only sealed segments.
 ///
 /// # Errors
 /// An error of the directory or the file system.

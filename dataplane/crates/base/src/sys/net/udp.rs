@@ -154,7 +154,7 @@ impl UdpSocket {
     }
 
     /// Sends `bytes` to `to`, or to the other end that [`UdpSocket::connect`] fixed. With `segment` it sends a train of datagrams
-    /// with this length (the last may be shorter), at most [`TRAIN_DATAGRAMS_MAX`] and together [`DATAGRAM_BYTES_MAX`]. This
+    /// with this length (the last may be shorter), at most 64 of them and 65,507 bytes in all. This
     /// needs [`UdpSocket::sends_trains`].
     pub fn send(&self, to: Option<&SocketAddr>, bytes: &[u8], segment: Option<u16>) -> Sent {
         let outcome = match segment {

@@ -80,8 +80,9 @@ pub struct PipeReader {
     pub refused: Option<io::Error>,
 }
 
-/// As [`start`], with another standard error.
-pub fn start_with_errors(command: &PipedCommand, errors: Stdio) -> io::Result<(Group, PipeReader)> {
+/// Starts a command whose descriptor [`PIPE_FD`] is the writing end of a pipe. Its standard output is ours. It is killed when the
+/// starting thread ends, and with it all of its group when this process does.
+pub fn start(command: &PipedCommand, errors: Stdio) -> io::Result<(Group, PipeReader)> {
     let (reader, writer) = pipe2(OFlag::O_CLOEXEC)?;
     set_nonblocking(reader.as_fd())?;
     let refused = enlarge(reader.as_fd(), command.pipe_bytes).err();
@@ -370,10 +371,6 @@ mod tests {
     use super::*;
     use crate::test_wait::until;
 
-    fn start(command: &PipedCommand) -> io::Result<(Group, PipeReader)> {
-        start_with_errors(command, Stdio::inherit())
-    }
-
     fn command(text: &str) -> PipedCommand {
         let (program, arguments) = shell(text);
         PipedCommand { program, arguments, directory: None, cpus: Vec::new(), pipe_bytes: 1 << 20 }
@@ -407,24 +404,26 @@ mod tests {
             ("printf x >&3; exit 7", b"x", Exit::Code(7)),
             ("kill -s TERM $$", b"", Exit::Signal(15)),
         ] {
-            let (mut group, pipe) = start(&command(text)).expect("starts");
+            let (mut group, pipe) = start(&command(text), Stdio::inherit()).expect("starts");
             assert_eq!(read_all(&pipe), bytes, "{text}");
             assert!(group.watch_fd().is_some());
             assert_eq!(until("its exit", || group.exit()), exit, "{text}");
             assert!(!group.is_alive());
             assert!(pipe.is_readable(), "the end is something to read");
         }
-        let error = start(&PipedCommand { program: "/no/such/program".into(), ..command("") }).expect_err("missing");
+        let error = start(&PipedCommand { program: "/no/such/program".into(), ..command("") }, Stdio::inherit())
+            .expect_err("missing");
         assert_eq!(error.kind(), io::ErrorKind::NotFound);
     }
 
     #[test]
     fn a_pipe_is_as_large_as_asked_for_or_says_why_not() {
-        let (_group, pipe) = start(&command("sleep 100")).expect("starts");
+        let (_group, pipe) = start(&command("sleep 100"), Stdio::inherit()).expect("starts");
         assert!(pipe.bytes >= 256 << 10 || pipe.refused.is_some(), "{} bytes", pipe.bytes);
         assert!(!pipe.is_readable());
         assert_eq!(pipe.read(&mut [0; 10]).expect("reads"), None);
-        let (_group, pipe) = start(&PipedCommand { pipe_bytes: 1 << 31, ..command("sleep 100") }).expect("starts");
+        let (_group, pipe) =
+            start(&PipedCommand { pipe_bytes: 1 << 31, ..command("sleep 100") }, Stdio::inherit()).expect("starts");
         assert!(pipe.refused.is_some(), "a refusal is no failure");
         let allowed = std::fs::read_to_string("/proc/sys/fs/pipe-max-size").expect("reads");
         assert_eq!(pipe.bytes, allowed.trim().parse::<usize>().expect("a number"), "as much as is allowed");
@@ -434,7 +433,8 @@ mod tests {
     fn a_command_goes_on_as_soon_as_its_pipe_is_looked_at() {
         // More than the pipe holds: the last write has room only where the others were taken out.
         let text = "head -c 131072 /dev/zero >&3; echo >&3";
-        let (mut group, pipe) = start(&PipedCommand { pipe_bytes: 128 << 10, ..command(text) }).expect("starts");
+        let (mut group, pipe) =
+            start(&PipedCommand { pipe_bytes: 128 << 10, ..command(text) }, Stdio::inherit()).expect("starts");
         until("the first byte", || pipe.read(&mut [0; 1]).expect("reads"));
         assert_eq!(until("its exit", || group.exit()), Exit::Code(0), "and nothing more was read");
         assert_eq!(read_all(&pipe).len(), 131_072);
@@ -442,7 +442,7 @@ mod tests {
 
     #[test]
     fn the_whole_group_is_ended_and_reaped() {
-        let (mut group, pipe) = start(&command("sleep 100 & echo $! >&3; wait")).expect("starts");
+        let (mut group, pipe) = start(&command("sleep 100 & echo $! >&3; wait"), Stdio::inherit()).expect("starts");
         let line = until("the number", || {
             let mut room = [0; 64];
             let bytes = pipe.read(&mut room).expect("reads")?;
@@ -455,7 +455,8 @@ mod tests {
         until("the group's end", || (!group.is_alive()).then_some(()));
         assert!(!is_running(inner));
 
-        let (group, pipe) = start(&command("trap '' TERM; sleep 100 & echo $! >&3; wait")).expect("starts");
+        let (group, pipe) =
+            start(&command("trap '' TERM; sleep 100 & echo $! >&3; wait"), Stdio::inherit()).expect("starts");
         let inner: u32 = until("the number", || {
             let mut room = [0; 64];
             let bytes = pipe.read(&mut room).expect("reads")?;
@@ -467,7 +468,7 @@ mod tests {
 
     #[test]
     fn the_guard_kills_the_group_when_its_owner_is_gone() {
-        let (mut group, _pipe) = start(&command("trap '' TERM; sleep 100 & wait")).expect("starts");
+        let (mut group, _pipe) = start(&command("trap '' TERM; sleep 100 & wait"), Stdio::inherit()).expect("starts");
         // The kernel closes this descriptor in the same way when the process ends.
         drop(group.guard.as_mut().expect("there").stdin.take());
         assert_eq!(until("its end", || group.exit()), Exit::Signal(9));
@@ -478,8 +479,9 @@ mod tests {
     fn a_command_has_its_signals_and_its_cpus() {
         let cpus = crate::sys::process::cpu::allowed();
         let text = "grep -E '^(SigBlk|Cpus_allowed_list)' /proc/self/status >&3";
-        let started =
-            crate::sys::process::signal::shielded(|| start(&PipedCommand { cpus: vec![cpus[0]], ..command(text) }));
+        let started = crate::sys::process::signal::shielded(|| {
+            start(&PipedCommand { cpus: vec![cpus[0]], ..command(text) }, Stdio::inherit())
+        });
         let (_group, pipe) = started.expect("starts");
         let status = String::from_utf8(read_all(&pipe)).expect("text");
         assert!(status.contains("SigBlk:\t0000000000000000"), "{status}");

@@ -40,30 +40,7 @@ impl<'a> Records<'a> {
         Records::resumed(bytes, Bookmark::default())
     }
 
-    /// A walk that continues at an earlier [position](Records::position), or at the first byte of a record.
-    ///
-    /// It reads the lengths of the records before that. To pause often, keep a copy of the walk instead.
-    pub fn from(bytes: &'a [u8], at: usize) -> Records<'a> {
-        let mut record_at = 0;
-        while let Some(length) = record_bytes(&bytes[record_at..]).filter(|length| record_at + length <= at) {
-            record_at += length;
-        }
-
-        let given = at - record_at;
-        if Datagram::parse(&bytes[record_at..]).is_none_or(|(_, datagram)| given >= datagram.count.into()) {
-            return Records::resumed(bytes, Bookmark::at_record(at));
-        }
-        let mut walk = Records::resumed(bytes, Bookmark::at_record(record_at));
-        walk.by_ref().take(given).for_each(drop);
-        walk
-    }
-
-    /// Position of the next record. Inside a datagram of format 2, it rises by one byte with each message.
-    pub fn position(&self) -> usize {
-        self.bookmark.record_at + usize::from(self.bookmark.given)
-    }
-
-    /// As [`Records::from`], in constant time.
+    /// A walk that continues at an earlier [bookmark](Records::bookmark).
     #[inline(always)]
     pub fn resumed(bytes: &'a [u8], bookmark: Bookmark) -> Records<'a> {
         Records { bytes, bookmark }

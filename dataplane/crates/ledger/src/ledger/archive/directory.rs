@@ -61,7 +61,7 @@ pub(super) fn at(path: &Path) -> impl FnOnce(io::Error) -> DirectoryError {
     |source| DirectoryError::Io { path, source }
 }
 
-/// As [`FoundSegment`], with an index.
+/// A segment in a directory.
 struct Scanned {
     path: PathBuf,
     file: File,

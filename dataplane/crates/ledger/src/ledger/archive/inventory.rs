@@ -114,7 +114,7 @@ fn copies(segments: &[&IndexedSegment], sequence: u32) -> impl Iterator<Item = R
     segments.iter().rev().filter_map(move |segment| segment.records.get(sequence))
 }
 
-/// As [`format::serveable`], with shared pages.
+/// The latest ledger, and those before it up to a gap or another run.
 pub(crate) fn latest_unbroken<'a>(segments: impl IntoIterator<Item = &'a IndexedSegment>) -> Index {
     let mut kept = Index::default();
     let mut run = None;

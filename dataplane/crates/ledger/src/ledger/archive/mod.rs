@@ -712,7 +712,7 @@ fn refusal(
     (!fits).then_some((found, asked))
 }
 
-/// As [`would_go_on`], for a source that may generate its ledgers.
+/// Whether [`Archive::open`] would accept a source. Changes nothing. A directory that does not exist or cannot be read is no error.
 pub(crate) fn would_accept(
     directory: &Path,
     source: &str,

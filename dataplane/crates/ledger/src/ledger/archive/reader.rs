@@ -122,7 +122,7 @@ impl Reader {
         self.ranges().newest()
     }
 
-    /// All ledgers. [`Reader::record`] and [`Reader::read`] take any of them.
+    /// All ledgers. [`Reader::find`] and [`Reader::read`] take any of them.
     pub fn ranges(&self) -> &Ranges {
         self.records.ranges()
     }

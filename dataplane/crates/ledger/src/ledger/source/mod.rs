@@ -77,7 +77,7 @@ pub trait Source: Send {
     /// It cannot continue, and is not called again.
     fn poll(&mut self, room: &mut [u8], now: i64) -> Result<Poll, SourceError>;
 
-    /// The open ledger's next chunk in its own buffer, as a [`ChunkLayout`](crate::ledger::encode::chunker::Layout) cuts it.
+    /// The open ledger's next chunk in its own buffer, as a [`ChunkLayout`](crate::ledger::encode::chunker::ChunkLayout) cuts it.
     /// For sources that have complete ledgers in advance. The caller asks at the beginning of a chunk; the room of
     /// [`Source::poll`] is then the rest of that buffer, and nothing is written into it.
     fn chunk(&mut self) -> Option<Buffer> {

@@ -448,7 +448,7 @@ impl Source for PipeSource {
             pipe_bytes: self.command.pipe_bytes,
         };
         let errors = self.command.output.as_mut().and_then(|output| output.writer.take());
-        let started = child::start_with_errors(&command, errors.map_or_else(Stdio::inherit, Stdio::from));
+        let started = child::start(&command, errors.map_or_else(Stdio::inherit, Stdio::from));
         let (group, pipe) = started.map_err(|error| self.command.error(format!("cannot be started: {error}")))?;
         crate::log::info!(
             kind = self.command.kind,

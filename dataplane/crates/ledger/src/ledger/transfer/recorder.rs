@@ -81,7 +81,7 @@ pub struct Unwritten {
     pub bytes: u64,
 }
 
-/// Writes ledgers to an archive. A full disk is an error, and deletes nothing. Call [`Recorder::finish`]: to drop a recorder
+/// Writes ledgers to an archive. A full disk is an error, and deletes nothing. Call [`Recorder::close`]: to drop a recorder
 /// without it is like a crash.
 pub struct Recorder {
     /// After a refused import: the last stored ledger, if it alone can be the cause.

@@ -126,7 +126,7 @@ pub enum SendOutcome {
 /// A socket for datagrams.
 pub trait Datagrams {
     /// Sends `bytes`: one datagram or, with `segment_bytes`, several of that length, of which the last may be shorter.
-    /// They fit one GSO send (at most [`live::SEGMENTS_MAX`] segments and 65,507 bytes). A socket without GSO sends
+    /// They fit one GSO send (at most [`datagram_sender::SEGMENTS_MAX`] segments and 65,507 bytes). A socket without GSO sends
     /// them one by one.
     fn send(&mut self, to: Destination, bytes: &[u8], segment_bytes: Option<u16>) -> SendOutcome;
 }

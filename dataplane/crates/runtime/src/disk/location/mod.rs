@@ -116,7 +116,7 @@ impl Location {
         Location::open(text, false)
     }
 
-    /// As [`Location::parse`], for a caller that tries [`Location::send_file`] again itself. An outage is reported within seconds.
+    /// As [`Location::parse`], for a caller that tries [`Location::send_opened`] again itself. An outage is reported within seconds.
     #[cfg(feature = "cli")]
     pub fn for_files(text: &str) -> Result<Location, LocationError> {
         Location::open(text, true)
@@ -243,7 +243,8 @@ impl Location {
         self.put_beside(key, bytes, true)
     }
 
-    /// As [`Location::send_file`], for a file that is open at its start.
+    /// Copies a file of any size, which is open at its start. The object has its name only when it is complete.
+    /// Stops when `is_over` returns true, and calls `on_part` after each part.
     pub fn send_opened(
         &self,
         key: &str,

@@ -82,7 +82,7 @@ impl ListedPart {
         listed.filter(|file| file.sealed || !self.all.live).all(|file| read_metadata(&file.path).as_ref() == Some(file))
     }
 
-    /// As [`Reader::open_for`], without I/O. If `keys` has any, only the segments of these streams are kept.
+    /// As [`Reader::open_part`], without I/O. If `keys` has any, only the segments of these streams are kept.
     pub fn reader(&self, wanted: &Wanted, keys: &BTreeSet<String>) -> Reader {
         let all = &self.all;
         let segments = self.selected(wanted, keys).into_iter().map(|index| all.segments[index].copy());
