@@ -128,12 +128,12 @@ fn an_upload_without_its_last_part_is_incomplete() {
 
 #[test]
 fn an_archive_that_loses_its_manifest_and_its_last_segments_is_not_complete() {
-    for has_old_copy in [false, true] {
+    // No later upload replaces `segments.manifest`. Version 0.8.0 sent the first copy, and a key that cannot read sends the second.
+    for old_copy in [None, Some("up/days/manifest"), Some("store/segments.manifest")] {
         let site = Site::new();
         site.trade(11);
-        if has_old_copy {
-            // Version 0.8.0 sent it, and no later upload replaces it.
-            fs::copy(site.path("up/days/manifest"), site.path("up/segments.manifest")).expect("copied");
+        if let Some(source) = old_copy {
+            fs::copy(site.path(source), site.path("up/segments.manifest")).expect("copied");
         }
         site.trade(12);
         let newest = segments(&site.path("up")).into_keys().next_back().expect("a segment");
@@ -151,7 +151,7 @@ fn an_archive_that_loses_its_manifest_and_its_last_segments_is_not_complete() {
             let told = site.sluice(&line, code);
             assert!(told.contains("days/manifest is missing"), "{line}: {told}");
         }
-        assert!(!site.sluice("store coverage up", 0).starts_with("Complete"));
+        assert!(site.sluice("store coverage up --check", 1).contains("the next upload writes it again"));
         assert!(!site.sluice("store coverage copy", 0).starts_with("Complete"));
         assert_eq!(segments(&site.path("copy")), segments(&site.path("up")), "the restore fetches all that is left");
 

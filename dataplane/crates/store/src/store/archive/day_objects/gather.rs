@@ -34,7 +34,11 @@ pub(crate) fn gather(get: GetAll<'_>, times: &[(i64, i64)]) -> Result<Option<Gat
     let uploaded = Uploaded::fetch(&mut get_one)?;
     let mut manifest = match uploaded.found {
         ManifestState::Nothing => return Ok(None),
-        ManifestState::Broken(why) => return Err(format!("the manifest {why}: move it away to restore without it")),
+        ManifestState::Broken(why) => {
+            return Err(format!(
+                "the manifest {why}: move days/manifest or segments.manifest away to restore without it"
+            ));
+        }
         ManifestState::Whole(manifest) => *manifest,
     };
     let archive = manifest.archive.take().unwrap_or_default();

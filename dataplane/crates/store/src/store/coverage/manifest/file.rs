@@ -86,15 +86,12 @@ impl ManifestState {
 
         let entries = std::fs::read_dir(days).into_iter().flatten().flatten();
         let archive = Archive::of_names(entries.filter_map(|entry| entry.file_name().into_string().ok()));
-        Ok(match plain {
-            _ if archive.dates.0.is_empty() => plain.join(of_days),
-            ManifestState::Whole(mut own) if own.archive.is_none() => {
-                own.archive = Some(archive);
-                ManifestState::Whole(own)
-            }
-            // Versions up to 0.8.0 sent a copy of the lost one. It lacks all later uploads, so it cannot replace it.
-            _ => ManifestState::Broken(format!("{MANIFEST_KEY} is missing or damaged")),
-        })
+        if archive.dates.0.is_empty() {
+            return Ok(plain.join(of_days));
+        }
+
+        // Beside days, `segments.manifest` lacks all uploads since it was sent. So it cannot replace the lost one.
+        Ok(ManifestState::Broken(format!("{MANIFEST_KEY} is missing or damaged")))
     }
 
     pub(crate) fn of_bytes(bytes: &[u8]) -> ManifestState {

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::frames::RawFeeds;
 use crate::store::cause::Cause;
+use crate::store::coverage::manifest::dates;
 use crate::store::coverage::manifest::evidence::Evidence;
 use crate::store::coverage::manifest::fact::{Fact, Kind, LAPPED};
 use crate::store::coverage::manifest::file::ManifestState;
@@ -214,7 +215,12 @@ impl Part {
                 .extend((!restored.is_ended).then(|| MissingRecords { detail: restored.text(), ..last.clone() }));
         }
         if let ManifestState::Broken(why) = &self.found {
-            let detail = format!("the manifest {why}, so nothing is proved; run `{}`", self.repair_command());
+            // A repair refuses an archive.
+            let remedy = match self.path.join(dates::FOLDER).is_dir() {
+                true => "the next upload writes it again".into(),
+                false => format!("run `{}`", self.repair_command()),
+            };
+            let detail = format!("the manifest {why}, so nothing is proved; {remedy}");
             all_missing.push(MissingRecords { detail, ..last });
         }
         Ok(all_missing)
