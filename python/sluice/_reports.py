@@ -18,7 +18,7 @@ class AmbiguousWarning(RuntimeWarning):
 
 
 class DamageError(OSError):
-    """The store lacks records that it should have."""
+    """The store lacks selected messages, or cannot read them."""
 
 
 def loss(text: str) -> None:

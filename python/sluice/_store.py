@@ -52,7 +52,7 @@ class Lost(NamedTuple):
 
 @dataclass(frozen=True)
 class Damage:
-    """A part of a store that a query needs, and cannot read."""
+    """A part of a store that a query cannot read, or all messages that it lacks for one cause."""
 
     text: str
     """The file and the cause, as the commands print them."""
@@ -85,9 +85,9 @@ def _meets(selected: tuple[int, int] | None, other: tuple[int, int]) -> bool:
 class Query:
     """The result of `Store.query`: an Arrow stream, and a loop over messages. Each use reads the store again."""
 
-    def __init__(self, path: str, selection: Selection, skip_damage: bool, events: bool, as_export: bool) -> None:
+    def __init__(self, path: str, selection: Selection, partial: bool, events: bool, as_export: bool) -> None:
         self._path, self._selection = path, selection
-        self._skip_damage, self._events, self._as_export = skip_damage, events, as_export
+        self._partial, self._events, self._as_export = partial, events, as_export
         reading = _native.Reading(path, asdict(selection))
         self._losses = new_losses(reading.warnings, [])
         self._selected_times = reading.selected_times
@@ -109,10 +109,10 @@ class Query:
     def __arrow_c_stream__(self, requested_schema: object | None = None) -> CapsuleType:
         """Return the result for programs that read Arrow's PyCapsule interface. It lets us keep our types."""
         is_main_thread = threading.get_ident() == threading.main_thread().ident
-        return self._begin().arrow(self._skip_damage, self._as_export, is_main_thread)
+        return self._begin().arrow(self._partial, self._as_export, is_main_thread)
 
     def __iter__(self) -> Iterator[Message]:
-        return self._begin().messages(self._skip_damage, {"events": self._events, "warn": loss, "error": DamageError})
+        return self._begin().messages(self._partial, {"events": self._events, "warn": loss, "error": DamageError})
 
     def __getstate__(self) -> dict[str, object]:
         return {**self.__dict__, "_known": self.damage, "_reading": None}
@@ -123,8 +123,8 @@ class Query:
     def _begin(self) -> _native.Reading:
         reading = _native.Reading(self._path, asdict(self._selection))
         self._known, self._reading = self._pruned(reading), None
-        if self._known and not self._skip_damage:
-            raise DamageError(f"{self._known[0]}; a new query, or skip_damage=True, reads the rest")
+        if self._known and not self._partial:
+            raise DamageError(f"{self._known[0]}; a new query, or partial=True, reads the rest")
         if reading.times != self._times:
             self._losses = new_losses(reading.warnings, self._losses)
         self._reading = reading
@@ -223,6 +223,7 @@ class Store:
         sequence: Numbers | None = None,
         sequences: Numbers | None = None,
         arrival: Numbers | None = None,
+        partial: bool = False,
         skip_damage: bool = False,
         unplaced: bool = False,
         events: bool = False,
@@ -239,7 +240,9 @@ class Store:
         day: a trading day in place of a time, as `--day`: a date, or "last". Each channel gets its own range for it.
         hours: a TOML file whose `[feed.hours]` replace the stored trading hours, as `--hours`.
         sequences: the same as `sequence`.
-        skip_damage: give what there is, and list the rest in `Query.damage`. Without it, missing records are an error.
+        partial: give what there is, and list the rest in `Query.damage`. Without it, the reading fails if the verdict
+            for the selection is "Incomplete", or if a record is damaged.
+        skip_damage: the same as `partial`.
         unplaced: select the unplaced packets instead of the messages. Their body is the whole frame.
         events: a loop also yields gaps and other events, as `sluice.feed` does. A table always has them.
         columns: "export" gives the order and the types of `sluice store export` and `sluice store serve`. With
@@ -250,7 +253,7 @@ class Store:
         DuckDB. Each of them reads it from the store again, batch by batch. A loop over it yields each `Message`. A
         recovered message comes where it arrived, after its gap, with `late` set.
 
-        Each loss of the feed that meets the selection gives a `LossWarning` at this call. A filled gap gives none.
+        A `LossWarning` at this call names each cause of a loss, and each time that is not proved.
 
         Records that are pruned after this call count as missing. After Ctrl-C, a table ends with its library's
         exception, and `KeyboardInterrupt` follows.
@@ -271,7 +274,7 @@ class Store:
             arrival=arrival,
             unplaced=unplaced,
         )
-        return Query(self._path, selection, skip_damage, events, columns == "export")
+        return Query(self._path, selection, partial or skip_damage, events, columns == "export")
 
     @property
     def tables(self) -> list[str]:
@@ -289,6 +292,7 @@ class Store:
         day: Day | None = None,
         hours: Path | None = None,
         stream: str | None = None,
+        partial: bool = False,
         skip_damage: bool = False,
         prices: Prices = "decimal",
         times: Times = "ns",
@@ -302,11 +306,11 @@ class Store:
             A number of an instrument gets its symbol from the definitions.
         levels: for the name "book": the price levels of each side, from 1 (the default) to 50. This table is the order
             book of ITCH, IEX DEEP or CME. Stale rows give a `LossWarning`.
-        start, end, time, day, hours, stream, sequence, skip_damage: as in `Store.query`.
+        start, end, time, day, hours, stream, sequence, partial, skip_damage: as in `Store.query`.
         prices: "float" gives floats in place of exact decimals, also in groups.
         times: "timestamp" gives timestamps in UTC for the columns with nanoseconds since 1970, except in groups.
 
-        Losses of the feed that meet the selection give a `LossWarning`. So do messages that no schema describes.
+        Losses give a `LossWarning` as in `Store.query`. So do messages that no schema describes.
         """
         selection = _values.selection(
             start=start,
@@ -318,7 +322,7 @@ class Store:
             sequence=sequence,
             is_book=name.lower() == "book",
         )
-        return self._rows(name, symbol, selection, skip_damage, levels).read_all(prices=prices, times=times)
+        return self._rows(name, symbol, selection, partial or skip_damage, levels).read_all(prices=prices, times=times)
 
     def scan(
         self,
@@ -331,6 +335,7 @@ class Store:
         day: Day | None = None,
         hours: Path | None = None,
         stream: str | None = None,
+        partial: bool = False,
         skip_damage: bool = False,
         prices: Prices = "decimal",
         times: Times = "ns",
@@ -352,17 +357,17 @@ class Store:
             sequence=sequence,
             is_book=name.lower() == "book",
         )
-        return self._rows(name, symbol, selection, skip_damage, levels)._for_scan(prices, times)
+        return self._rows(name, symbol, selection, partial or skip_damage, levels)._for_scan(prices, times)
 
     def _rows(
-        self, name: str, symbol: str | Iterable[str] | None, selection: Selection, skip_damage: bool, levels: int | None
+        self, name: str, symbol: str | Iterable[str] | None, selection: Selection, partial: bool, levels: int | None
     ) -> TableStream:
         symbols = [] if symbol is None else _values.texts("symbol", symbol)
         if symbol is not None and not (symbols and all(symbols)):
             raise ValueError(f"symbol = {symbol!r} is empty: give None for all symbols")
         if levels is not None and not 1 <= levels <= 50:
             raise ValueError(f"levels = {levels!r}, but a book has 1 to 50 levels")
-        return TableStream(self._path, asdict(selection), self._schemas, name, symbols, skip_damage, levels)
+        return TableStream(self._path, asdict(selection), self._schemas, name, symbols, partial, levels)
 
     def __repr__(self) -> str:
         return f"<sluice.Store '{self._shown}'>"

@@ -38,11 +38,11 @@ class TableStream:
         schemas: Schemas,
         name: str,
         symbols: list[str],
-        skip_damage: bool,
+        partial: bool,
         levels: int | None = None,
     ) -> None:
         self._arguments = (path, asked, schemas, name, symbols, levels)
-        self._skip_damage = skip_damage
+        self._partial = partial
         reading = _native.TableReading(*self._arguments)
         self._reading: _native.TableReading | None = reading
         self._losses = new_losses(reading.warnings, [])
@@ -97,7 +97,7 @@ class TableStream:
     def _begin(self) -> CapsuleType:
         self._reading = _native.TableReading(*self._arguments)
         self._losses = new_losses(self._reading.warnings, self._losses)
-        return self._reading.arrow(self._skip_damage, threading.get_ident() == threading.main_thread().ident)
+        return self._reading.arrow(self._partial, threading.get_ident() == threading.main_thread().ident)
 
     def __getstate__(self) -> dict[str, object]:
         return {**self.__dict__, "_reading": None}
@@ -117,11 +117,12 @@ class TableStream:
         try:
             table = arrow.table(_Unconverted(self))
         except arrow.ArrowException as error:
-            if self.damage and not self._skip_damage:
-                raise DamageError(f"{self.damage[0]}; skip_damage=True reads the rest") from error
+            if self.damage and not self._partial:
+                raise DamageError(f"{self.damage[0]}; partial=True reads the rest") from error
             raise
-        if self.damage:
-            loss(f"the table is incomplete: {self.damage[0]}")
+        unnamed = [text for text in self.damage if not text.endswith(tuple(self._losses))]
+        if unnamed:
+            loss(f"the table is incomplete: {unnamed[0]}")
         new_losses(self.warnings, self._warned)
         self._hint()
         if table.num_rows == 0 and self._arguments[3].lower() == "book" and not self._has_hinted:

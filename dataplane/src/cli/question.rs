@@ -57,7 +57,7 @@ impl QuestionArgs {
             hours: self.day.hours.clone(),
             without: self.without.clone(),
             quiet: self.quiet_group.iter().map(SocketAddr::to_string).collect(),
-            is_between_packets: false,
+            ..Question::default()
         }
     }
 }

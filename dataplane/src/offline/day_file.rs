@@ -116,7 +116,7 @@ impl Day {
     fn skip_stored(&mut self, out: &Path) -> Result<(), Failure> {
         let key = self.key.clone();
         let refusal = |what: String| Failure::usage(format!("{} has {key}, {what}: give another --out", out.display()));
-        let mut answer = Answer::open(out, &Selection::default()).map_err(failure)?;
+        let mut answer = Answer::as_stored(out, &Default::default()).map_err(failure)?;
         if answer.streams().iter().all(|stream| stream.key != key) {
             return Ok(());
         }

@@ -9,7 +9,7 @@ use crate::appliance::coverage_summary::Summary;
 use crate::store::coverage::{self, Cause, Question};
 use crate::store::read::stream_groups;
 use crate::store::streams::descriptions::Description;
-use crate::store::{Answer, Selection, StoreError};
+use crate::store::{Answer, StoreError};
 use crate::wire::framing::marks::{Marks, Point};
 
 /// The feed had sent all numbers below `next` at this capture time.
@@ -81,7 +81,7 @@ fn idle_runs<'a>(store: &Path, keys: &HashSet<&'a str>) -> Result<BTreeMap<&'a s
     if keys.is_empty() {
         return Ok(BTreeMap::new());
     }
-    let mut answer = match Answer::open(store, &Selection::default()) {
+    let mut answer = match Answer::as_stored(store, &Default::default()) {
         Err(StoreError::NoStore(_)) => return Ok(BTreeMap::new()),
         answer => answer?,
     };

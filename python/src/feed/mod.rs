@@ -206,6 +206,7 @@ impl Feed {
                 Step::Failed(HistoryError::Ring(error)) if error.is_of_part() => {
                     self.reports.loss(py, error.to_string())?;
                 }
+                Step::Failed(error @ HistoryError::Outage { .. }) => self.reports.loss(py, error.to_string())?,
                 Step::Failed(error) if error.is_loss() => return Err(self.reports.damage(py, error.to_string())),
                 Step::Failed(error) => return Err(exception(error)),
                 Step::Doubts(doubts) => {

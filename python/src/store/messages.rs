@@ -109,6 +109,8 @@ impl State {
         }
         match py.detach(|| parts.poll()) {
             Some(Part::Rows(rows)) => (self.rows, self.at) = (rows, 0),
+            // The gaps of the feed have records of their own.
+            Some(Part::Skipped(damage)) if damage.is_of_verdict() && !damage.lost.is_empty() => {}
             Some(Part::Skipped(damage)) if events => self.skipped = gaps_of(py, &damage),
             Some(Part::Skipped(_)) | None => {}
             Some(Part::Failed(failure)) => return Step::Failed(failure),

@@ -139,21 +139,21 @@ impl Reading {
     fn arrow<'py>(
         &self,
         py: Python<'py>,
-        skip_damage: bool,
+        partial: bool,
         as_export: bool,
         is_main_thread: bool,
     ) -> PyResult<Bound<'py, PyCapsule>> {
         let table = Table::new(self.store.clone(), &self.keys(), as_export);
         let schema = table.schema.clone();
-        let parts = Parts::start(self.take()?, skip_damage, self.damage.clone(), move |rows| table.batch(&rows))?;
+        let parts = Parts::start(self.take()?, partial, self.damage.clone(), move |rows| table.batch(&rows))?;
         let batches = Batches { parts, main_thread: is_main_thread.then(|| std::thread::current().id()) };
         let stream = FFI_ArrowArrayStream::new(Box::new(RecordBatchIterator::new(batches, schema)));
         PyCapsule::new_with_value(py, stream, c"arrow_array_stream")
     }
 
     /// The result as a loop over messages.
-    fn messages(&self, skip_damage: bool, reports: Reports) -> PyResult<Messages> {
-        let parts = Parts::start(self.take()?, skip_damage, self.damage.clone(), |rows| rows)?;
+    fn messages(&self, partial: bool, reports: Reports) -> PyResult<Messages> {
+        let parts = Parts::start(self.take()?, partial, self.damage.clone(), |rows| rows)?;
         Ok(Messages::new(parts, self.keys(), reports))
     }
 }

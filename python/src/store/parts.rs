@@ -41,7 +41,7 @@ pub enum Part<T> {
 pub struct Parts<T> {
     receiver: Receiver<Part<T>>,
     damage: DamageList,
-    skip_damage: bool,
+    partial: bool,
     /// The end, once it has come. It is repeated, so that no later call takes a failure for a normal end.
     end: Option<Option<Failure>>,
     pid: u32,
@@ -51,14 +51,14 @@ impl<T: Send + 'static> Parts<T> {
     /// Starts the thread. It passes each batch through `convert`.
     pub fn start(
         mut answer: Answer,
-        skip_damage: bool,
+        partial: bool,
         damage: DamageList,
         convert: impl Fn(Rows) -> T + Send + 'static,
     ) -> PyResult<Parts<T>> {
         let mut after_rows = None;
         Parts::of(
             move || after_rows.take().unwrap_or_else(|| read(&mut answer, &convert, &mut after_rows)),
-            skip_damage,
+            partial,
             damage,
         )
     }
@@ -66,19 +66,19 @@ impl<T: Send + 'static> Parts<T> {
     /// Starts the thread, which calls `next` until the answer ends.
     pub fn of(
         mut next: impl FnMut() -> Part<T> + Send + 'static,
-        skip_damage: bool,
+        partial: bool,
         damage: DamageList,
     ) -> PyResult<Parts<T>> {
         let (sender, receiver) = sync_channel(BATCHES_AHEAD);
         let work = move || loop {
             let part = next();
-            let continues = matches!(part, Part::Rows(_)) || skip_damage && matches!(part, Part::Skipped(_));
+            let continues = matches!(part, Part::Rows(_)) || partial && matches!(part, Part::Skipped(_));
             if sender.send(part).is_err() || !continues {
                 return;
             }
         };
         std::thread::Builder::new().name("sluice-query".into()).spawn(work).map_err(failed)?;
-        Ok(Parts { receiver, damage, skip_damage, end: None, pid: std::process::id() })
+        Ok(Parts { receiver, damage, partial, end: None, pid: std::process::id() })
     }
 
     /// Waits a short time for the next part. `None`: the caller checks for signals, and calls again.
@@ -114,9 +114,9 @@ impl<T: Send + 'static> Parts<T> {
         if list.len() < LISTED_MAX {
             list.push((*damage).clone());
         }
-        match self.skip_damage {
+        match self.partial {
             true => Part::Skipped(damage),
-            false => Part::Failed(Failure::Damage(format!("{damage}; skip_damage=True reads the rest"))),
+            false => Part::Failed(Failure::Damage(format!("{damage}; partial=True reads the rest"))),
         }
     }
 }

@@ -103,7 +103,7 @@ impl TableReading {
     }
 
     /// The result as a capsule of Arrow's PyCapsule interface.
-    fn arrow<'py>(&self, py: Python<'py>, skip_damage: bool, is_main_thread: bool) -> PyResult<Bound<'py, PyCapsule>> {
+    fn arrow<'py>(&self, py: Python<'py>, partial: bool, is_main_thread: bool) -> PyResult<Bound<'py, PyCapsule>> {
         let answer = self.answer.lock().unwrap_or_else(PoisonError::into_inner).take();
         let mut answer = answer.ok_or_else(|| wrong("the table was read before: select it again"))?;
         let (schema, lost, doubts) = (answer.arrow_schema(), Arc::clone(&self.lost), Arc::clone(&self.doubts));
@@ -119,7 +119,7 @@ impl TableReading {
                 Err(error) => Part::Failed(Failure::Host(error.to_string())),
             }
         };
-        let parts = Parts::of(next, skip_damage, self.damage.clone())?;
+        let parts = Parts::of(next, partial, self.damage.clone())?;
         let batches = Batches { parts, main_thread: is_main_thread.then(|| std::thread::current().id()) };
         let stream = FFI_ArrowArrayStream::new(Box::new(RecordBatchIterator::new(batches, schema)));
         PyCapsule::new_with_value(py, stream, c"arrow_array_stream")

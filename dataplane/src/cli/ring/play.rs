@@ -118,9 +118,10 @@ pub fn run(args: Args) -> Outcome {
         true => println!("{}", json!({"ring": args.ring.to_string_lossy(), "played": played.messages})),
         false => println!("{}: {} played", args.ring.display(), counted(played.messages, "message")),
     }
-    let is_whole = [played.too_long, played.damage, left_out.late_fills, left_out.messages] == [0; 4];
-    if played.finished && played.messages == 0 && is_whole {
-        return Err(args.records.nothing_in(&answer));
+    let has_sound_files = [played.too_long, played.damage, left_out.late_fills] == [0; 3];
+    let is_whole = has_sound_files && left_out.messages == 0 && !answer.is_incomplete();
+    if played.finished && played.messages == 0 && has_sound_files && (is_whole || answer.is_incomplete()) {
+        return Err(crate::cli::store::empty(args.records.nothing_in(&answer), &answer, args.partial));
     }
     crate::cli::store::print_warnings(&answer);
     answer.harmless().iter().chain(&left_out.damage).for_each(|damage| eprintln!("damage: {damage}"));

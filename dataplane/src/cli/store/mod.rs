@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use serde_json::json;
 
 use self::interrupt::Interrupt;
-use super::{Exit, Outcome};
+use super::{Exit, Failure, Outcome};
 use crate::offline::path_kind::{Kind, refuse_others};
 use crate::offline::shown::{failure, time_text};
 use crate::store::segments::scan::{Damage, LostSequences};
@@ -32,6 +32,8 @@ mod tables;
 mod totals;
 mod trades;
 pub mod verify;
+
+const INCOMPLETE: &str = "the answer is incomplete; --partial accepts this";
 
 /// The verbs of `sluice store`.
 #[derive(clap::Subcommand, Debug)]
@@ -97,7 +99,8 @@ pub fn run(command: Command) -> Outcome {
 /// Prints each damage on standard error if `aloud` is set. Returns the exit code.
 fn print_damage(damage: &[Damage], aloud: bool) -> Exit {
     if aloud {
-        damage.iter().for_each(|damage| eprintln!("damage: {damage}"));
+        // The warnings have the causes of the verdict.
+        damage.iter().filter(|damage| !damage.is_of_verdict()).for_each(|damage| eprintln!("damage: {damage}"));
     }
     if damage.is_empty() { Exit::Done } else { Exit::Damage }
 }
@@ -108,7 +111,7 @@ fn judge_store(damage: &[Damage], missing: &[MissingSegments], aloud: bool) -> E
     if missing.is_empty() { exit } else { Exit::Damage }
 }
 
-/// Prints what can be missing in an answer that counts as complete.
+/// Prints the causes of a partial answer, and the doubts about a whole one.
 pub(super) fn print_warnings(answer: &Answer) {
     warn(&answer.warnings());
 }
@@ -129,11 +132,25 @@ fn judge_damage(answer: &Answer, damage: &[Damage], partial: bool, aloud: bool) 
     match print_damage(damage, aloud) {
         Exit::Damage if partial => Exit::Done,
         Exit::Damage if aloud => {
-            eprintln!("sluice: the answer is incomplete; --partial accepts this");
+            eprintln!("sluice: {INCOMPLETE}");
             Exit::Damage
         }
         exit => exit,
     }
+}
+
+/// Whether no file of the store explains an empty answer.
+fn has_sound_files(damage: &[Damage]) -> bool {
+    damage.iter().all(Damage::is_of_verdict)
+}
+
+/// The failure of an answer without a record. If it is partial, the lack of records proves nothing.
+pub(super) fn empty(failure: Failure, answer: &Answer, partial: bool) -> Failure {
+    let message = answer.warnings().iter().fold(failure.message, |message, warning| format!("{message}; {warning}"));
+    if partial || failure.exit != Exit::NothingFound || !answer.is_incomplete() {
+        return Failure { message, ..failure };
+    }
+    Failure { message: format!("{message}; {INCOMPLETE}"), exit: Exit::Damage }
 }
 
 fn damage_json(damage: &Damage) -> serde_json::Value {

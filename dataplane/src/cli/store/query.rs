@@ -7,7 +7,7 @@ use super::jsonl::{Lines, Numbers};
 use super::messages::{Messages, Stopped, add_fields, write_table};
 use super::select::{Records, refused};
 use super::source::{Asked, Decoding, Source};
-use super::{Interrupt, failure, judge, print_damage};
+use super::{Interrupt, empty, failure, has_sound_files, judge, print_damage};
 use crate::appliance::output;
 use crate::cli::{Exit, Failure, Outcome};
 use crate::store::export::csv;
@@ -125,9 +125,10 @@ fn print_table(args: &Args, source: &Source, mut table: TableAnswer, opened_at: 
         eprintln!("{rows} of {records} in {micros:.1} us; {} read", counted(cost.bytes, "byte"));
     }
     super::warn(&table.schema_warnings(true));
-    if rows == Some(0) && args.limit != Some(0) && damage.is_empty() {
+    if rows == Some(0) && args.limit != Some(0) && has_sound_files(&damage) {
         let has_records = table.records() > 0;
-        return Err(args.messages.nothing_in(&args.records, table.source(), has_records));
+        let nothing = args.messages.nothing_in(&args.records, table.source(), has_records);
+        return Err(empty(nothing, table.source(), args.partial));
     }
     Ok(judge(table.source(), &damage, args.partial, true))
 }
@@ -204,9 +205,9 @@ fn print_records(args: &Args, source: &Source, schemas: &Schemas, opened_at: i64
             counted(cost.bytes, "byte")
         );
     }
-    if records == 0 && args.limit != Some(0) && damage.is_empty() && !interrupt.came() {
+    if records == 0 && args.limit != Some(0) && has_sound_files(&damage) && !interrupt.came() {
         print_damage(answer.harmless(), true);
-        return Err(args.messages.nothing_in(&args.records, &answer, has_others));
+        return Err(empty(args.messages.nothing_in(&args.records, &answer, has_others), &answer, args.partial));
     }
     let exit = judge(&answer, &damage, args.partial, true);
     if interrupt.came() {

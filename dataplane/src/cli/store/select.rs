@@ -99,7 +99,6 @@ impl Records {
             }
             (None, None) => held(times),
         };
-        let message = answer.warnings().iter().fold(message, |message, warning| format!("{message}; {warning}"));
         Failure { message, exit: Exit::NothingFound }
     }
 }

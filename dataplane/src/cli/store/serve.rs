@@ -18,7 +18,7 @@ use crate::config::capture::hours::SiteHours;
 use crate::config::{AccessFlags, Bytes, KeyNames, Listen};
 use crate::metrics::refusal_log::RefusalLog;
 use crate::store::read::catalog::Catalog;
-use crate::store::{Answer, Selection, StoreError};
+use crate::store::{Answer, StoreError};
 use crate::sys::net::tcp;
 use crate::sys::process::signal::Signal;
 use crate::sys::process::{cpu, host};
@@ -113,7 +113,7 @@ fn is_not_yet(error: &StoreError) -> bool {
 pub fn run(args: Args) -> Outcome {
     let (access, schemas) = (access(&args)?, args.decoding.schemas()?);
     // Fail now if the store cannot be read, not for each client.
-    match Answer::open(&args.path, &Selection::default()) {
+    match Answer::as_stored(&args.path, &Default::default()) {
         Err(error) if is_not_yet(&error) => eprintln!("sluice: {error}: waiting for the first segment"),
         opened => drop(opened.map_err(super::failure)?),
     }

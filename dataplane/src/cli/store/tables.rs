@@ -119,7 +119,7 @@ mod converting {
     use crate::config::capture::protocols;
     use crate::offline::folder::has_captures;
     use crate::offline::listen_for_stop;
-    use crate::store::coverage::{self, Cause};
+    use crate::store::coverage::{self, Cause, Question};
     use crate::store::{Answer, Selection, StoreError};
     use crate::sys::process::stop;
     use crate::tables::lake::Lake;
@@ -158,13 +158,17 @@ mod converting {
             Ok(source) => source,
             Err(exit) => return Ok(exit),
         };
-        let answer = Answer::open_with_notes(&source.path, &source.notes, &Selection::default());
+        // A gap is no reason to convert a segment again, and the capture reports it.
+        let answer = match args.sealed {
+            true => Answer::as_stored(&source.path, &source.notes),
+            false => Answer::open_with_notes(&source.path, &source.notes, &Selection::default()),
+        };
         let mut answer = answer.map_err(|error| failure(error.into()))?;
         answer.readers().for_each(say_left_out);
         let bar = progress_bar(false);
         // One segment does not show where its streams begin and end.
         let losses = match args.path.parent().filter(|_| args.sealed).zip(answer.times()) {
-            Some((store, times)) => coverage::warnings(store, &Default::default(), times, None, |_| true).losses,
+            Some((store, times)) => coverage::warnings(store, &Question::between_packets(times), None, |_| true).losses,
             None => answer.losses().to_vec(),
         };
         let conversion = Conversion {

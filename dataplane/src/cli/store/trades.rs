@@ -11,7 +11,7 @@ use crate::offline::folder::CaptureList;
 use crate::offline::path_kind::Kind;
 use crate::offline::protocol;
 use crate::store::coverage::AskedDay;
-use crate::store::{Answer, Selection, parse_key};
+use crate::store::{Answer, parse_key};
 use crate::units::quoted;
 use crate::wire::framing::segment::Protocol;
 
@@ -65,7 +65,7 @@ fn protocols(path: &Path, decoding: &Decoding) -> Result<Vec<Protocol>, Failure>
             Vec::from_iter(protocol::of_files(decoding.protocol, &files)?)
         }
         _ => {
-            let answer = Answer::open(path, &Selection::default()).map_err(super::failure)?;
+            let answer = Answer::as_stored(path, &Default::default()).map_err(super::failure)?;
             answer.streams().iter().filter_map(|stream| Some(parse_key(&stream.key)?.0.protocol)).collect()
         }
     })

@@ -99,7 +99,11 @@ impl Verdict {
         reading: &Reading,
         settings: &Settings,
     ) -> Result<(Verdict, Report), StoreError> {
-        let mut question = Question { is_between_packets: reading.is_live, ..settings.question.clone() };
+        let mut question = Question {
+            begins_with_data: reading.is_live,
+            ends_with_data: reading.is_live,
+            ..settings.question.clone()
+        };
         // These groups are no channels, so the judge would warn of their names.
         for names in [&mut question.without, &mut question.quiet] {
             names.retain(|name| !name.parse().is_ok_and(|group| reading.excused_groups.contains(&group)));

@@ -6,7 +6,7 @@ use super::limit::Limit;
 use super::plan::is_missing;
 use crate::store::coverage::{self, ALL_TIMES, AskedDay, Cause, Question, Report};
 use crate::store::repair::difference::runs::{CLOCKS_APART_NS, Times, hull};
-use crate::store::{Answer, QueryResult, Selection, StoreError};
+use crate::store::{Answer, QueryResult, StoreError};
 use crate::values::day::{DAY_NS, Day};
 
 /// A repair of the last day also takes so many days before it, because a host can miss some nights.
@@ -120,7 +120,7 @@ fn start_of_first_day(store: &Path, whole: &Report, question: &Question) -> Opti
 
 /// The capture time of the first record that the store has got.
 fn first_written_ns(store: &Path) -> Option<i64> {
-    match Answer::open(store, &Selection::default()).ok()?.step().ok()?? {
+    match Answer::as_stored(store, &Default::default()).ok()?.step().ok()?? {
         QueryResult::Record(found) => Some(found.header.capture_ns),
         QueryResult::Damage(_) => None,
     }

@@ -116,7 +116,7 @@ impl Agreement {
     pub fn of(messages: &[OwnedMessage], store: &Catalog, overlap: &Overlap) -> Result<Agreement, Failure> {
         let mut selection = Selection::of_stream(&overlap.key);
         selection.sequence = Some(overlap.numbers);
-        let mut stored = Answer::open_in(store, &selection).map_err(failure)?;
+        let mut stored = Answer::open_in(store, &selection, false).map_err(failure)?;
 
         let mut agreement = Agreement::default();
         while let Some(result) = stored.step().map_err(failure)? {

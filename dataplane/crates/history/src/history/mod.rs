@@ -85,6 +85,14 @@ pub enum HistoryError {
         /// The loss.
         what: String,
     },
+    /// The verdict lacks a time, but no sequence number shows what the feed has sent then. The reader can continue.
+    #[error("{}: {what}", store.display())]
+    Outage {
+        /// The store.
+        store: PathBuf,
+        /// The cause and the time.
+        what: String,
+    },
 }
 
 impl HistoryError {
@@ -92,9 +100,9 @@ impl HistoryError {
         HistoryError::Loss { store: store.into(), what }
     }
 
-    /// Whether it is [`HistoryError::Loss`]. The reader can continue after this error.
+    /// Whether it is [`HistoryError::Loss`] or [`HistoryError::Outage`]. The reader can continue after these errors.
     pub fn is_loss(&self) -> bool {
-        matches!(self, HistoryError::Loss { .. })
+        matches!(self, HistoryError::Loss { .. } | HistoryError::Outage { .. })
     }
 
     /// Whether the ring or the store may exist soon: its writer has not made it yet.

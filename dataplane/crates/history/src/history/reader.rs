@@ -24,6 +24,7 @@ mod past;
 mod refills;
 mod repaired;
 mod survey;
+mod verdict;
 
 use std::collections::{HashSet, VecDeque};
 use std::path::PathBuf;
@@ -129,6 +130,7 @@ pub struct Reader<H: Host> {
     /// The filled gaps inside which the reader begins. They come before the records of the store.
     first_gaps: VecDeque<Head>,
     outages: outages::Outages,
+    ahead: verdict::Ahead,
     later_repairs: LaterRepairs,
     audit: Audit,
     /// It has met damage, or retention has passed its place.
@@ -213,6 +215,7 @@ impl<H: Host> Reader<H> {
             Some(FeedRecord::StreamEnd) => self.streams.touch(meta.stream_index as usize),
             _ => {}
         }
+        self.report_outages(meta.capture_ns);
         if self.later_repairs.has_pending()
             && let Some(extent) = self.head.extent().filter(Extent::has_sequence)
         {
@@ -263,6 +266,7 @@ impl<H: Host> Reader<H> {
             self.head = *head;
             return Ok(Offer::Given);
         };
+        self.expect_missing_start(&extent);
         Ok(match self.judge(&extent) {
             Verdict::Known => Offer::Known,
             Verdict::Next if extent.kind == FeedRecord::Gap => {

@@ -224,7 +224,7 @@ impl HistoryReader {
     }
 
     /// As [`Answer::warnings`](crate::store::Answer::warnings), for the time from the reader's beginning until it was opened.
-    /// Gaps between two messages of the reader are left out: they come as records.
+    /// Gaps between two messages of the reader are left out, and so are the times that it returns as [`HistoryError::Outage`].
     /// The reader adds a line when a repair stores messages that it does not return, because it has passed their place.
     pub fn store_warnings(&self) -> &[String] {
         &self.0.store_warnings

@@ -142,7 +142,11 @@ impl TableAnswer {
         let filter = match &mut self.content {
             Content::Messages(filter, _) => filter,
             Content::Book(book) if book.is_at_end() || self.rows_left == 0 => {
-                return Ok(book.doubt().map(|doubt| Err(Box::new(doubt))));
+                let doubt = book.doubt().map(Box::new);
+                let reached_ns = if self.rows_left == 0 { book.reached_ns() } else { i64::MAX };
+                let shortfalls = std::iter::from_fn(|| self.answer.take_shortfall(reached_ns));
+                // The book has got the damage of the files at its opening.
+                return Ok(doubt.into_iter().chain(shortfalls.filter(|damage| damage.is_of_verdict())).next().map(Err));
             }
             Content::Book(book) => {
                 self.records += book.read(&mut self.rows, self.rows_left, STEP_RECORDS)?;

@@ -38,7 +38,7 @@ impl Lookup {
     ) -> Result<Option<Damage>, StoreError> {
         let answer = match &mut self.answer {
             Some(answer) => answer,
-            none => none.insert(Answer::open(&self.path, &Selection::default())?),
+            none => none.insert(Answer::as_stored(&self.path, &Default::default())?),
         };
         answer.select(selection)?;
         let (streams, mut first) = (answer.streams().to_vec(), None);

@@ -14,6 +14,7 @@ use crate::ring::{ConsumerSettings, Received, StartAt, Wait};
 use crate::sys::clock;
 use crate::units::{NANOS_PER_SECOND, counted};
 use crate::values;
+use crate::wire::feed_record::FeedMeta;
 
 /// Longest wait for a record. A new record ends it early.
 const WAIT: Duration = Duration::from_millis(100);
@@ -121,7 +122,7 @@ pub(super) fn feed(args: &Args, store: &Path, out: &mut Out<'_>) -> Result<(), E
     let has_ring = reader.reader().has_ring();
     let interrupt = Interrupt::watch().map_err(Ended::Ring)?;
     let (mut records, mut idle_since, mut saved_at) = (0, clock::monotonic_ns(), clock::monotonic_ns());
-    let (mut gaps, mut losses) = (ReturnedGaps::default(), 0);
+    let (mut gaps, mut in_gaps, mut losses) = (ReturnedGaps::default(), 0_u64, 0);
     // A cursor has no place before the first message, so each start would print the same beginnings.
     let lacks_place =
         |reader: &HistoryReader| args.cursor.is_some() && reader.position().is_none() && reader.is_behind();
@@ -141,6 +142,9 @@ pub(super) fn feed(args: &Args, store: &Path, out: &mut Out<'_>) -> Result<(), E
                 print_feed(out, &record)?;
                 if let Some((key, last)) = record.stream.zip(record.gap_last) {
                     gaps.add(key, record.meta.sequence, last);
+                    if record.meta.flags & FeedMeta::FLAG_NOT_HELD == 0 {
+                        in_gaps = in_gaps.saturating_add(last.saturating_sub(record.meta.sequence)).saturating_add(1);
+                    }
                 }
                 if is_live {
                     out.out.flush()?;
@@ -184,6 +188,7 @@ pub(super) fn feed(args: &Args, store: &Path, out: &mut Out<'_>) -> Result<(), E
     }
     let fills = gaps.late_fills(store, &|| interrupt.came()).map_err(|error| failed(error.into()))?;
     for (count, unit, what) in [
+        (in_gaps, "message", "in gaps of the feed"),
         (reader.not_held(), "message", "neither in the ring nor in the store"),
         (losses, "part", "of the store missing, damaged or left out"),
         (fills, "late fill", "stored after the gap was printed: read the range again"),

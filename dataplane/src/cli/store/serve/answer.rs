@@ -15,7 +15,7 @@ use crate::metrics::page::{self, PageFile};
 use crate::metrics::server::is_own;
 use crate::offline::marks::coverage_with_marks;
 use crate::store::coverage::Question;
-use crate::store::{Answer, Selection, StoreError, is_unplaced};
+use crate::store::{Answer, StoreError, is_unplaced};
 use crate::sys::clock;
 use crate::tables::filter::table_names;
 use crate::wire::http::{self, Refusal, Request};
@@ -116,7 +116,7 @@ impl Served {
 
     /// The streams and times of the store, with the names of `store info --json`.
     fn streams(&self) -> Result<serde_json::Value, StoreError> {
-        let mut answer = Answer::open(&self.store, &Selection::default())?;
+        let mut answer = Answer::as_stored(&self.store, &Default::default())?;
         answer.set_next_step(NEXT_STEP);
         let with_times = |mut object: serde_json::Value, times: Option<(i64, i64)>| {
             for (name, time) in [("time_min", times.map(|times| times.0)), ("time_max", times.map(|times| times.1))] {

@@ -59,8 +59,13 @@ impl From<ExportError> for Stop {
     }
 }
 
-fn incomplete(damage: &Damage) -> Refusal {
-    Refusal::new(500, format!("the answer would be incomplete: {damage}; add partial=1 for what there is"))
+/// Names the first damage, and each cause of the verdict.
+fn incomplete(known: &[Damage]) -> Refusal {
+    let mut causes = known[0].to_string();
+    for damage in known[1..].iter().filter(|damage| damage.is_of_verdict()) {
+        causes += &format!("; {}", damage.what);
+    }
+    Refusal::new(500, format!("the answer would be incomplete: {causes}; add partial=1 for what there is"))
 }
 
 enum Selected {
@@ -87,7 +92,9 @@ impl Selected {
 
         let mut selection = asked.records.selection();
         selection.runs.extend(asked.run.iter().cloned());
-        let mut answer = Answer::open_in(catalog, &selection)?;
+        // A repair asks in this way. It has the verdict already, and counts the messages of each time.
+        let is_judged = !(asked.partial && asked.is_minimal) && !asked.gaps;
+        let mut answer = Answer::open_in(catalog, &selection, is_judged)?;
         if format.is_none() {
             answer.select_whole_packets()?;
         }
@@ -178,17 +185,24 @@ impl Served {
         let is_table = matches!(selected, Selected::Table(..));
         let answer = selected.answer();
         answer.set_next_step(NEXT_STEP);
-        let note = match answer.known_damage().iter().find(|damage| !is_table || !damage.is_of_raw_frames()) {
-            // With a limit, the answer can end before the damage.
-            Some(damage) if !asked.partial && asked.limit.is_none() => return Err(incomplete(damage)),
+        let mut known = answer.known_damage();
+        known.retain(|damage| !is_table || !damage.is_of_raw_frames());
+        // With a limit, the answer can end before the damage.
+        if !known.is_empty() && !asked.partial && (asked.limit.is_none() || is_empty) {
+            return Err(incomplete(&known));
+        }
+
+        let first = match known.first() {
             _ if asked.is_minimal => None,
-            Some(damage) if asked.partial => {
-                Some([vec![format!("The answer is incomplete: {damage}")], answer.warnings()].concat().join("; "))
+            Some(damage) if asked.partial && !damage.is_of_verdict() => {
+                Some(format!("The answer is incomplete: {damage}"))
             }
             _ if is_empty => Some(asked.records.nothing_in(answer).message),
-            _ => Some(answer.warnings().join("; ")).filter(|warnings| !warnings.is_empty()),
+            Some(_) if asked.partial => Some("The answer is incomplete".into()),
+            _ => None,
         };
-        let note = note.into_iter().chain(selected.warnings()).reduce(|all, next| format!("{all}; {next}"));
+        let note = first.into_iter().chain(if asked.is_minimal { Vec::new() } else { answer.warnings() });
+        let note = note.chain(selected.warnings()).reduce(|all, next| format!("{all}; {next}"));
         let (kind, file) = asked.format.kind();
         let mut fields = format!("Content-Type: {kind}\r\nContent-Disposition: inline; filename=\"{file}\"\r\n");
         if let Some(note) = note {
@@ -225,6 +239,9 @@ impl Opened<'_> {
         let time = time.unwrap_or((i64::MIN, i64::MAX));
         // The times of a trading day can change.
         hash.update(format!("{time:?}").as_bytes());
+        // So can its late messages, which are stored after it.
+        let fills: u64 = self.selected.answer().streams().iter().map(|stream| stream.late_fills).sum();
+        hash.update(&fills.to_le_bytes());
         let segments = self.selected.answer().readers().flat_map(|reader| reader.segments());
         for segment in segments.filter(|segment| segment.summary.meets_time(time.0, time.1)) {
             hash.update(&segment.info.uuid);
@@ -341,7 +358,7 @@ impl Opened<'_> {
 /// Counts damage as 1 if the client accepts it. Logs the first one of an answer.
 fn accepted(asked: &Asked, damage: &Damage, before: usize) -> Result<usize, Refusal> {
     if !asked.partial {
-        return Err(incomplete(damage));
+        return Err(incomplete(std::slice::from_ref(damage)));
     }
     if before == 0 {
         tracing::warn!("a client gets an incomplete answer, as it has asked: {damage}");

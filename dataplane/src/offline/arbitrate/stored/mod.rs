@@ -20,9 +20,7 @@ use crate::store::read::stream_groups;
 use crate::store::streams::channels;
 use crate::store::streams::descriptions;
 use crate::store::streams::groups::SideGroups;
-use crate::store::{
-    Answer, NO_TIME, QueryResult, RecordKind, Selection, StoreError, UNPLACED_PREFIX, clock_flag, parse_key,
-};
+use crate::store::{Answer, NO_TIME, QueryResult, RecordKind, StoreError, UNPLACED_PREFIX, clock_flag, parse_key};
 use crate::sys::process::stop;
 use crate::units::{CaptureClock, Side, counted};
 use crate::wire::framing::marks::Marks;
@@ -139,7 +137,7 @@ impl Store {
         if out.and_then(real).is_some_and(|out| real(Path::new(path)) == Some(out)) {
             return Err(Failure::usage(format!("--out {path} is the store of side {side}: write to a new store")));
         }
-        let mut answer = Answer::open(Path::new(path), &Selection::default()).map_err(failure)?;
+        let mut answer = Answer::as_stored(Path::new(path), &Default::default()).map_err(failure)?;
         answer.select_unplaced_too();
         answer.order_by_numbers().map_err(failure)?;
         let groups = stream_groups::of_answer(&mut answer);

@@ -75,7 +75,7 @@ impl Store {
         take: &mut Take<'_>,
     ) -> Result<(), MergeError> {
         let is_everything = *selection == Selection::default();
-        self.answer = Answer::open_in(&self.catalog, selection).map_err(failure)?;
+        self.answer = Answer::open_in(&self.catalog, selection, false).map_err(failure)?;
         if is_everything {
             self.answer.select_unplaced_too();
         }

@@ -43,7 +43,9 @@ impl Player<'_> {
 
         let begin = self.fills.border(filled.stored_key, from_ns)?;
         let end = self.fills.border(filled.stored_key, to_ns.saturating_add(1))?.filter(|end| end.is_among_fills);
-        self.unplayed[filled.stream] = Unplayed { first: begin.map(|begin| begin.next), end: end.map(|end| end.next) };
+        let late_end = answer.last_late_message(filled.stored_key).map_or(0, |last| last.saturating_add(1));
+        let end = end.map(|end| end.next.max(late_end));
+        self.unplayed[filled.stream] = Unplayed { first: begin.map(|begin| begin.next), end };
 
         match begin.filter(|begin| begin.gap_ns < Some(from_ns) && !answer.moves_fill(filled.stream, begin.next)) {
             Some(begin) => self.fill_until(filled, begin.fills_end),

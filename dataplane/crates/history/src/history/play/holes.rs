@@ -1,6 +1,38 @@
 //! Finds the messages that a store should have and cannot give, so that a replay has a gap in their place.
 
+use std::collections::HashMap;
+
+use crate::store::Answer;
+use crate::store::coverage::Cause;
 use crate::wire::tri::{RecordHeader, RecordKind};
+
+/// The losses at the edges of a selection. Their gap record lies outside it, or does not exist.
+pub(super) struct Edges {
+    /// A stream, with the first and the last missing number.
+    pub starts: Vec<(usize, u64, u64)>,
+    /// For each stream, its last loss. A missing end counts as one number.
+    pub ends: Vec<Option<(u64, u64)>>,
+}
+
+impl Edges {
+    pub(super) fn of(answer: &Answer, by_key: &HashMap<&str, usize>) -> Edges {
+        let starts = answer.missing_starts().iter();
+        let starts = starts.filter_map(|lost| Some((*by_key.get(lost.stream.as_str())?, lost.first, lost.last?)));
+
+        let mut ends = vec![None; answer.streams().len()];
+        for loss in answer.losses() {
+            let Some(&stream) = loss.stream.as_deref().and_then(|key| by_key.get(key)) else { continue };
+            let next = answer.streams()[stream].sequences.map(|(_, highest)| highest.saturating_add(1));
+            let numbers = match loss.cause {
+                Cause::EndMissing => next.zip(next),
+                Cause::LostOnAllSides | Cause::NotRunning => loss.first.zip(loss.last),
+                _ => None,
+            };
+            ends[stream] = ends[stream].max(numbers);
+        }
+        Edges { starts: starts.collect(), ends }
+    }
+}
 
 #[derive(Clone, Copy, Default)]
 struct Progress {
@@ -35,6 +67,18 @@ impl Holes {
         // 0 stands for an unknown beginning.
         let next = *progress.next.get_or_insert(first.max(1).max(self.range.0));
         progress.lost_to = progress.lost_to.max(Some(last.unwrap_or(next.max(first))));
+    }
+
+    /// Notes the last loss of a stream, if the replay stands directly before it. At the very end, it may stand anywhere before it.
+    pub(super) fn lose_end(&mut self, stream: usize, loss: Option<(u64, u64)>, is_last: bool) {
+        let Some((first, last)) = loss else { return };
+        let Progress { next, lost_to, .. } = &mut self.streams[stream];
+        if is_last && lost_to.is_none() {
+            *next = (*next).max(Some(first));
+        }
+        if next.is_some_and(|next| (first..=last).contains(&next)) {
+            self.lose(stream, first, Some(last));
+        }
     }
 
     /// Notes damage that may concern every stream.

@@ -1,11 +1,11 @@
 //! Turns what the parts cannot give into gaps, or into an error if no sequence is known. Puts late fills in the place of their gap.
 
 use super::head::Head;
-use super::{Begin, Host, Reader};
+use super::{Host, Reader};
 use crate::history::fills::{Fill, is_late};
 use crate::history::streams::Streams;
 use crate::history::{HistoryError, published, ring_key};
-use crate::store::coverage::{self, Cause, FileNotes, Span};
+use crate::store::coverage::Cause;
 use crate::store::scan::{Damage, LostSequences};
 use crate::store::{RecordKind, Select};
 use crate::wire::feed_record::{FeedMeta, FeedRecord};
@@ -64,47 +64,6 @@ impl<H: Host> Reader<H> {
         self.streams.keeps_anchor |= is_not_held && self.streams.anchor().is_some();
         self.streams.pass(&given);
         Ok(given.last >= extent.last)
-    }
-
-    /// Notes what the store tells about the time from the reader's beginning on.
-    pub(super) fn note_coverage(&mut self, begin: &Begin) {
-        let from_ns = match begin {
-            Begin::Oldest => i64::MIN,
-            Begin::Time(time) => *time,
-            Begin::After(position) => position.capture_ns.saturating_add(1),
-            Begin::Sequence(sequence) => match self.time_of(*sequence) {
-                Some(capture_ns) => capture_ns.saturating_add(1),
-                None => return,
-            },
-            Begin::Ring(_) => return,
-        };
-        // A position has a place in each part, and these show exactly what retention has passed.
-        if let Begin::Time(_) = begin
-            && let Some(damage) = coverage::pruned_start(&self.store.path, from_ns)
-        {
-            self.note_loss(damage.file, damage.what);
-        }
-        let mut selected = self.store.keys().filter(|key| self.settings.stream.is_some() && self.is_ours(key));
-        let only = selected.next().filter(|first| selected.all(|key| key == *first));
-        drop(selected);
-        let comes_as_gap = |loss: &Span| {
-            let stored = loss.stream.as_deref().and_then(ring_key).and_then(|key| self.store.sequences(&key));
-            let is_inside =
-                stored.zip(loss.first).is_some_and(|((lowest, highest), first)| lowest < first && first < highest);
-            is_inside && loss.messages.is_some() && (loss.from_ns >= from_ns || !matches!(begin, Begin::Time(_)))
-        };
-        let times = (from_ns, i64::MAX);
-        let warnings =
-            coverage::warnings(&self.store.path, &FileNotes::default(), times, only, |loss| !comes_as_gap(loss));
-        self.outages.judged_until_ns = self.stored_times().map(|(_, latest)| latest);
-        self.store_warnings = warnings.lines(&coverage::verdict_command(&self.store.path));
-
-        if let Some(order) = &mut self.order {
-            // A position is a place in the store's order, so all repairs behind it are unread.
-            order.repairs_from_ns = Some(if matches!(begin, Begin::After(_)) { i64::MIN } else { from_ns });
-            let lap = warnings.losses.iter().find(|loss| loss.is_lap());
-            order.lap = lap.map(|lap| format!("records are missing: {}: {}", lap.cause.text(), lap.detail));
-        }
     }
 
     /// The capture time at which a reader begins with this sequence, if the store has it.

@@ -8,7 +8,7 @@ use super::{Host, Reader};
 use crate::history::DISORDER_NS;
 use crate::history::disk_thread::DiskThread;
 use crate::history::streams::EarlierRun;
-use crate::store::coverage::{self, Cause, FileNotes, Span};
+use crate::store::coverage::{self, Cause, Question, Span};
 use crate::units::NANOS_PER_SECOND;
 use crate::wire::feed_record::FeedMeta;
 
@@ -32,7 +32,8 @@ pub(super) struct Outages {
 fn judge(store: &Path, pause: (i64, i64)) -> Vec<String> {
     let is_outage =
         |loss: &Span| matches!(loss.cause, Cause::NotRunning | Cause::EndMissing) && loss.messages.is_none();
-    coverage::warnings(store, &FileNotes::default(), pause, None, is_outage).lines(&coverage::verdict_command(store))
+    coverage::warnings(store, &Question::between_packets(pause), None, is_outage)
+        .lines(&coverage::verdict_command(store))
 }
 
 impl<H: Host> Reader<H> {

@@ -111,7 +111,7 @@ impl BookAnswer {
         let mut book = BookAnswer::new(file, layout.clone(), symbols, levels)?;
         let stream = Stream::new(key).with_families(vec![0]);
         let (venue, stream) = Venue::of(key, &stream, &layout, &book.definitions).expect("ITCH has a book");
-        let window = sessions::Window { first: Some(0), last: u64::MAX, times: None };
+        let window = sessions::Window { first: Some(0), last: u64::MAX, times: None, is_before_late: false };
         let session = Session { runs: Vec::new(), times: ALL_TIMES, window, until_ns: None };
         let current = book.begin(session, venue, stream);
         current.run = Some(ReadAhead::of_day(file, day, current.check(&layout))?);
@@ -131,7 +131,7 @@ impl BookAnswer {
         if selection.arrival.is_some() || selection.unplaced {
             return refusal("select the rows of the table book by time or by sequence number".into());
         }
-        let mut reader = Answer::open_with_notes(store, asked.notes(), &Selection::default())?;
+        let mut reader = Answer::as_stored(store, asked.notes())?;
         let sessions = sessions::selected(store, &mut reader, asked, selection.sequence)?;
         book.infos = reader.streams().to_vec();
         book.losses = reader.losses().to_vec();
@@ -151,7 +151,7 @@ impl BookAnswer {
         asked
             .known_damage()
             .into_iter()
-            .filter(|damage| !damage.is_of_raw_frames())
+            .filter(|damage| !damage.is_of_raw_frames() && !damage.is_of_verdict())
             .for_each(|damage| book.note(damage));
         match &book.left_out {
             Some(key) if book.sessions.is_empty() => {
@@ -263,6 +263,11 @@ impl BookAnswer {
         if self.noted.insert(damage.to_string()) {
             self.damage.push_back(damage);
         }
+    }
+
+    /// The capture time up to which the rows depend on the messages.
+    pub fn reached_ns(&self) -> i64 {
+        if self.is_at_end() { i64::MAX } else { self.books.now.capture_ns }
     }
 
     pub fn take_damage(&mut self) -> Option<Damage> {

@@ -87,6 +87,11 @@ impl Replay {
             None => self.lose(format!("late start: {} lacks the event \"start of messages\"", self.name), books),
         }
         if head.sequence > self.window.last {
+            if self.window.is_before_late && self.next == Some(head.sequence) {
+                let cause =
+                    format!("message {} of {} came late, and can have been sent by then", head.sequence, self.name);
+                self.lose_after_last(cause, books);
+            }
             return Ok(false);
         }
         if self.window.first.is_some_and(|first| first <= head.sequence) {
@@ -182,7 +187,7 @@ impl Replay {
         books.now.sequence = books.now.sequence.saturating_add(1);
         books.now.capture_ns = books.now.capture_ns.saturating_add(1);
         let Moment { sequence, capture_ns, .. } = books.now;
-        let Window { first, last, times } = self.window;
+        let Window { first, last, times, .. } = self.window;
         if sequence > last && times.is_none_or(|(_, to_ns)| to_ns < capture_ns) {
             return;
         }

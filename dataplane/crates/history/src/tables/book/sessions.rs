@@ -63,6 +63,8 @@ pub(super) struct Window {
     pub last: u64,
     /// They decide about a loss directly before `first`, or directly after `last`.
     pub times: Option<(i64, i64)>,
+    /// It is an instant at which the messages after `last` can have been sent already, although they came later.
+    pub is_before_late: bool,
 }
 
 /// The sessions that meet the selection of `asked`, the earliest first. `all` has the whole store.
@@ -121,8 +123,10 @@ pub(super) fn selected(
             first = highest_until(lookup, &runs, from_ns.saturating_sub(1))?.saturating_add(1);
             last = highest_until(lookup, &runs, to_ns)?;
         }
+        let late = runs.iter().filter_map(|run| asked.last_late_message(&run.key)).max().filter(|&late| late > last);
+        let last = late.filter(|_| !is_instant).unwrap_or(last);
         let first = (!is_instant).then_some(first.max(begin.sequences.0));
-        let window = Window { first, last, times: window_times };
+        let window = Window { first, last, times: window_times, is_before_late: is_instant && late.is_some() };
         sessions.push(Session { runs, times, window, until_ns: Some(until_ns) });
     }
     sessions.sort_by_key(|session| session.times);

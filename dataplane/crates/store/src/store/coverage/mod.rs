@@ -24,14 +24,12 @@ pub use report::{CAN_DIFFER, CHECKSUM_DAMAGE, Channel, PacketDoubt, Reason, Repo
 pub use time_range::ALL_TIMES;
 #[cfg(feature = "cli")]
 pub use verdict::empty_files::remove_refilled;
-pub use verdict::query_warnings::{Warnings, pruned_start, verdict_command, warnings};
-pub(super) use verdict::query_warnings::{losses_among, not_restored, warnings_of};
+pub use verdict::query_warnings::{Shortfall, Warnings, pruned_start, verdict_command, warnings};
+pub(super) use verdict::query_warnings::{losses_among, not_restored, pruned_span, warnings_of};
 #[cfg(feature = "cli")]
 pub(super) use verdict::store_facts::is_closed_at;
-#[cfg(feature = "cli")]
-pub use verdict::store_facts::kept_from;
 pub(super) use verdict::store_facts::scopes;
-pub use verdict::store_facts::{answer, complete_from, marks, read};
+pub use verdict::store_facts::{answer, complete_from, kept_from, marks, read};
 
 /// Parses bytes as each of the formats, with and without their checksums. Returns how many accept them. For the fuzzer.
 pub fn parse_any(bytes: &[u8]) -> usize {

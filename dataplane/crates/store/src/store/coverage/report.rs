@@ -41,6 +41,9 @@ pub struct Report {
     /// The names of the channels that are only the raw frames of other channels.
     #[serde(skip)]
     pub frame_channels: Vec<String>,
+    /// The late fills of the whole store.
+    #[serde(skip)]
+    pub late_fills: u64,
     /// False for [`State::NotProved`], and if records can be missing behind the last one.
     pub end_proved: bool,
     /// Lines for the user that do not change the verdict.

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::store::read::reader::listed::ListedPart;
 use crate::store::segments::scan::Damage;
-use crate::store::{Reader, StoreError, Wanted, coverage, parts};
+use crate::store::{Reader, StoreError, Wanted, parts};
 use crate::sys::clock;
 use crate::units::NANOS_PER_SECOND;
 
@@ -29,8 +29,6 @@ struct Listed {
     parts: HashMap<PathBuf, ListedPart>,
     /// Monotonic.
     since_ns: i64,
-    /// The result of [`coverage::complete_from`], once it is known. `i64::MIN` if no time is pruned in only some parts.
-    complete_from_ns: Option<i64>,
 }
 
 impl Catalog {
@@ -74,21 +72,12 @@ impl Catalog {
                 return Ok(reader);
             }
             listed.parts.remove(path);
-            listed.complete_from_ns = None;
         }
 
         let part = ListedPart::open(path)?;
         let reader = part.reader(wanted, keys);
         listed.parts.insert(path.into(), part);
-        listed.complete_from_ns = None;
         Ok(reader)
-    }
-
-    /// As [`coverage::pruned_start`], for the parts as the last query has found them.
-    pub(super) fn pruned_start(&self, start_ns: i64) -> Option<Damage> {
-        let find = || coverage::complete_from(&self.store).unwrap_or(i64::MIN);
-        let complete_from_ns = *self.listed().complete_from_ns.get_or_insert_with(find);
-        (start_ns < complete_from_ns).then(|| coverage::pruned_start(&self.store, start_ns))?
     }
 }
 

@@ -8,7 +8,6 @@ use crate::store::{QueryResult, Reader, RecordKind, Select, StoreError, StreamTo
 use crate::wire::tri::{RangeClass, RecordHeader};
 
 /// The groups of each of the reader's streams. A query reports the parts that cannot be read.
-#[cfg(feature = "capture")]
 pub fn of_streams(reader: &mut Reader) -> Vec<SideGroups> {
     let kept: HashMap<String, SideGroups> = read_file(reader.path()).into_iter().collect();
     let mut groups = vec![SideGroups::default(); reader.streams().len()];

@@ -3,7 +3,7 @@
 use super::calendar::Calendar;
 use super::channels::Channel;
 use super::day_end::{NO_MARKS, end_missing};
-use super::facts::heartbeat_ns;
+use super::facts::{Question, heartbeat_ns};
 use super::session::Session;
 use super::time_set::TimeSet;
 use crate::store::cause::Cause;
@@ -71,6 +71,8 @@ pub(super) struct Boundaries<'a> {
     pub due: &'a TimeSet,
     pub captured: &'a TimeSet,
     pub asked: TimeRange,
+    /// The time of the first packet of all channels.
+    pub first_packet_ns: i64,
     pub kept_from: Option<i64>,
     pub is_running: bool,
     /// The times behind the last packets of days that lack their end. They have spans of their own.
@@ -81,26 +83,35 @@ pub(super) struct Boundaries<'a> {
 
 impl<'a> Boundaries<'a> {
     /// The asked times that lack a proof.
-    pub(super) fn judge(&self, is_between_packets: bool) -> Vec<Span> {
-        let judge = if is_between_packets { Self::judge_between_packets } else { Self::judge_whole };
-        let mut spans = Vec::from_iter(self.all().flat_map(|boundary| judge(self, boundary)));
+    pub(super) fn judge(&self, question: &Question) -> Vec<Span> {
+        let judge = |boundary: Boundary<'_>| match (boundary.before, boundary.after) {
+            (None, Some(first)) if question.begins_with_data => self.late_among_others(boundary, first),
+            (Some(last), None) if question.ends_with_data => self.early_end(boundary, last),
+            (None, None) if question.is_between_packets() => Vec::new(),
+            _ => self.judge_whole(boundary),
+        };
+        let mut spans = Vec::from_iter(self.all().flat_map(judge));
         spans.retain(|span| span.times().touches(self.asked));
         assert!(spans.iter().all(|span| span.from_ns <= span.to_ns), "no span ends before it begins");
         spans
     }
 
-    /// The rules for a reader's warnings. Before a channel's first packet, only missing numbers count.
-    /// After its last packet, only a silence counts during which other channels have packets.
-    fn judge_between_packets(&self, boundary: Boundary<'_>) -> Vec<Span> {
-        match (boundary.before, boundary.after) {
-            (Some(before), Some(after)) => self.between_sessions(boundary, before, after),
-            (Some(last), None) => self.early_end(boundary, last),
-            (None, Some(_)) if self.asked.has_start() => self.missing(boundary).unwrap_or_default(),
-            (None, _) => Vec::new(),
+    /// The question begins with the data. A channel's missing first numbers count only if other channels began long before it.
+    fn late_among_others(&self, boundary: Boundary<'_>, first: &Session) -> Vec<Span> {
+        let first_ns = first.times.from_ns;
+        let silence = self.due.within(TimeRange::new(self.first_packet_ns.min(first_ns), first_ns));
+        if !self.asked.has_start() && silence.length_ns() <= self.channel.timeout_ns(first_ns) {
+            return Vec::new();
         }
+
+        let mut spans = self.missing(boundary).unwrap_or_default();
+        for span in &mut spans {
+            span.from_ns = span.from_ns.max(self.first_packet_ns).min(span.to_ns);
+        }
+        spans
     }
 
-    /// The rules for a verdict. Each asked time needs a proof, and a question without a start or an end asks for whole sessions.
+    /// Each asked time needs a proof, and a question without a start or an end asks for whole sessions.
     fn judge_whole(&self, mut boundary: Boundary<'_>) -> Vec<Span> {
         if !self.asked.has_start() && boundary.after.is_some() && self.begins_in_pruned_time(boundary) {
             // What a repair has left in pruned time is not the beginning of a live store.

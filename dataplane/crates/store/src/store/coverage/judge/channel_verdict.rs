@@ -98,19 +98,20 @@ fn prove(case: &Case, asked: TimeRange, context: &Context<'_>) -> (Proof, Vec<Sp
         due: &due,
         captured: &timeline.captured,
         asked,
+        first_packet_ns: timeline.first_packet_ns,
         kept_from,
         is_running,
         open_ends: &TimeSet::of(ends.iter().map(Span::times)),
         test_runs: test_runs.as_ref(),
     };
     // Without hours, the edges of a day are its own packets.
-    if !question.is_between_packets && day.as_ref().is_none_or(|day| matches!(day.basis, Basis::Hours(_))) {
+    if !question.is_between_packets() && day.as_ref().is_none_or(|day| matches!(day.basis, Basis::Hours(_))) {
         boundaries.allow_cuts();
     }
     let judged = boundaries.asked;
     let mut spans = Vec::new();
     if day.as_ref().is_none_or(|day| day.records().is_some()) {
-        spans = boundaries.judge(question.is_between_packets);
+        spans = boundaries.judge(question);
         spans
             .extend(channel.silences.iter().filter(|span| calendar.open.within(span.times()).overlaps(asked)).cloned());
     }
@@ -133,7 +134,7 @@ fn open_ends(case: &Case, numberings: &[Numbering<'_>], context: &Context<'_>) -
     match &case.day {
         Some(day) => ends.of_day(day).into_iter().chain(ends.without_restart(day)).collect(),
         None if asked == TimeRange::ALWAYS => Vec::new(),
-        None if asked.has_end() && !question.is_between_packets => ends.of_time(asked),
+        None if asked.has_end() && !question.ends_with_data => ends.of_time(asked),
         None => {
             let newest_ns = numberings.last().map_or(i64::MIN, |newest| newest.times.from_ns);
             let mut spans = ends.of_time(TimeRange::new(asked.from_ns, asked.to_ns.min(newest_ns)));

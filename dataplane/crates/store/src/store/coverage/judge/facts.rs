@@ -26,8 +26,10 @@ pub struct Question {
     pub without: Vec<String>,
     /// The same for channels that are quiet by design.
     pub quiet: Vec<String>,
-    /// Do not ask for a proof before a channel's first packet, or behind the last packet of all channels.
-    pub is_between_packets: bool,
+    /// Do not ask for a proof before the first packet of the data.
+    pub begins_with_data: bool,
+    /// Do not ask for a proof behind its last packet.
+    pub ends_with_data: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -58,9 +60,23 @@ impl fmt::Display for AskedDay {
 }
 
 impl Question {
-    /// The question behind a reader's warnings.
-    pub(crate) fn of_reader(times: (i64, i64)) -> Question {
-        Question { times: Some(times), is_between_packets: true, ..Question::default() }
+    /// The question for a reader's selection. An end that it leaves open is the first or the last packet of the data.
+    pub fn of_reader(times: (i64, i64)) -> Question {
+        let asked = TimeRange::from(times);
+        Question {
+            begins_with_data: !asked.has_start(),
+            ends_with_data: !asked.has_end(),
+            ..Question::between_packets(times)
+        }
+    }
+
+    /// Asks only for the part of a time that lies between the first and the last packet of the data.
+    pub fn between_packets(times: (i64, i64)) -> Question {
+        Question { times: Some(times), begins_with_data: true, ends_with_data: true, ..Question::default() }
+    }
+
+    pub(super) fn is_between_packets(&self) -> bool {
+        self.begins_with_data && self.ends_with_data
     }
 
     /// The range of `times`. Only the judge knows that of a day.

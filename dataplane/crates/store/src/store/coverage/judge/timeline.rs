@@ -15,6 +15,8 @@ const FILE_PAUSE_NS: i64 = 3_600 * NANOS_PER_SECOND;
 pub(super) struct Timeline {
     /// From the first to the last known time.
     pub extent: TimeRange,
+    /// The time of the first packet of all channels.
+    pub first_packet_ns: i64,
     /// A process was running, or a file has packets.
     pub captured: TimeSet,
     /// Each run of a live capture.
@@ -45,13 +47,17 @@ impl Timeline {
         let future = future.into_iter().chain(future_ns.map(TimeRange::since));
         let captured = TimeSet::of(of_files.ranges().iter().chain(processes.ranges()).copied().chain(future));
         let dates_with_data = dates.into_iter().map(|(protocol, dates)| (protocol, TimeSet::of(dates))).collect();
-        Timeline { extent, captured, processes, dates_with_data, expects_end_marks }
+        let first_packet_ns = sessions().map(|session| session.times.from_ns).min().unwrap_or(extent.from_ns);
+        Timeline { extent, first_packet_ns, captured, processes, dates_with_data, expects_end_marks }
     }
 
     /// The asked time that is a loss if no channel is expected in it, such as a date between two imports.
     pub(super) fn needing_capture(&self, question: &Question, asked: TimeRange) -> TimeSet {
-        if (question.times.is_some() || question.day.is_some()) && !question.is_between_packets {
-            TimeSet::one(asked.closed_by(self.extent))
+        if (question.times.is_some() || question.day.is_some()) && !question.is_between_packets() {
+            let start_ns = question.begins_with_data.then_some(self.extent.from_ns);
+            let end_ns = question.ends_with_data.then_some(self.extent.to_ns);
+            let closed = TimeSet::one(asked.closed_by(self.extent));
+            if start_ns.or(end_ns).is_some() { closed.within(TimeRange::between(start_ns, end_ns)) } else { closed }
         } else if asked != TimeRange::ALWAYS && self.extent.has_length() {
             TimeSet::one(self.extent).within(asked)
         } else {

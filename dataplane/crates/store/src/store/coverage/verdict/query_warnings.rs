@@ -1,44 +1,110 @@
-//! What a reader must tell about its selected time, in addition to the damage of each part.
+//! Turns the verdict for a reader's selection into the causes that make its answer partial, and into warnings.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::path::Path;
 
-use super::store_facts::{answer_with_notes, complete_from, losses, pruned_text, silences};
+use super::store_facts::{answer_with_notes, complete_from, kept_from, pruned_text, silences};
 use crate::store::StoreError;
-use crate::store::cause::Cause;
+use crate::store::cause::{Cause, State};
 use crate::store::coverage::judge::{NO_CAPTURE, Question};
 use crate::store::coverage::manifest::file_notes::FileNotes;
 use crate::store::coverage::manifest::restored_times::RestoredTimes;
-use crate::store::coverage::report::Span;
+use crate::store::coverage::report::{Channel, Report, Span};
 use crate::store::coverage::time_range::{ALL_TIMES, TimeRange};
-use crate::store::segments::scan::{Damage, DamageKind, whole_file};
+use crate::store::segments::scan::{Damage, DamageKind, LostSequences, whole_file};
 use crate::units::{counted, message_range, quoted};
 use crate::values::day::instant;
 
-/// What can be missing in a result that counts as complete.
+/// The verdict for the selection of a reader.
 #[derive(Clone, Debug, Default)]
 pub struct Warnings {
-    /// All losses and unproved times, by time.
+    /// The losses and the unproved times, by time, except `of_files`.
     pub losses: Vec<Span>,
+    /// The numbers that streams lack before their first selected record. No gap record of the selected time need name them.
+    pub missing_starts: Vec<LostSequences>,
+    /// Damaged files and unfinished imports. A reader meets these itself, and knows more about them.
+    of_files: Vec<Span>,
     /// One line for each cause of silence.
     silences: Vec<String>,
     /// Lines about the store as a whole, such as its retention.
     of_store: Vec<String>,
     /// The store is a temporary one of captures, which another program has written.
     is_of_captures: bool,
+    /// As in the report.
+    pub(crate) late_fills: u64,
+}
+
+/// One cause that makes an answer partial.
+#[derive(Clone, Debug)]
+pub struct Shortfall {
+    pub damage: Damage,
+    /// From this capture time on, a record can follow a missing message.
+    pub due_ns: i64,
+    /// A reader usually finds this damage in the files too.
+    pub is_seen_by_reader: bool,
 }
 
 impl Warnings {
     /// One line for each cause. `next_step` tells the user how to see the single losses.
     pub fn lines(&self, next_step: &str) -> Vec<String> {
-        let mut by_cause = BTreeMap::<Cause, Vec<&Span>>::new();
-        self.losses.iter().for_each(|loss| by_cause.entry(loss.cause).or_default().push(loss));
-        let causes = by_cause
-            .values()
-            .map(|losses| cause_line(losses, self.is_of_captures))
-            .chain(self.silences.iter().cloned());
+        let causes = by_cause(&self.losses).map(|losses| cause_line(&losses, self.is_of_captures));
+        let causes = causes.chain(self.silences.iter().cloned());
         self.of_store.iter().cloned().chain(causes.map(|line| format!("{line}; next: {next_step}"))).collect()
     }
+
+    pub(crate) fn is_incomplete(&self) -> bool {
+        self.losses.iter().chain(&self.of_files).any(|loss| loss.cause.is_incomplete())
+    }
+
+    /// The causes that make the verdict "Incomplete", the earliest last.
+    pub(crate) fn shortfalls(&self, store: &Path, next_step: &str) -> Vec<Shortfall> {
+        let causes = by_cause(&self.losses).chain(by_cause(&self.of_files));
+        let incomplete = causes.filter(|losses| losses[0].cause.is_incomplete());
+        let mut all = Vec::from_iter(incomplete.map(|losses| self.shortfall(&losses, store, next_step)));
+        all.sort_by_key(|shortfall| std::cmp::Reverse(shortfall.due_ns));
+        all
+    }
+
+    /// `losses` have one cause.
+    pub fn shortfall(&self, losses: &[&Span], store: &Path, next_step: &str) -> Shortfall {
+        let cause = losses[0].cause;
+        let what = format!("{}; next: {next_step}", cause_line(losses, self.is_of_captures));
+        let kind = if is_of_files(cause) { DamageKind::Missing(cause) } else { DamageKind::Verdict(cause) };
+        let lost = losses.iter().filter_map(|loss| sequences(loss)).collect();
+
+        let due_ns = |loss: &&Span| match cause {
+            _ if is_of_files(cause) => i64::MAX,
+            Cause::EndMissing => loss.from_ns.saturating_add(1),
+            _ => loss.from_ns.saturating_add(1).min(loss.to_ns),
+        };
+        Shortfall {
+            damage: Damage { kind, lost, ..whole_file(store, 0, what) },
+            due_ns: losses.iter().map(due_ns).min().unwrap_or(i64::MAX),
+            is_seen_by_reader: is_of_files(cause) || cause == Cause::LostOnThisHost,
+        }
+    }
+
+    /// Adds the losses that an earlier verdict for the same selection has had.
+    pub(crate) fn keep_losses_of(&mut self, earlier: Warnings) {
+        let name = |loss: &Span| (loss.cause, loss.stream.clone(), loss.first);
+        let known = HashSet::<_>::from_iter(self.losses.iter().map(name));
+        self.losses.extend(earlier.losses.into_iter().filter(|loss| !known.contains(&name(loss))));
+        self.losses.sort_by_key(Span::times);
+    }
+}
+
+fn by_cause(losses: &[Span]) -> impl Iterator<Item = Vec<&Span>> {
+    let mut by_cause = BTreeMap::<Cause, Vec<&Span>>::new();
+    losses.iter().for_each(|loss| by_cause.entry(loss.cause).or_default().push(loss));
+    by_cause.into_values()
+}
+
+fn is_of_files(cause: Cause) -> bool {
+    matches!(cause, Cause::Damaged | Cause::ImportNotEnded)
+}
+
+fn sequences(loss: &Span) -> Option<LostSequences> {
+    Some(LostSequences { stream: loss.stream.clone()?, first: loss.first?, last: loss.last })
 }
 
 /// The command that prints the verdict of a store or a capture.
@@ -61,59 +127,99 @@ pub(crate) fn not_restored(store: &Path, times: (i64, i64)) -> Option<Damage> {
     Some(whole_file(store, 0, format!("{}: `sluice store restore` fetches the rest", absent.detail)))
 }
 
-/// The warnings about a time, with the losses that `is_selected` accepts. With a stream's key, they name no other channel.
+/// The loss of all that retention has deleted, for a selection by numbers.
+pub(crate) fn pruned_span(store: &Path) -> Option<Span> {
+    let from_ns = kept_from(store).ok()??;
+    Some(Span::during(Cause::Pruned, (from_ns, from_ns), pruned_text(from_ns)))
+}
+
+/// The verdict for a question, with the losses that `is_selected` accepts. With a stream's key, it names no other stream.
 pub fn warnings(
     store: &Path,
-    notes: &FileNotes,
-    times: (i64, i64),
+    question: &Question,
     stream: Option<&str>,
     is_selected: impl Fn(&Span) -> bool,
 ) -> Warnings {
-    warnings_of(store, notes, &Question::of_reader(times), stream, is_selected)
+    let is_own = |span: &Span| stream.zip(span.stream.as_deref()).is_none_or(|(asked, own)| asked == own);
+    let has_channel =
+        |channel: &Channel| stream.is_none() || channel.spans.iter().any(|span| span.stream.as_deref() == stream);
+    warnings_of(store, &FileNotes::default(), question, stream, &has_channel, &|span| is_own(span) && is_selected(span))
 }
 
-/// As [`warnings`]. A question for a trading day must also have the times of that day.
+/// As [`losses_among`], with retention and silent channels. A question for a trading day must also have the times of that day.
 pub(crate) fn warnings_of(
     store: &Path,
     notes: &FileNotes,
     question: &Question,
     stream: Option<&str>,
-    is_selected: impl Fn(&Span) -> bool,
+    has_channel: &dyn Fn(&Channel) -> bool,
+    is_selected: &dyn Fn(&Span) -> bool,
 ) -> Warnings {
-    let times: (i64, i64) = question.asked().into();
-    let Warnings { losses, of_store, is_of_captures, .. } = losses_among(store, notes, question, stream, is_selected);
-    let pruned = (!TimeRange::from(times).has_start()).then(|| pruned_after(store, times.0)).flatten();
-    let of_store = pruned.into_iter().chain(of_store).chain(crate::store::parts::other_stores(store)).collect();
-    Warnings { losses, silences: silences(store, times, stream), of_store, is_of_captures }
+    let asked = question.asked();
+    let warnings = losses_among(store, notes, question, has_channel, is_selected);
+    let pruned = (!asked.has_start()).then(|| pruned_after(store, asked.from_ns)).flatten();
+    let of_store =
+        pruned.into_iter().chain(warnings.of_store).chain(crate::store::parts::other_stores(store)).collect();
+    Warnings { silences: silences(store, asked.into(), stream), of_store, ..warnings }
 }
 
-/// As [`warnings`], without retention and silent channels.
+/// The spans of a verdict that are not complete, as far as the two functions accept them.
 pub(crate) fn losses_among(
     store: &Path,
     notes: &FileNotes,
     question: &Question,
-    stream: Option<&str>,
-    is_selected: impl Fn(&Span) -> bool,
+    has_channel: &dyn Fn(&Channel) -> bool,
+    is_selected: &dyn Fn(&Span) -> bool,
 ) -> Warnings {
-    let is_open = question.asked().is_open();
-    let restored = RestoredTimes::read(store).filter(|restored| is_open && restored.times != [ALL_TIMES]);
+    let asked = question.asked();
+    let restored = RestoredTimes::read(store).filter(|restored| asked.is_open() && restored.times != [ALL_TIMES]);
     let mut of_store = Vec::from_iter(restored.map(|restored| restored.text()));
-    let mut losses = match answer_with_notes(store, notes, question) {
-        Ok(mut report) => {
-            of_store.append(&mut report.protocol_warnings);
-            losses(report, stream)
-        }
+    let mut report = answer_with_notes(store, notes, question).unwrap_or_else(|error| {
         // A reader can wait for its store.
-        Err(StoreError::NoStore(_)) => Vec::new(),
-        Err(error) => {
-            of_store.extend((!error.is_not_found()).then(|| format!("losses are unknown: {error}")));
-            Vec::new()
-        }
-    };
-    // A reader returns these as damage.
-    losses.retain(|loss| !matches!(loss.cause, Cause::Damaged | Cause::ImportNotEnded | Cause::Pruned));
-    losses.retain(is_selected);
-    Warnings { losses, silences: Vec::new(), of_store, is_of_captures: notes.capture().is_some() }
+        let is_absent = matches!(error, StoreError::NoStore(_)) || error.is_not_found();
+        of_store.extend((!is_absent).then(|| format!("losses are unknown: {error}")));
+        Report::default()
+    });
+    of_store.append(&mut report.protocol_warnings);
+
+    report.channels.retain(has_channel);
+    let is_pruned = report.spans.iter().any(|span| span.cause == Cause::Pruned && is_selected(span));
+    let starts = report.channels.iter().flat_map(|channel| missing_starts(channel, asked.from_ns, is_pruned));
+    let missing_starts = starts.filter(is_selected).filter_map(|loss| sequences(&loss)).collect();
+
+    let mut losses = report.spans;
+    losses.extend(report.channels.into_iter().flat_map(|channel| channel.spans));
+    losses.retain(|span| span.cause.state() != State::Complete && is_selected(span));
+    losses.sort_by_key(Span::times);
+    let of_files = losses.extract_if(.., |loss| is_of_files(loss.cause)).collect();
+    let is_of_captures = notes.capture().is_some();
+    Warnings {
+        losses,
+        missing_starts,
+        of_files,
+        silences: Vec::new(),
+        of_store,
+        is_of_captures,
+        late_fills: report.late_fills,
+    }
+}
+
+/// The late starts of a channel, the gap in which the asked time begins, and the numbers that retention has taken from that time.
+fn missing_starts(channel: &Channel, from_ns: i64, is_pruned: bool) -> Vec<Span> {
+    let is_gap = |span: &Span| matches!(span.cause, Cause::LostOnAllSides | Cause::NotRunning);
+    let is_start = |span: &&Span| span.cause == Cause::LateStart || (is_gap(span) && span.from_ns < from_ns);
+    let mut starts = Vec::from_iter(channel.spans.iter().filter(is_start).cloned());
+
+    let oldest = channel.spans.iter().filter(|span| span.first.is_some()).min_by_key(|span| (span.from_ns, span.first));
+    if let Some(oldest @ Span { stream: Some(key), first: Some(first @ 2..), .. }) = oldest
+        && is_pruned
+        && oldest.from_ns > from_ns
+    {
+        starts.push(
+            Span::during(Cause::Pruned, (from_ns, oldest.from_ns), String::new()).with_numbers(key, (1, first - 1)),
+        );
+    }
+    starts
 }
 
 /// The line for all losses of one cause. It has their detail only if they share it.
@@ -159,7 +265,7 @@ impl Cause {
         match damage.kind {
             DamageKind::Missing(cause) => cause == self,
             DamageKind::OnlyFrames => self == Cause::LostOnThisHost,
-            DamageKind::StoredTwice | DamageKind::Other => false,
+            DamageKind::Verdict(_) | DamageKind::StoredTwice | DamageKind::Other => false,
         }
     }
 }

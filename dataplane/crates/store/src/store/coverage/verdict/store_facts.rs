@@ -8,7 +8,7 @@ use super::frames::RawFeeds;
 use super::missing::{Certainty, MissingRecords, RecordRange, reason_text};
 use super::stream_spans::Stream;
 use crate::metrics::refused::Refused;
-use crate::store::cause::{Cause, State};
+use crate::store::cause::Cause;
 use crate::store::coverage::judge::{CapturePeriod, ChannelConfig, Facts, Judge, Question, Run, Scope, addresses};
 use crate::store::coverage::manifest::dates::lost_span;
 use crate::store::coverage::manifest::evidence::Evidence;
@@ -68,6 +68,7 @@ struct StoreFacts {
     lost_frames: Vec<Fact<'static>>,
     /// As in the report, each behind the times of its span.
     unnamed: Vec<(TimeRange, (i64, i64))>,
+    late_fills: u64,
 }
 
 /// What a store has and lacks, in all its sessions or between two capture times.
@@ -110,7 +111,7 @@ pub(super) fn answer_with_notes(path: &Path, notes: &FileNotes, question: &Quest
 /// Whether the trading hours are closed at this time. Damage does not count, because that of the newest segments has no known end.
 #[cfg(feature = "cli")]
 pub(crate) fn is_closed_at(path: &Path, time_ns: i64) -> Result<bool, StoreError> {
-    let question = Question::of_reader((time_ns, time_ns));
+    let question = Question::between_packets((time_ns, time_ns));
     let mut all = StoreFacts::read(path, &FileNotes::default())?;
     let mut judge = all.judge(&question)?;
 
@@ -149,16 +150,6 @@ pub(crate) fn answer_listed(
     judge.facts.has_open_end = has_open_end;
     all.warn_of_open_ends(&mut judge);
     Ok(all.into_report(judge))
-}
-
-/// The losses and the unproved times of a report. With a stream's key, none of other streams.
-pub(super) fn losses(report: Report, stream: Option<&str>) -> Vec<Span> {
-    let mut spans = report.spans;
-    spans.extend(report.channels.into_iter().flat_map(|channel| channel.spans));
-    spans.retain(|span| span.cause.state() != State::Complete && span.cause != Cause::Pruned);
-    spans.retain(|span| stream.zip(span.stream.as_deref()).is_none_or(|(asked, own)| asked == own));
-    spans.sort_by_key(Span::times);
-    spans
 }
 
 /// The marks of each stream whose writer has kept them.
@@ -242,7 +233,7 @@ impl StoreFacts {
     fn into_report(mut self, mut judge: Judge<'_>) -> Report {
         self.add_asked(judge.asked(), &mut judge.facts);
         let unnamed = self.unnamed.iter().filter(|(span, _)| span.touches(judge.asked())).map(|&(_, times)| times);
-        let mut report = Report { unnamed: unnamed.collect(), ..judge.report() };
+        let mut report = Report { unnamed: unnamed.collect(), late_fills: self.late_fills, ..judge.report() };
         let names = report.channels.iter().map(|channel| &channel.channel);
         report.frame_channels = names.filter(|name| self.raw_feeds.only_warns(name)).cloned().collect();
         report.protocol_warnings = self.protocol_warnings.into_iter().chain(undescribed_warnings(&report)).collect();
@@ -310,7 +301,11 @@ impl StoreFacts {
             (Kind::Records, Source::Segment { number, is_sealed }) => {
                 present.push(RecordRange { at: (number, 0), arrivals: fact.numbers, times: fact.times, is_sealed });
             }
-            (Kind::Stored | Kind::Filled, Source::Segment { .. }) => self.claim(Cause::Complete, fact, ""),
+            (Kind::Stored | Kind::Filled, Source::Segment { .. }) => {
+                let fills = if fact.kind == Kind::Filled { count(fact.numbers) } else { 0 };
+                self.late_fills = self.late_fills.saturating_add(fills);
+                self.claim(Cause::Complete, fact, "");
+            }
             (Kind::Stored, Source::Gone) => self.streams.entry(fact.key.to_string()).or_default().note_former(fact),
             (Kind::Gap, _) if fact.reason == LAPPED => self.claim(Cause::LostOnThisHost, fact, reason_text(LAPPED)),
             (Kind::Gap, _) => self.claim(Cause::LostOnAllSides, fact, ""),
@@ -654,7 +649,6 @@ impl Part {
 }
 
 /// The time from which retention has left the records of all parts; `None` if it has taken none.
-#[cfg(feature = "cli")]
 pub fn kept_from(path: &Path) -> Result<Option<i64>, StoreError> {
     let mut from = None;
     for path in parts::list(path)?.0 {

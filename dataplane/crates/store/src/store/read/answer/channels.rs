@@ -201,11 +201,14 @@ pub(super) fn several_runs(group: SocketAddr, keys: &[String]) -> StoreError {
     ))
 }
 
+/// Whether a channel's group is the one that the user has named.
+pub(super) fn is_meant(own: &str, group: SocketAddr) -> bool {
+    own.parse::<SocketAddr>().is_ok_and(|own| own.ip() == group.ip() && [0, own.port()].contains(&group.port()))
+}
+
 /// The channels that have a group, and the others.
 fn by_group(scopes: Vec<Scope>, group: SocketAddr) -> Result<[Vec<Scope>; 2], StoreError> {
-    let is_meant = |own: &str| {
-        own.parse::<SocketAddr>().is_ok_and(|own| own.ip() == group.ip() && [0, own.port()].contains(&group.port()))
-    };
+    let is_meant = |own: &str| is_meant(own, group);
     let (own, others): (Vec<_>, Vec<_>) = scopes.into_iter().partition(|scope| addresses(&scope.groups).any(is_meant));
     let has_port = group.port() != 0;
     let group = group_text(group);

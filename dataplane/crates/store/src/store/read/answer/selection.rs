@@ -9,7 +9,7 @@ use crate::store::{Reader, Select, StoreError, StreamInfo, UNPLACED_PREFIX, Want
 
 /// Selects records. The default selects all, except unplaced packets. All ranges include their ends.
 ///
-/// A selection inside a gap has no record, but a warning:
+/// A selection inside a gap has no record, and is partial:
 ///
 /// ```
 /// # use sluice_store as sluice;
@@ -27,8 +27,8 @@ use crate::store::{Reader, Select, StoreError, StreamInfo, UNPLACED_PREFIX, Want
 ///
 /// let mut selection = Selection::default();
 /// selection.time = Some((400, 500));
-/// let warnings = Answer::open(folder.path(), &selection)?.warnings();
-/// assert!(warnings.concat().contains("messages 2 to 8"));
+/// let damage = Answer::open(folder.path(), &selection)?.known_damage();
+/// assert!(damage[0].to_string().contains("messages 2 to 8"));
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -38,7 +38,7 @@ pub struct Selection {
     pub stream: Option<String>,
     /// Sequences. They need `stream`, unless the store has only one.
     pub sequence: Option<(u64, u64)>,
-    /// Capture times, UTC ns. Not together with `sequence`.
+    /// Capture times, UTC ns. Not together with `sequence`. It also has the messages that came later to fill a gap of this time.
     pub time: Option<(i64, i64)>,
     /// Arrival indexes, to continue an earlier answer. Not together with `stream`, `sequence` or `time`.
     pub arrival: Option<(u64, u64)>,
@@ -69,6 +69,11 @@ impl Selection {
     #[doc(hidden)]
     pub fn between(first_ns: i64, last_ns: i64) -> Selection {
         Selection { time: Some((first_ns, last_ns)), ..Selection::default() }
+    }
+
+    /// Whether it selects messages up to a time, so that some of them can have come later.
+    pub(super) fn can_have_late_end(&self) -> bool {
+        !self.unplaced && !self.raw && self.time.is_some_and(|(_, to_ns)| to_ns != i64::MAX)
     }
 
     /// Selects the segments to open.

@@ -10,7 +10,7 @@ pub(super) fn next_segment(reader: &Reader, select: &Select, from: usize) -> Opt
     let segments = reader.segments();
     let holds = |place: &usize| may_hold(&segments[*place], select);
     match *select {
-        Select::Sequence { stream, .. } | Select::Time { stream: Some(stream), .. } => {
+        Select::Sequence { stream, .. } | Select::Late { stream, .. } | Select::Time { stream: Some(stream), .. } => {
             let places = &reader.streams().get(stream)?.segments;
             places[places.partition_point(|&place| place < from)..].iter().copied().find(holds)
         }
@@ -25,12 +25,15 @@ pub(super) fn next_segment(reader: &Reader, select: &Select, from: usize) -> Opt
 }
 
 /// Whether the segment can have selected records, by its totals. Otherwise its index is not read.
-fn may_hold(segment: &Segment, select: &Select) -> bool {
+pub(in crate::store) fn may_hold(segment: &Segment, select: &Select) -> bool {
     match *select {
         Select::All => segment.summary.blocks > 0,
         Select::Sequence { stream, first, last } => {
             let mut streams = segment.to_stream.iter().zip(&segment.summary.streams);
             streams.any(|(&known, totals)| known == stream && totals.meets(first, last))
+        }
+        Select::Late { stream, first, last, after } => {
+            segment.summary.time_span.1 > after && may_hold(segment, &Select::Sequence { stream, first, last })
         }
         Select::Time { from, to, .. } => segment.summary.meets_time(from, to),
         Select::Arrival { first, last } => {
@@ -45,6 +48,11 @@ pub(in crate::store) fn candidates(segment: &Segment, index: &LoadedIndex, selec
     match *select {
         Select::All => (0..index.index.blocks.len() as u32).collect(),
         Select::Sequence { stream, first, last } => by_sequence(segment, index, stream, first, last),
+        Select::Late { stream, first, last, after } => {
+            let mut blocks = by_sequence(segment, index, stream, first, last);
+            blocks.retain(|&block| index.index.blocks[block as usize].time_max > after);
+            blocks
+        }
         Select::Time { from, to, .. } => {
             let begin = index.time_max_so_far.partition_point(|&max| max < from);
             let end = index.time_min_from_here.partition_point(|&min| min <= to);
@@ -92,7 +100,7 @@ pub(super) fn chunks(block: &(BlockHeader, BlockIndex), segment: &Segment, selec
     let (header, index) = block;
     match *select {
         Select::All => (0..index.chunks.len() as u16).collect(),
-        Select::Sequence { stream, first, last } => {
+        Select::Sequence { stream, first, last } | Select::Late { stream, first, last, .. } => {
             let wanted = |local: u16| segment.stream_of(index.streams[usize::from(local)].0) == Some(stream);
             let meets = index.ranges.iter().filter(|r| r.max >= first && r.min <= last && wanted(r.local));
             let mut chunks: Vec<u16> = meets.map(|range| range.chunk).collect();

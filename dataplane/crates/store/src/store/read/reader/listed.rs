@@ -10,7 +10,6 @@ use crate::store::coverage::manifest::file::ManifestState;
 use crate::store::segments::file_list::read_metadata;
 use crate::store::segments::scan::ScanMode;
 use crate::store::segments::segment::Segment;
-use crate::store::segments::stream_totals::add_segment;
 use crate::store::{StoreError, StreamInfo, selects};
 use crate::sys::{clock, file};
 use crate::units::{NANOS_PER_MILLI, NANOS_PER_SECOND};
@@ -105,12 +104,7 @@ impl ListedPart {
         };
 
         reader.passed.times = all.times();
-        for (index, segment) in reader.segments.iter().enumerate() {
-            for &stream in segment.to_stream.iter().filter(|&&stream| stream != usize::MAX) {
-                add_segment(&mut reader.streams[stream], index);
-            }
-        }
-        reader.count_ordered();
+        reader.list_segments_of_streams();
         reader
     }
 

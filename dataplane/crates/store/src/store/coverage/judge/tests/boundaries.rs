@@ -31,7 +31,7 @@ fn with_neighbour(mut facts: Facts, shift_ns: i64) -> Facts {
 
 #[test]
 fn a_reader_warns_of_an_imported_channel_that_stops_while_another_one_goes_on() {
-    let question = Question { is_between_packets: true, ..Question::default() };
+    let question = Question { begins_with_data: true, ends_with_data: true, ..Question::default() };
     let facts = with_neighbour(kept(ALL_MARKS, |hour| hour <= 12), 0);
     assert_eq!(doubts(&facts, &question), [(Cause::NotProved, 12 * HOUR, 16 * HOUR)]);
     // The rest can still come.
@@ -51,7 +51,12 @@ fn a_reader_warns_of_an_imported_channel_that_stops_while_another_one_goes_on() 
 #[test]
 fn a_reader_warns_of_the_day_after_an_end_mark_only_if_its_time_has_an_end() {
     let facts = with_neighbour(kept(ALL_MARKS, |hour| hour < 24), DAY_NS);
-    let until = |to_ns| Question { times: Some((9 * HOUR, to_ns)), is_between_packets: true, ..Question::default() };
+    let until = |to_ns| Question {
+        times: Some((9 * HOUR, to_ns)),
+        begins_with_data: true,
+        ends_with_data: true,
+        ..Question::default()
+    };
     assert_eq!(doubts(&facts, &until(i64::MAX)), []);
     assert_eq!(doubts(&facts, &until(2 * DAY_NS)), [(Cause::NotProved, 32 * HOUR, 40 * HOUR)]);
 }

@@ -53,7 +53,8 @@ fn questions() -> impl Strategy<Value = Question> {
     ];
     (times, prop::bool::weighted(0.25)).prop_map(|(times, is_between_packets)| Question {
         times,
-        is_between_packets,
+        begins_with_data: is_between_packets,
+        ends_with_data: is_between_packets,
         ..Question::default()
     })
 }
@@ -85,11 +86,10 @@ fn is_asked_for(capture: &Capture, question: &Question, channel: usize, lost: &P
     // Files have no configuration, so a channel is expected only from the date of its first packet.
     let is_expected = capture.live.is_some() || stored.iter().any(|packet| packet.day() <= lost.day());
     // Without a beginning, a live store begins at its first packet. The report then names that time.
-    let is_after_start =
-        has_earlier || (!question.is_between_packets && (from_ns != i64::MIN || capture.live.is_none()));
+    let is_after_start = has_earlier || (!question.begins_with_data && (from_ns != i64::MIN || capture.live.is_none()));
     // Without an end, only an end mark shows that something is missing behind the last packet. A running store still waits for it.
     let needs_end_mark = capture.rules.has_end_mark && capture.now_ns().is_none();
-    let is_before_end = has_later || (!question.is_between_packets && (to_ns != i64::MAX || needs_end_mark));
+    let is_before_end = has_later || (!question.ends_with_data && (to_ns != i64::MAX || needs_end_mark));
     let has_both_ends = from_ns != i64::MIN && to_ns != i64::MAX;
     contains((from_ns, to_ns), lost)
         && is_expected
@@ -147,7 +147,7 @@ proptest! {
     ) {
         let from_ns = day * DAY_NS + hour * HOUR + offset_ns;
         let times = (from_ns, day * DAY_NS + (hour + 1 + hours) * HOUR - 1);
-        let report = report_of(&capture, &Question { times: Some(times), is_between_packets, ..Question::default() });
+        let report = report_of(&capture, &Question { times: Some(times), begins_with_data: is_between_packets, ends_with_data: is_between_packets, ..Question::default() });
         let mut is_proved = true;
         for channel in 0..capture.channels {
             let loses = |times| capture.lost(channel).iter().any(|lost| contains(times, lost));

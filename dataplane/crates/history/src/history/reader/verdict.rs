@@ -1,0 +1,105 @@
+//! Reports the losses of the store's verdict that no record shows: a missing start as a gap, and a missing time as an error.
+
+use std::collections::HashMap;
+
+use super::{Begin, Host, Reader};
+use crate::history::streams::Extent;
+use crate::history::{HistoryError, ring_key};
+use crate::store::coverage::{self, Cause, Question, Span};
+
+/// The losses that the reader has not reached yet.
+#[derive(Default)]
+pub(super) struct Ahead {
+    /// By the key of a stream: the first number that is missing before its first record.
+    starts: HashMap<String, u64>,
+    /// The capture time from which each is due, and its text. The earliest is the last.
+    outages: Vec<(i64, String)>,
+}
+
+/// Whether a loss has no numbers, and is no damage that the reader meets in the files.
+fn is_outage(loss: &Span) -> bool {
+    matches!(loss.cause, Cause::NotRunning | Cause::EndMissing) && loss.messages.is_none()
+}
+
+impl<H: Host> Reader<H> {
+    /// Asks for the verdict of the time from the reader's beginning on.
+    pub(super) fn note_coverage(&mut self, begin: &Begin) {
+        let from_ns = match begin {
+            Begin::Oldest => i64::MIN,
+            Begin::Time(time) => *time,
+            Begin::After(position) => position.capture_ns.saturating_add(1),
+            Begin::Sequence(sequence) => match self.time_of(*sequence) {
+                Some(capture_ns) => capture_ns.saturating_add(1),
+                None => return,
+            },
+            Begin::Ring(_) => return,
+        };
+        // A position and a sequence name the next message, so the numbers show exactly what is missing there.
+        let is_by_time = matches!(begin, Begin::Time(_));
+        let question = Question { begins_with_data: !is_by_time, ..Question::of_reader((from_ns, i64::MAX)) };
+
+        let mut selected = self.store.keys().filter(|key| self.settings.stream.is_some() && self.is_ours(key));
+        let only = selected.next().filter(|first| selected.all(|key| key == *first));
+        drop(selected);
+        let comes_as_gap = |loss: &Span| {
+            let stored = loss.stream.as_deref().and_then(ring_key).and_then(|key| self.store.sequences(&key));
+            let is_inside =
+                stored.zip(loss.first).is_some_and(|((lowest, highest), first)| lowest < first && first < highest);
+            is_inside && loss.messages.is_some() && (loss.from_ns >= from_ns || !is_by_time)
+        };
+        let is_ours = |loss: &Span| loss.stream.as_deref().and_then(ring_key).is_none_or(|key| self.is_ours(&key));
+        let is_selected =
+            |loss: &Span| is_ours(loss) && (is_by_time || loss.cause != Cause::Pruned) && !comes_as_gap(loss);
+        let mut verdict = coverage::warnings(&self.store.path, &question, only, is_selected);
+
+        for start in &verdict.missing_starts {
+            let Some(key) = ring_key(&start.stream) else { continue };
+            if is_by_time || self.streams.progress(&key).1.is_none() {
+                let first = self.ahead.starts.entry(key).or_insert(start.first);
+                *first = start.first.min(*first);
+            }
+        }
+
+        // Retention can have taken whole sessions, which leave no gap.
+        let has_start_gap = !self.ahead.starts.is_empty();
+        let is_due = |loss: &mut Span| is_outage(loss) || (loss.cause == Cause::Pruned && !has_start_gap);
+        let mut outages = Vec::from_iter(verdict.losses.extract_if(.., is_due));
+        // The channels share most outages.
+        outages.dedup_by(|later, earlier| later.cause == earlier.cause && later.from_ns <= earlier.to_ns);
+        let command = coverage::verdict_command(&self.store.path);
+        let shortfalls = outages.iter().rev().map(|loss| verdict.shortfall(&[loss], &self.store.path, &command));
+        self.ahead.outages = shortfalls.map(|shortfall| (shortfall.due_ns, shortfall.damage.what)).collect();
+        self.report_outages(from_ns.saturating_add(1));
+
+        self.outages.judged_until_ns = self.stored_times().map(|(_, latest)| latest);
+        self.store_warnings = verdict.lines(&command);
+        if let Some(order) = &mut self.order {
+            // A position is a place in the store's order, so all repairs behind it are unread.
+            order.repairs_from_ns = Some(if matches!(begin, Begin::After(_)) { i64::MIN } else { from_ns });
+            let lap = verdict.losses.iter().find(|loss| loss.is_lap());
+            order.lap = lap.map(|lap| format!("records are missing: {}: {}", lap.cause.text(), lap.detail));
+        }
+    }
+
+    /// Before the first record of a stream is offered: makes the stream expect its missing start, which then comes as a gap.
+    #[inline]
+    pub(super) fn expect_missing_start(&mut self, record: &Extent) {
+        if self.ahead.starts.is_empty() || !record.has_sequence() {
+            return;
+        }
+
+        let Some(key) = self.streams.key(record.stream) else { return };
+        let Some((key, first)) = self.ahead.starts.remove_entry(key) else { return };
+        if first < record.first && self.streams.progress(&key).0.is_none() {
+            self.streams.begin_at(&key, first);
+        }
+    }
+
+    /// The reader has reached a capture time. The outages before it come next.
+    #[inline]
+    pub(super) fn report_outages(&mut self, capture_ns: i64) {
+        while let Some((_, what)) = self.ahead.outages.pop_if(|(due_ns, _)| *due_ns <= capture_ns) {
+            self.faults.push_back(HistoryError::Outage { store: self.store.path.clone(), what });
+        }
+    }
+}
