@@ -24,13 +24,7 @@ pub use {
     whole_day::{missing_part_of_day, times_of_day},
 };
 
-/// Whether a directory is the destination of a store's `upload`.
-#[cfg(feature = "cli")]
-pub fn is_upload(directory: &std::path::Path) -> bool {
-    [delivery::folder_choice::CLAIM_NAME, super::segments::file_list::MANIFEST_KEY]
-        .iter()
-        .any(|name| directory.join(name).is_file())
-}
+pub use super::segments::file_list::is_upload;
 
 /// Parses bytes as the object of a date, for the store that they name. For the fuzzer.
 pub fn parse_any(bytes: &[u8]) {

@@ -15,10 +15,17 @@ pub const PARTIAL_SUFFIX: &str = ".tri.partial";
 pub(crate) const MANIFEST_NAME: &str = "segments.manifest";
 /// The manifest of an archive, beside its days.
 pub(crate) const MANIFEST_KEY: &str = "days/manifest";
+/// The store that creates this object in an archive gets an empty folder.
+pub(crate) const CLAIM_NAME: &str = "store.owner";
 /// The file that says which time of an archive a restored copy has.
 pub const RESTORED_NAME: &str = "segments.restored";
 /// Suffix that a writer adds to a sealed file without records.
 pub(crate) const EMPTY_SUFFIX: &str = ".empty";
+
+/// Whether a directory is the destination of a store's `upload`.
+pub fn is_upload(directory: &Path) -> bool {
+    [CLAIM_NAME, MANIFEST_KEY].iter().any(|name| directory.join(name).is_file())
+}
 
 /// A segment file as the directory shows it.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -363,6 +363,22 @@ impl<'a> Boundaries<'a> {
         }
         if boundary.has_end_mark() { self.name_causes(boundary, &silence) } else { boundary.not_proved(&silence) }
     }
+
+    /// The trading hours from the end of a live capture until a later close. The rules for an open end stop where this time begins.
+    pub(super) fn after_capture(&self, close_ns: i64) -> Vec<Span> {
+        let boundary = Boundary { before: self.channel.sessions.last(), after: None };
+        let stop_ns = self.channel.capture_times.hull().map_or(i64::MIN, |times| times.to_ns);
+        if stop_ns >= close_ns {
+            return Vec::new();
+        }
+
+        // The saved period of a running capture ends shortly before the present.
+        let missed = self.unproved(boundary).within(TimeRange::new(stop_ns, close_ns));
+        if self.is_running && missed.length_ns() <= self.channel.timeout_ns(stop_ns) {
+            return Vec::new();
+        }
+        self.name_causes(boundary, &missed)
+    }
 }
 
 fn spans_of(boundary: Boundary<'_>, cause: Cause, times: &TimeSet, detail: &str) -> Vec<Span> {

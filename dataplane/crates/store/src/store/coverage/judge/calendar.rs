@@ -166,6 +166,11 @@ impl Calendar {
         (0..=WEEK_DAYS).filter_map(|back| self.day(Day(today.0 - back))).find(has_closed).map(|day| day.date)
     }
 
+    /// The close of [that day](Self::last_day).
+    pub(super) fn last_close_ns(&self, now_ns: i64) -> Option<i64> {
+        Some(self.day(self.last_day(now_ns)?)?.trading_times().hull()?.to_ns)
+    }
+
     /// The period of the hours around a moment; only the moment itself while the feed is closed. `None` if no hours give days.
     pub(super) fn period_at(&self, ns: i64) -> Option<TimeRange> {
         let period = self.open.overlapping(TimeRange::at(ns)).first().copied().unwrap_or(TimeRange::at(ns));

@@ -114,6 +114,7 @@ fn prove(case: &Case, asked: TimeRange, context: &Context<'_>) -> (Proof, Vec<Sp
         spans
             .extend(channel.silences.iter().filter(|span| calendar.open.within(span.times()).overlaps(asked)).cloned());
     }
+    spans.extend(case.last_close_ns.into_iter().flat_map(|close_ns| boundaries.after_capture(close_ns)));
     spans.extend(ends.into_iter().filter(|span| day.is_some() || TimeSet::one(span.times()).overlaps(judged)));
     let proof = Proof {
         cut: (judged != asked).then_some(judged),

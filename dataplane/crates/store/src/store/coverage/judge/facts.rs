@@ -82,6 +82,8 @@ pub struct Facts {
     /// Retention has taken records before this time.
     pub(crate) kept_from: Option<i64>,
     pub(crate) is_running: bool,
+    /// A capture adds to this store itself, so it should have each day that has closed. A copy ends with its data.
+    pub(crate) is_original: bool,
     /// Nothing shows that the last record is the last one that was written.
     pub(crate) has_open_end: bool,
     /// The present time, UTC ns. It shows whether a day is over.

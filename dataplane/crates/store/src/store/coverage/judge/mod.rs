@@ -60,6 +60,8 @@ struct Case {
     needs_proof: bool,
     /// `None` unless the question is for a day.
     day: Option<ChannelDay>,
+    /// The close of the last trading day, if an open end of the question reaches it.
+    last_close_ns: Option<i64>,
 }
 
 /// The records of one channel that a question selects.
@@ -108,12 +110,19 @@ impl<'a> Judge<'a> {
 
         let around = question.day.map_or(question.asked(), |day| trading_day::around(day, facts.now_ns));
         let needed = timeline.extent.hull(around.closed_by(timeline.extent));
+        let is_live = channels.iter().any(Channel::is_live);
+        let reaches_present = is_live && facts.is_original && !around.has_end() && !question.is_between_packets;
+        let needed = if reaches_present { needed.hull(TimeRange::at(facts.now_ns)) } else { needed };
         let mut calendars = Calendars::new(&facts.hours, question.hours.as_ref(), needed);
         let case = |channel: Channel| {
             let is_quiet = channel.is_quiet_at(around.to_ns) || listed::is_quiet(&channel, question);
             let needs_proof = !is_quiet && channel.can_prove();
+            let calendar = calendars.of(&channel);
             Case {
-                calendar: calendars.of(&channel),
+                last_close_ns: (reaches_present && channel.is_live())
+                    .then(|| calendar.last_close_ns(facts.now_ns))
+                    .flatten(),
+                calendar,
                 expected: timeline.expected(&channel),
                 needs_proof,
                 day: None,

@@ -22,6 +22,7 @@ use crate::store::coverage::manifest::spans::Spans;
 use crate::store::coverage::ranges::{around, count, has_pause, meet, uncovered};
 use crate::store::coverage::report::{CAN_DIFFER, CHECKSUM_DAMAGE, DayRange, PacketDoubt, Reason, Report, Span};
 use crate::store::coverage::time_range::{ALL_TIMES, TimeRange};
+use crate::store::segments::file_list::is_upload;
 use crate::store::segments::segment::read_summary;
 use crate::store::streams::descriptions::{self, Description};
 use crate::store::streams::keys::protocol_of;
@@ -88,6 +89,7 @@ pub(super) fn answer_with_notes(path: &Path, notes: &FileNotes, question: &Quest
     let question = Question { times: narrowed.or(question.times), ..question.clone() };
 
     let mut all = StoreFacts::read(path, notes)?;
+    all.facts.is_original = restored.is_none() && !is_upload(path);
     let mut judge = all.judge(&question)?;
     let asked = judge.asked();
     judge.facts.spans.extend(restored.iter().flat_map(|restored| restored.absent(asked)));

@@ -151,3 +151,49 @@ fn hours_can_be_given_and_corrected_later() {
     assert_eq!(second_day(&[holiday, Some(&["1970-12-25"])]), Complete, "past dates may leave the list");
     assert_eq!(second_day(&[holiday, Some(&["1970-01-01"])]), Incomplete);
 }
+
+/// A live store whose capture has stopped at the end of the third day, a Saturday.
+fn stopped(open: Option<&str>, now_ns: i64) -> Facts {
+    Facts { is_original: true, now_ns, ..live(kept(ALL_MARKS, |_| true), open) }
+}
+
+#[test]
+fn an_open_end_reaches_the_last_closed_day() {
+    let sunday = |hour| 3 * DAY_NS + hour * HOUR;
+    let at = |now_ns| state(&stopped(Some(SHORT), now_ns), None);
+    assert_eq!([sunday(13) - 1, sunday(13)].map(at), [Complete, Incomplete]);
+
+    let dead = stopped(Some(SHORT), LATER_NS);
+    let since = |from_ns| state(&dead, Some((from_ns, i64::MAX)));
+    assert_eq!([since(DAY_NS), since(20 * DAY_NS)], [Incomplete, Incomplete]);
+    assert_eq!(state(&dead, Some((i64::MIN, sunday(0)))), Complete);
+
+    let report = judge(stopped(Some(SHORT), sunday(24 + 12)), &Question::default());
+    let losses = report.all_spans().filter(|span| span.cause != Cause::Complete);
+    let losses = Vec::from_iter(losses.map(|span| (span.cause, span.from_ns, span.to_ns)));
+    assert_eq!(losses, [(Cause::NotRunning, sunday(9), sunday(13))]);
+}
+
+#[test]
+fn an_open_end_asks_only_for_the_days_that_a_capture_owes() {
+    let dead = stopped(Some(SHORT), LATER_NS);
+    let of_reader = Question { is_between_packets: true, ..Question::default() };
+    assert_eq!(judge(dead.clone(), &of_reader).state, Complete);
+    assert_eq!(state(&Facts { is_original: false, ..dead.clone() }, None), Complete, "a copy");
+    assert_eq!(state(&stopped(None, LATER_NS), None), Complete, "no hours");
+
+    let with_hours = |facts: Facts, keys: &str| {
+        let hours = question(AskedDay::Last, Some(&format!("open = ['{SHORT}']\n{keys}"))).hours;
+        judge(facts, &Question { hours, ..Question::default() }).state
+    };
+    assert_eq!(with_hours(Facts { is_original: true, ..kept(ALL_MARKS, |_| true) }, ""), Complete, "imports");
+    let holidays = ["", "closed = ['1970-01-04']"].map(|keys| with_hours(stopped(None, 4 * DAY_NS), keys));
+    assert_eq!(holidays, [Incomplete, Complete]);
+
+    // The next start has another channel, which is quiet.
+    let mut retired = dead;
+    let period = capture_period(1, (DAYS * DAY_NS + HOUR, DAYS * DAY_NS + 2 * HOUR), true);
+    let config = period.config.map(|config| ChannelConfig { is_quiet: true, ..config });
+    retired.capture_periods.push(CapturePeriod { config, ..period });
+    assert_eq!(state(&retired, None), Complete);
+}
