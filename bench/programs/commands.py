@@ -76,11 +76,11 @@ def write_pcapng(path, packets):
             file.write(head + frame + bytes(padding) + head[4:8])
 
 
-def run(program, folder, command, output=subprocess.DEVNULL):
+def run(program, folder, command, output=subprocess.DEVNULL, codes=(0,)):
     """Runs a command of sluice. Returns its elapsed seconds and its output."""
     began = time.perf_counter()
     done = subprocess.run([program, *command.split()], cwd=folder, stdout=output, stderr=subprocess.PIPE, check=False)
-    if done.returncode != 0:
+    if done.returncode not in codes:
         sys.exit(f"sluice {command}: exit code {done.returncode}\n{done.stderr.decode()}")
     return time.perf_counter() - began, done.stdout
 
@@ -138,7 +138,9 @@ def measure(program, folder, name):
     if name == "replay":
         # Parse, decode and gap. The time for loading the file does not count.
         return "ns/packet", json.loads(run(program, folder, command, subprocess.PIPE)[1])["cores"][0]["ns_per_packet"]
-    return "ms", run(program, folder, command)[0] * 1000
+    # The repeated packets keep their old UDP checksums, so the verdict can be "Incomplete".
+    codes = (0, 1) if name.startswith("gaps/") else (0,)
+    return "ms", run(program, folder, command, codes=codes)[0] * 1000
 
 
 def main():

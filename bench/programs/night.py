@@ -85,7 +85,7 @@ class Night:
                 assert server.stdout
                 url = server.stdout.readline().split()[-1]
                 before = server_cpu()
-                flags += f" {feed.times(0.01, 0.99)} --check --no-verify"
+                flags += f" {feed.times(0.01, 0.99)} --no-verify"
                 return self.cost(folder, f"store repair repaired {url} {flags}"), server_cpu() - before
             finally:
                 server.terminate()

@@ -28,10 +28,13 @@ MESSAGES = SEGMENTS * IN_SEGMENT
 ALL = list(range(1, MESSAGES + 1))
 
 
-def run(*words: str | Path) -> str:
-    """Run the program to its end."""
+def run(*words: str | Path, code: int = 0) -> str:
+    """Run the program, which must end with this exit code."""
     command = [PROGRAM, *map(str, words)]
-    return subprocess.run(command, check=True, capture_output=True, text=True, timeout=PATIENCE).stdout
+    ended = subprocess.run(command, check=False, capture_output=True, text=True, timeout=PATIENCE)
+    if ended.returncode != code:
+        raise subprocess.CalledProcessError(ended.returncode, command, ended.stdout, ended.stderr)
+    return ended.stdout
 
 
 def python(code: str, *words: str | Path, environment: dict[str, str] | None = None) -> str:

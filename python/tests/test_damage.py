@@ -167,7 +167,7 @@ class DamageTests(Case):
         end = segments(store)[-1]
         run("store", "repair", store, whole())
         end.unlink()
-        run("store", "repair", store, whole(), "--check")
+        run("store", "repair", store, whole())
 
         for request in feed_loop, feed_batches:
             with self.subTest(request.__name__), caught() as found:

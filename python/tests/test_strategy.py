@@ -15,7 +15,7 @@ class Strategy(Case):
     def test_only_the_order_of_arrival_warns_of_a_repair(self) -> None:
         """A history reader has the repaired messages in their place."""
         store = self.copy(lossy())
-        run("store", "repair", store, store_of("1..300"))
+        run("store", "repair", store, store_of("1..300"), code=1)  # The session lacks its end.
         self.assertEqual([message.sequence for message in sluice.feed(store=store, start="oldest")], ALL)
 
         with caught() as found:
@@ -31,7 +31,7 @@ class Strategy(Case):
 
         with sluice.feed(self.ring, store=store, start="oldest") as feed, caught() as found:
             wait_until(lambda: feed.read(timeout=0.05) is None and feed.is_live)
-            run("store", "repair", store, store_of("1..300"))
+            run("store", "repair", store, store_of("1..300"), code=1)  # The session lacks its end.
             wait_until(lambda: feed.read(timeout=0.05) is None and found)
         self.assertEqual([warning.category for warning in found], [sluice.LossWarning])
         self.assertIn("such as 1 to 100 of", str(found[0].message))

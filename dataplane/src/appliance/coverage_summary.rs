@@ -94,7 +94,7 @@ impl<'a> Summary<'a> {
     }
 
     /// Whether the store knows nothing of the asked time.
-    pub fn is_empty(&self) -> bool {
+    fn is_empty(&self) -> bool {
         self.report.channels.is_empty() && self.causes.is_empty()
     }
 

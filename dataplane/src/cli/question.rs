@@ -62,7 +62,14 @@ impl QuestionArgs {
     }
 }
 
-/// The exit code of `--check`.
+#[derive(clap::Args, Debug)]
+pub(crate) struct OldCheckArg {
+    /// Has no effect: the verdict always gives the exit code.
+    #[arg(long = "check", hide = true, help_heading = super::help::OLD)]
+    _check: bool,
+}
+
+/// The exit code of a command that prints this verdict.
 pub(crate) fn exit_of(state: State) -> Exit {
     match state {
         State::Complete => Exit::Done,

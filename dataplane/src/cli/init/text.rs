@@ -201,7 +201,7 @@ fn hours(text: &mut Text) {
     text.0.push('\n');
     text.comment(
         "Fill in the venue's trading hours. sluice needs them to tell a closed market from an outage. With them, silence after the open is a fault, \
-         and \"sluice STORE --day last --check\" checks the last trading day.",
+         and \"sluice STORE --day last\" checks the last trading day.",
     );
     text.0 += "# [feed.hours]\n";
     text.key("# zone", &string("America/New_York"), "");

@@ -7,7 +7,7 @@ use super::{failure, time_text};
 use crate::appliance::coverage_advice::Subject;
 use crate::appliance::coverage_summary::Summary;
 use crate::appliance::output;
-use crate::cli::question::{QuestionArgs, exit_of};
+use crate::cli::question::{OldCheckArg, QuestionArgs, exit_of};
 use crate::cli::{Exit, Failure, Outcome};
 use crate::feed::intervals::Range;
 use crate::offline::gap_rows::{ALL, GapRows, Source};
@@ -22,6 +22,8 @@ use crate::wire::url_secrets::without_secrets;
 ///
 /// The first line is the verdict. Each cause follows, with its first spans and the next step. The command does not test the
 /// messages' checksums: `store verify` does that.
+///
+/// The exit code is 0 if the store is complete, 1 if it is incomplete, and 3 if sluice cannot prove either.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// A store's directory, or one .tri file. Or the URL of its archive (s3://, gs:// or az://), which is checked without downloading a
@@ -36,9 +38,8 @@ pub struct Args {
     /// Print one CSV row for each gap, as `feed gaps --csv` does. The verdict goes to standard error.
     #[arg(long, conflicts_with = "json")]
     csv: bool,
-    /// Report the verdict in the exit code: 0 if the store is complete, 1 if it is incomplete, 3 if sluice cannot prove either.
-    #[arg(long)]
-    check: bool,
+    #[command(flatten)]
+    _check: OldCheckArg,
 }
 
 pub(super) fn run(args: &Args) -> Outcome {
@@ -88,11 +89,7 @@ pub(super) fn run(args: &Args) -> Outcome {
     } else {
         print(&lines)?;
     }
-    Ok(match () {
-        () if args.check => exit_of(report.state),
-        () if summary.is_empty() => Exit::NothingFound,
-        () => Exit::Done,
-    })
+    Ok(exit_of(report.state))
 }
 
 /// A store has the merged stream, so each gap is one of all sides.

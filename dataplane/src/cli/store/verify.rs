@@ -49,7 +49,7 @@ fn is_of_whole_files(damage: &Damage) -> bool {
 fn repair_command(path: &Path, (from_ns, to_ns): (i64, i64)) -> Option<String> {
     let store = store_around(path).unwrap_or(path.into());
     let command = format!(
-        "sluice store repair {} SOURCE --time {}..{} --check  # salvage the segments, and add the lost messages from another copy",
+        "sluice store repair {} SOURCE --time {}..{}  # salvage the segments, and add the lost messages from another copy",
         quoted(&store.to_string_lossy()),
         time_text(from_ns),
         time_text(to_ns)

@@ -55,7 +55,7 @@ impl Days {
         let mut times = uncut_times(question, verdict);
         let mut compared = with_losses(asked_times(question, verdict), verdict);
         let mut earlier = Vec::new();
-        for date in last_day.into_iter().flat_map(|last| last.date.0 - EARLIER_DAYS..last.date.0).map(Day) {
+        for date in last_day.into_iter().flat_map(|last| before(last.date)) {
             let verdict = coverage::answer(store, &for_date(question, date))?;
             let Some(of_day) = verdict.day.as_ref().and_then(|day| day.times_ns) else { continue };
             compared = hull(compared, of_day);
@@ -73,7 +73,12 @@ impl Days {
     }
 }
 
-pub(super) fn for_date(question: &Question, date: Day) -> Question {
+/// The dates that a repair of the last day takes too, oldest first.
+pub(crate) fn before(last: Day) -> impl Iterator<Item = Day> {
+    (last.0 - EARLIER_DAYS..last.0).map(Day)
+}
+
+pub(crate) fn for_date(question: &Question, date: Day) -> Question {
     Question { day: Some(AskedDay::Date(date)), times: None, ..question.clone() }
 }
 

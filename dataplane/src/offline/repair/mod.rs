@@ -11,7 +11,7 @@
 
 mod channels;
 pub mod comparison;
-mod days;
+pub mod days;
 mod edges;
 mod limit;
 mod offer;

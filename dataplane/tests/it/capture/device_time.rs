@@ -32,6 +32,13 @@ fn done(folder: &Path, args: &[&str]) -> (String, String) {
     (out, error)
 }
 
+/// Both outputs of `feed gaps` for `a.pcap`, which lacks its end mark.
+fn gaps(folder: &Path, flags: &[&str]) -> (String, String) {
+    let output = sluice_in(folder, &[&["feed", "gaps", "a.pcap"], flags].concat());
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    [output.stdout, output.stderr].map(|text| String::from_utf8(text).expect("text")).into()
+}
+
 /// When the file has captured a packet.
 fn captured_ns(sequence: u64) -> i64 {
     START_NS + sequence as i64 * SECOND
@@ -115,9 +122,9 @@ fn the_feed_commands_use_the_devices_time_or_report_why_not() {
     write(&folder.join("b.pcap"));
     let trailer = ["--trailer", "metamako"];
 
-    let (_, told) = done(folder, &[&["feed", "gaps", "a.pcap"][..], &trailer].concat());
+    let (_, told) = gaps(folder, &trailer);
     assert!(told.contains(&format!("a.pcap: {TOLD}")), "{told}");
-    let (_, told) = done(folder, &["feed", "gaps", "a.pcap"]);
+    let (_, told) = gaps(folder, &[]);
     assert_eq!(told, "");
 
     let arbitrate = ["feed", "arbitrate", "a.pcap", "b.pcap", "--out", "merged.tri"];
@@ -204,7 +211,7 @@ fn a_copy_loses_only_if_the_tap_proves_its_damage() {
         let stored = stored(folder, "s.tri");
         let of_b = Vec::from_iter(stored.iter().filter(|row| row.1 == captured_ns(row.0)).map(|row| row.0));
         assert_eq!((stored.len() as u64, of_b), (MANY, Vec::from_iter(loses.then_some(ODD))), "{case:?}");
-        let (report, _) = done(folder, &["feed", "gaps", "a.pcap", "--trailer", "metamako"]);
+        let (report, _) = gaps(folder, &["--trailer", "metamako"]);
         assert_eq!(report.contains("damage in 1 packet"), loses, "{case:?}: {report}");
     }
 }

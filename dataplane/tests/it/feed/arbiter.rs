@@ -259,7 +259,7 @@ fn gaps_json_has_the_stated_shape() {
     let Some(data) = support::data() else { return };
     let file = data.join("iex/example1.pcap");
     let output = sluice(&["feed", "gaps", file.to_str().unwrap(), "--json"]);
-    assert_eq!(output.status.code(), Some(3), "the file ends inside a record");
+    assert_eq!(output.status.code(), Some(1), "the file ends inside a record");
     let report = json(&output);
     let keys = |value: &serde_json::Value| value.as_object().unwrap().keys().cloned().collect::<Vec<_>>();
     assert_eq!(keys(&report), ["bursts", "coverage", "damage", "feed_bursts", "frames", "streams", "verdict"]);

@@ -80,7 +80,7 @@ fn moldudp64_is_recognised_and_a_wrong_flag_is_named() {
     let Some(file) = reported("moldudp64.pcap") else { return };
     let (exit, report, _) = gaps(&[&file]);
     let stream = &report["streams"][0];
-    assert_eq!((exit, &stream["protocol"], &stream["gaps"]), (0, &json!("moldudp64"), &json!([[101, 102]])));
+    assert_eq!((exit, &stream["protocol"], &stream["gaps"]), (1, &json!("moldudp64"), &json!([[101, 102]])));
     let rows = String::from_utf8(feed(&["decode", &file]).stdout).expect("ASCII");
     assert_eq!(rows.lines().count(), 1 + 398);
     assert_eq!(code(&feed(&["replay", &file])), 0);
@@ -133,7 +133,7 @@ fn packets_without_a_feed_are_reported_by_count_and_kind() {
     write(&path, START_NS, &vec![Udp::to([10, 0, 0, 7].into(), 514, b"a line of a log").frame(); 4]);
     let good = write(&folder.path().join("good.pcap"), START_NS, &[frame(1, 1, 1), frame(1, 1, 2)]);
     let (exit, report, told) = gaps(&[path.to_str().expect("UTF-8"), &good]);
-    assert_eq!((exit, &report["streams"][0]["messages"]), (0, &json!(2)), "{told}");
+    assert_eq!((exit, &report["streams"][0]["messages"]), (1, &json!(2)), "{told}");
     assert!(told.contains("other.pcap: no feed in its 4 frames"), "{told}");
 }
 
@@ -150,7 +150,7 @@ fn a_signal_leaves_the_report_of_what_was_read() {
         let output = child.stop(signal);
         drop(stdin);
         let (table, told) = (String::from_utf8_lossy(&output.stdout).into_owned(), errors(&output));
-        assert_eq!(code(&output), 3, "{told}");
+        assert_eq!(code(&output), if args[0] == "gaps" { 1 } else { 3 }, "{told}");
         assert!(told.contains("interrupted") && !told.contains("damage"), "{told}");
         match args[0] {
             "gaps" => assert!(table.contains("lost 101–102"), "{table}"),
@@ -167,11 +167,11 @@ fn a_bad_last_file_leaves_the_report_of_the_others() {
     std::fs::write(&cut, &std::fs::read(&file).expect("readable")[..20_000]).expect("written");
     let cut = cut.to_str().expect("UTF-8");
     let (exit, report, told) = gaps(&[&file, "nowhere.pcap", "/proc/version"]);
-    assert_eq!((exit, &report["streams"][0]["gaps"]), (3, &json!([[101, 102]])), "{told}");
+    assert_eq!((exit, &report["streams"][0]["gaps"]), (1, &json!([[101, 102]])), "{told}");
     assert_eq!(report["unread"].as_array().map(Vec::len), Some(2), "{report}");
     assert!(told.contains("nowhere.pcap") && told.contains("/proc/version"), "{told}");
     let (exit, report, _) = gaps(&[cut]);
-    assert_eq!((exit, report["damage"].as_array().map(Vec::len)), (3, Some(1)));
+    assert_eq!((exit, report["damage"].as_array().map(Vec::len)), (1, Some(1)));
     assert!(report["streams"][0]["messages"].as_u64() > Some(200), "{report}");
     // With not one readable file there is nothing to report.
     assert_eq!(code(&feed(&["gaps", "nowhere.pcap", "nor-here.pcap"])), 4);
@@ -185,7 +185,7 @@ fn each_copy_in_one_file_is_judged_by_itself() {
     let lost: Vec<&Value> = found.map(|stream| &stream["gaps"]).collect();
     // Both copies have the same addresses; only the time at which they came tells them apart.
     let (a, b) = (json!([[101, 102], [301, 302]]), json!([[201, 202], [301, 302]]));
-    assert_eq!((exit, lost), (0, vec![&a, &b]), "{report}");
+    assert_eq!((exit, lost), (1, vec![&a, &b]), "{report}");
     assert_eq!(report["copies"][0]["gaps_on_all"], json!([[0, [[301, 302]]]]), "{report}");
     let table = String::from_utf8(feed(&["gaps", &file]).stdout).expect("UTF-8");
     assert!(table.contains("the input has 2 copies"), "{table}");
@@ -269,7 +269,7 @@ fn files_are_read_in_the_order_of_their_first_timestamps() {
     let strings = |files: &[String]| files.iter().map(String::as_str).collect::<Vec<_>>().join("\n");
     let (shell_text, right_text) = (strings(&shell), strings(&right));
     let (exit, report, told) = gaps(&shell_text.lines().collect::<Vec<_>>());
-    assert_eq!((exit, &report["streams"][0]["reordered"], &report["read_order"]), (0, &json!(0), &json!(right)));
+    assert_eq!((exit, &report["streams"][0]["reordered"], &report["read_order"]), (1, &json!(0), &json!(right)));
     assert_eq!(told, "");
     let (_, in_order, told) = gaps(&right_text.lines().collect::<Vec<_>>());
     assert_eq!((&in_order["streams"], &in_order["read_order"]), (&report["streams"], &Value::Null));
@@ -300,7 +300,7 @@ fn ties_overlaps_and_empty_files() {
     let (odd, even) = (spread("odd", &odd), spread("even", &even));
     let (exit, report, told) = gaps(&[&even, &empty, &odd]);
     let stream = &report["streams"][0];
-    assert_eq!((exit, &stream["gaps"], &stream["reordered"]), (0, &json!([]), &json!(0)), "{report} {told}");
+    assert_eq!((exit, &stream["gaps"], &stream["reordered"]), (1, &json!([]), &json!(0)), "{report} {told}");
     // Equal first timestamps: the order given.
     let (one, two) = (file("one", 0, &[1]), file("two", 0, &[2]));
     let (_, report, _) = gaps(&[&one, &two]);
@@ -329,7 +329,7 @@ fn streams_that_are_left_out_make_the_result_incomplete() {
         assert!(errors(&output).contains("left out"), "{}", errors(&output));
     }
     let (exit, report, _) = gaps(&[&file]);
-    assert_eq!((exit, report["streams"].as_array().map(Vec::len)), (0, Some(STREAMS as usize)));
+    assert_eq!((exit, report["streams"].as_array().map(Vec::len)), (1, Some(STREAMS as usize)));
 }
 
 #[test]
@@ -396,7 +396,7 @@ fn files_in_a_wrong_order_or_given_twice_are_reported() {
     let (exit, report, told) = gaps(&[&early, &late, &early]);
     assert_eq!(
         (exit, &report["streams"][0]["messages"], &report["streams"][0]["duplicates"]),
-        (0, &json!(40), &json!(0))
+        (1, &json!(40), &json!(0))
     );
     assert!(told.contains(&format!("{early}: given twice")), "{told}");
     let joined = folder.path().join("joined.pcap");

@@ -56,7 +56,7 @@ fn each_protocol_gets_the_messages_asked_for_and_its_end_mark() {
         assert_eq!(text(&made.stderr).contains("has no end mark"), !has_end, "{name}");
         if has_end {
             assert!(run(format!("feed arbitrate day.pcap --protocol {name} --out {name}")).status.success(), "{name}");
-            let verdict = run(format!("./{name} --check --day 2024-03-15"));
+            let verdict = run(format!("./{name} --day 2024-03-15"));
             assert_eq!(verdict.status.code(), Some(0), "{name}: {}", text(&verdict.stdout));
         }
     }
@@ -135,7 +135,7 @@ fn nothing_is_lost_in_the_fixtures() {
     for (protocol, messages) in FIXTURES {
         let fixture = fixture(protocol);
         let done = sluice(&["feed", "gaps", "--json", fixture.to_str().unwrap()]);
-        assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
+        assert_eq!(done.status.code(), Some(3), "a restart is not proved: {}", String::from_utf8_lossy(&done.stderr));
         let report: serde_json::Value = serde_json::from_slice(&done.stdout).unwrap();
         let streams = report["streams"].as_array().unwrap();
         assert_eq!(streams.len(), 2, "one restart: {report}");

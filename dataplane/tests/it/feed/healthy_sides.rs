@@ -23,7 +23,13 @@ fn report(pairs: &Path, command: &str, files: &[&str]) -> Value {
     let output = Process::run(command_in(Path::new("."), &["feed", command, "--json"]).args(files));
     let report: Value = serde_json::from_slice(&output.stdout).expect("JSON");
     let is_implausible = report["unplaced"]["implausible"].as_u64() > Some(0);
-    assert_eq!(output.status.code(), Some(if is_implausible { 3 } else { 0 }), "{output:?}");
+    let code = match command {
+        // The captures lack their end marks.
+        "gaps" => 1,
+        _ if is_implausible => 3,
+        _ => 0,
+    };
+    assert_eq!(output.status.code(), Some(code), "{output:?}");
     report
 }
 

@@ -246,7 +246,7 @@ fn a_recorder_that_was_lapped_ends_with_3() {
         assert!(recorder.log().contains(line), "{}", recorder.log());
         let rows = text(&sluice(&["store", "query", &store]).stdout);
         assert_eq!(rows.contains("gap"), missed_stream == 0, "{rows}");
-        let verdict = sluice(&["store", "coverage", &store, "--check"]);
+        let verdict = sluice(&["store", "coverage", &store]);
         assert_eq!(verdict.status.code(), Some(1));
         assert!(text(&verdict.stdout).contains("lost on this host"), "{verdict:?}");
         assert!(!text(&verdict.stdout).contains("every side"), "{verdict:?}");

@@ -164,7 +164,7 @@ fn an_export_with_gaps_has_the_gaps_of_its_store() {
     let text = text(&again.stderr);
     assert!(text.contains("the store already had "), "{text}");
     let told = json(&done(&["store", "export", &store, "--format", "pcapng", "--out", &merged, "--json"]));
-    let gaps = json(&done(&["feed", "gaps", &merged, "--json"]));
+    let gaps = json(&sluice(&["feed", "gaps", &merged, "--json"]));
     let stream = &gaps["streams"][0];
     let number = |name: &str| stream[name].as_u64().unwrap();
     let length = |gap: &serde_json::Value| gap[1].as_u64().unwrap() - gap[0].as_u64().unwrap() + 1;

@@ -165,7 +165,7 @@ fn each_protocol_gives_the_same_exports_verdicts_and_tables() {
         assert!(datagrams > 50 || !WITH_DATAGRAMS.contains(&name), "{name}: only {datagrams} datagram records");
         assert_eq!(inner_sequences(&pair.folders()[0].join("s")).len(), 0, "{name}");
         assert!(pair.same_exports(name, "s") > 300, "{name}");
-        pair.same(name, |folder| sluice_line(folder, "s --check"));
+        pair.same(name, |folder| sluice_line(folder, "s"));
         let tables = pair.same(name, |folder| {
             run(folder, "store tables s --out lake --feed f --box b --threads 1");
             let lake = folder.join("lake");
@@ -331,7 +331,7 @@ fn a_repair_continues_a_released_store_in_format_2() {
     run(folder, "store repair s whole.pcap.gz");
     assert_eq!(versions(&folder.join("s")), [1, 2]);
     assert_eq!(messages_in(folder, "s"), messages_in(folder, "original") + 141);
-    assert!(sluice_line(folder, "s --check").status.success());
+    assert!(sluice_line(folder, "s").status.success());
 }
 
 #[test]
@@ -345,8 +345,7 @@ fn a_salvaged_segment_keeps_format_1() {
         bytes[offset] ^= 4;
         fs::write(&first, bytes).expect("room");
 
-        let repair =
-            "store repair s original --time 2024-03-15T13:29:50.000266204Z..2024-03-15T13:29:58.080260912Z --check";
+        let repair = "store repair s original --time 2024-03-15T13:29:50.000266204Z..2024-03-15T13:29:58.080260912Z";
         assert!(sluice_line(folder, repair).status.success(), "{offset}");
         assert!(sluice_line(folder, "store verify s").status.success(), "{offset}");
         assert_eq!(versions(&folder.join("s")), expected);

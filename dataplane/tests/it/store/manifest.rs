@@ -380,7 +380,7 @@ fn a_daily_run_over_two_trading_days_proves_neither() {
         store.close().unwrap();
 
         for day in ["1970-01-01", "1970-01-02"] {
-            let verdict = sluice_line(folder, &format!("./own --day {day} --hours site.toml --check"));
+            let verdict = sluice_line(folder, &format!("./own --day {day} --hours site.toml"));
             assert_eq!(verdict.status.code(), Some(code), "{verdict:?}");
         }
     }

@@ -56,7 +56,7 @@ fn a_day_has_one_verdict_in_the_store_the_archive_and_the_copy() {
     [2, 3, 5, 6].into_iter().for_each(|day| import(site.0.path(), day));
     site.upload(7, SHORT, WHOLE);
     for (day, code) in [(1, 1), (4, 1), (6, 0)] {
-        let verdict = |path: &str| site.run(code, &format!("{path} --time 2024-03-0{day} --check --json"));
+        let verdict = |path: &str| site.run(code, &format!("{path} --time 2024-03-0{day} --json"));
         assert_eq!(verdict("URL"), verdict("./store"));
         site.run(if day == 4 { 6 } else { 0 }, &format!("store restore URL --time 2024-03-0{day} --out copy{day}"));
         assert!(day == 4 || verdict(&format!("copy{day}")) == verdict("./store"));
@@ -64,8 +64,8 @@ fn a_day_has_one_verdict_in_the_store_the_archive_and_the_copy() {
     assert!(site.segments("copy6").len() == 1 && !site.at("copy4").exists());
 
     // The copy has the facts of the day before, but not its messages.
-    site.run(0, "copy6 --check");
-    assert!(site.run(1, "copy6 --check --time 2024-03-05").contains("has only 2024-03-06"));
+    site.run(0, "copy6");
+    assert!(site.run(1, "copy6 --time 2024-03-05").contains("has only 2024-03-06"));
     assert!(site.run(3, "store query copy6 --time 2024-03-06..2024-03-07").contains("sluice store restore"));
     assert!(site.run(0, "store query copy6").contains("warning: this copy of"));
     assert!(site.run(4, "feed arbitrate 5.pcapng --out copy6").contains("is a restored copy"));
@@ -75,13 +75,13 @@ fn a_day_has_one_verdict_in_the_store_the_archive_and_the_copy() {
     // The repair's segment lies far behind those of its day.
     site.run(0, "feed arbitrate 1.pcapng --out store");
     site.upload(8, SHORT, WHOLE);
-    site.run(0, "URL --time 2024-03-01 --check");
+    site.run(0, "URL --time 2024-03-01");
     assert!(site.run(0, "store restore URL --time 2024-03-01 --out copy6").contains("had 1 already\nComplete"));
     site.run(0, "store verify copy6");
     assert_eq!(site.run(0, "store query copy6").matches(",message,").count(), 400);
     fs::remove_file(&site.segments("up")[6]).expect("there");
-    assert!(site.run(1, "URL --time 2024-03-01 --check").contains("segment 7 is missing"));
-    site.run(0, "URL --time 2024-03-02 --check");
+    assert!(site.run(1, "URL --time 2024-03-01").contains("segment 7 is missing"));
+    site.run(0, "URL --time 2024-03-02");
 }
 
 #[test]
@@ -92,13 +92,13 @@ fn a_trading_day_is_judged_in_the_archive_and_restored() {
     fs::write(site.at("site.toml"), "[feed.hours]\nzone = 'America/New_York'\nopen = ['Mon-Fri 09:00-16:00']")
         .expect("written");
     for (copy, day) in [("with", "--day 2024-03-06 --hours site.toml"), ("without", "--day 2024-03-06")] {
-        let verdict = |path: &str| site.run(0, &format!("{path} {day} --check --json"));
+        let verdict = |path: &str| site.run(0, &format!("{path} {day} --json"));
         assert_eq!(verdict("URL"), verdict("./store"));
         assert!(site.run(0, &format!("store restore URL {day} --out {copy}")).contains("Complete"));
         assert_eq!(verdict(copy), verdict("./store"));
         assert_eq!(site.run(0, &format!("store query {copy} {day}")).matches(",message,").count(), 200);
     }
-    assert!(site.run(1, "URL --day 2024-03-08 --hours site.toml --check").contains("may not be uploaded yet"));
+    assert!(site.run(1, "URL --day 2024-03-08 --hours site.toml").contains("may not be uploaded yet"));
     site.run(6, "store restore URL --day 2024-03-09 --hours site.toml --out saturday");
     assert!(site.run(2, "store repair up store").contains("is an archive"));
 }
@@ -108,14 +108,14 @@ fn the_middle_of_a_session_has_its_groups_and_damage_is_named() {
     let site = Site::new();
     site.upload(1, "--messages 20000 --rate 100 --idle-every 0", WHOLE);
     let middle = &site.segments("up")[1];
-    let report: Value = serde_json::from_str(&site.run(0, &format!("{} --json", middle.display()))).expect("JSON");
+    let report: Value = serde_json::from_str(&site.run(1, &format!("{} --json", middle.display()))).expect("JSON");
     let second = report["times_ns"][0].as_i64().expect("a time") / 1_000_000_000 + 2;
     let time = format!("--time {second}..{}", second + 1);
     let restore = format!("store restore URL {time} --out copy");
 
     let whole = fs::read(middle).expect("there");
     fs::write(middle, &whole[..whole.len() / 2]).expect("written");
-    assert!(site.run(1, &format!("URL {time} --check")).contains("another size"));
+    assert!(site.run(1, &format!("URL {time}")).contains("another size"));
     let mut flipped = whole.clone();
     flipped[10_000] ^= 1;
     fs::write(middle, flipped).expect("written");
@@ -124,9 +124,9 @@ fn the_middle_of_a_session_has_its_groups_and_damage_is_named() {
     assert!(site.run(0, &restore).contains("fetched 1 segment "));
 
     site.run(0, "store export copy --out copy.pcap");
-    assert!(site.run(0, "copy.pcap").contains("233.1.2.3"));
+    assert!(site.run(1, "copy.pcap").contains("233.1.2.3"));
     fs::remove_file(&site.segments("copy")[0]).expect("there");
-    assert!(site.run(1, "copy --check").contains("segment 2 is missing"));
+    assert!(site.run(1, "copy").contains("segment 2 is missing"));
 }
 
 #[test]
@@ -137,9 +137,9 @@ fn a_missing_part_is_missing_in_the_copy_too() {
     fs::rename(site.at("part"), site.at("up/part-0")).expect("moved");
     for (parts, verdict, restore) in [("1\n", 0, 0), ("2\n", 1, 3)] {
         fs::write(site.at("up/parts"), parts).expect("written");
-        site.run(verdict, "URL --time 2024-03-01 --check");
+        site.run(verdict, "URL --time 2024-03-01");
         site.run(restore, "store restore URL --time 2024-03-01 --out copy");
-        site.run(verdict, "copy --check");
+        site.run(verdict, "copy");
     }
     assert!(site.run(2, "store restore up/part-0 --out copy").contains("is not a copy of"));
 }
@@ -149,7 +149,7 @@ fn segments_without_facts_are_not_judged_but_restored() {
     let site = Site::new();
     (1..=2).for_each(|day| import(site.0.path(), day));
     site.upload(3, SHORT, "upload = \"up\"");
-    assert!(site.run(3, "URL --time 2024-03-01 --check").contains("3 segments without a manifest"));
+    assert!(site.run(3, "URL --time 2024-03-01").contains("3 segments without a manifest"));
     assert!(site.run(0, "store restore URL --time 2024-03-01 --out copy").contains("fetched 2 segments"));
     assert_eq!(site.run(0, "store query copy --time 2024-03-01").matches(",message,").count(), 200);
 }

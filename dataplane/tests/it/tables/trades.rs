@@ -85,7 +85,7 @@ fn a_store_has_each_message_of_a_day_file_once() {
     let folder = inputs();
     let folder = folder.path();
     run(folder, 3, "feed arbitrate 2025-07-17.cut --out day");
-    run(folder, 1, "store coverage day --check");
+    run(folder, 1, "store coverage day");
     for stored in [280, 0] {
         let (out, _) = run(folder, 0, "feed arbitrate 2025-07-17.itch --out day --json");
         assert_eq!(out.trim(), format!("{{\"stored\":{stored}}}"));
@@ -96,7 +96,7 @@ fn a_store_has_each_message_of_a_day_file_once() {
     fs::rename(folder.join("2025-07-17.extract"), folder.join("2025-07-16.itch")).expect("renamed");
     run(folder, 0, "feed arbitrate 2025-07-16.itch --out day --zstd 1");
     assert_eq!(rows(folder, 0, "day --table trade --time 2025-07-16").len(), 2);
-    run(folder, 0, "store coverage day --check");
+    run(folder, 0, "store coverage day");
     run(folder, 0, "store verify day");
 }
 

@@ -12,7 +12,7 @@ use crate::support::archive::{configure, generate, import};
 use crate::support::command::{command_in, text};
 
 const SERVER: &str = "127.0.0.1:8333";
-const JUDGE: &str = "s3://lake/feed --time 2024-03-03 --check";
+const JUDGE: &str = "s3://lake/feed --time 2024-03-03";
 const RESTORE: &str = "store restore s3://lake/feed --time 2024-03-06 --out copy";
 
 /// With these variables the client requests no other credentials.
@@ -59,7 +59,7 @@ pub(super) fn judge_and_restore_a_day() {
     let mut killed = Process::start(&mut client(folder, &slow, RESTORE));
     killed.until("both pieces are under way", |_| (segment_reads(&slow) == 2).then_some(()));
     killed.kill();
-    assert!(run(1, "copy --check").contains("the restore has not ended"));
+    assert!(run(1, "copy").contains("the restore has not ended"));
     assert!(run(0, RESTORE).contains("\nComplete"));
     let large = segment_name(&folder.join("store"), 6);
     let [stored, restored] = ["store", "copy"].map(|store| fs::read(folder.join(store).join(&large)).expect("there"));

@@ -54,6 +54,10 @@ fn session(directory: &Path) {
     done(directory, &split);
 }
 
+fn report_of_file(directory: &Path) -> Value {
+    serde_json::from_slice(&output(directory, &["feed", "gaps", "a.pcap", "--json"]).stdout).expect("JSON")
+}
+
 /// Waits until the queue has had time to be emptied: the look takes what comes at once.
 fn settle() {
     clock::sleep(Duration::from_millis(200));
@@ -79,14 +83,11 @@ fn gaps_on_an_interface_are_those_of_the_file_that_is_played() {
         assert_eq!(sent, seen + lost + dropped);
         detached(&veth.inside);
         if lost + dropped == 0 {
-            let file: Value =
-                serde_json::from_str(&done(directory, &["feed", "gaps", "a.pcap", "--json"])).expect("JSON");
-            assert_eq!(exit, Some(0), "{told}");
+            let file = report_of_file(directory);
             assert_eq!(without_times(&live), without_times(&file));
             assert!(file["streams"].as_array().is_some_and(|streams| streams.len() == 2), "{file}");
-        } else {
-            assert_eq!(exit, Some(3), "{told}");
         }
+        assert_eq!(exit, Some(1), "{told}");
     });
 }
 
@@ -222,8 +223,8 @@ fn a_look_through_libpcap_finds_the_same_gaps_tagged_or_not() {
         settle();
         let (out, told, exit) = end(look);
         let live: Value = serde_json::from_str(&out).unwrap_or_else(|error| panic!("{error}: {out}{told}"));
-        let file: Value = serde_json::from_str(&done(directory, &["feed", "gaps", "a.pcap", "--json"])).expect("JSON");
-        assert_eq!(exit, Some(0), "{told}");
+        let file = report_of_file(directory);
+        assert_eq!(exit, Some(1), "{told}");
         assert_eq!(without_times(&live), without_times(&file));
         assert_eq!(live["frames"]["read"].as_u64(), file["frames"]["read"].as_u64().map(|read| read + 2), "{live}");
     });

@@ -25,7 +25,7 @@ pub(super) fn closed() -> String {
 /// Returns whether the 24 hours around this one are complete, and the lines that say why.
 fn coverage(folder: &Path, hour: i64) -> (bool, String) {
     let time = format!("{}..{}", (hour - 12) * 3_600, (hour + 12) * 3_600 - 1);
-    let judged = output(folder, &["store", "coverage", "store", "--time", &time, "--check"]);
+    let judged = output(folder, &["store", "coverage", "store", "--time", &time]);
     (judged.status.success(), text(&judged.stdout))
 }
 

@@ -90,7 +90,7 @@ fn morning_gap_and_evening_join_the_live_run() {
         site.assert_has((20..70).filter(|number| *number != 30));
         // This file shares no message with the store.
         site.repair(1..20);
-        let verdict = output(site.path(), &["store", "coverage", "store", "--check"]);
+        let verdict = output(site.path(), &["store", "coverage", "store"]);
         assert!(verdict.status.code() == Some(1) && text(&verdict.stdout).contains("/r0  30"), "{verdict:?}");
         site.send(80..90);
         site.lose(90..100);
@@ -98,7 +98,7 @@ fn morning_gap_and_evening_join_the_live_run() {
         for _ in 0..2 {
             assert!(!site.repair(1..101).contains("left out"));
             site.assert_has(1..100);
-            done(site.path(), &["store", "coverage", "store", "--check"]);
+            done(site.path(), &["store", "coverage", "store"]);
         }
         assert_eq!(emitted(&run.stop()), 30);
         done(site.path(), &["store", "verify", "store"]);
@@ -145,7 +145,7 @@ fn pruned_time_is_left_out() {
         let paths = site.path().join("store").read_dir().unwrap().map(|entry| entry.unwrap().path());
         let segments = paths.filter(|path| path.extension() == Some("tri".as_ref()));
         std::fs::remove_file(segments.min().unwrap()).unwrap();
-        done(site.path(), &["store", "repair", "store"]);
+        assert_eq!(output(site.path(), &["store", "repair", "store"]).status.code(), Some(1), "it lacks its end");
         let said = site.repair(1..40);
         assert!(said.contains("left out 10 records of pruned time"), "{said}");
         site.assert_has((1..10).chain(20..40));
@@ -179,7 +179,7 @@ fn one_day_does_not_fill_the_gap_of_another() {
         import("own.pcap");
         let run = site.start_with("cboe-pitch");
         let repair = import("vendor.pcap");
-        let verdict = output(site.path(), &["store", "coverage", "store", "--check"]);
+        let verdict = output(site.path(), &["store", "coverage", "store"]);
         run.stop();
         // Monday's evening, 81 to 100, belongs to the stored run. Tuesday's morning does not.
         assert!(verdict.status.code() == Some(1) && text(&verdict.stdout).contains("/r0  101..200"), "{verdict:?}");
@@ -207,7 +207,7 @@ fn a_live_message_is_dropped_only_if_it_equals_the_repaired_one() {
 
         let kept = text(&output(site.path(), &["store", "query", "store", "--unplaced"]).stdout);
         assert_eq!((kept.lines().count(), kept.matches("6e65787420646179").count()), (1 + 5, 5), "{kept}");
-        assert_eq!(output(site.path(), &["store", "coverage", "store", "--check"]).status.code(), Some(3));
+        assert_eq!(output(site.path(), &["store", "coverage", "store"]).status.code(), Some(3));
         done(site.path(), &["store", "verify", "store"]);
     });
 }

@@ -9,7 +9,7 @@ use super::interface::{self, LiveArgs, LiveEvent, LiveReport};
 use crate::appliance::coverage_advice::Subject;
 use crate::appliance::coverage_summary::Summary;
 use crate::cli::input_flags::{NamedGroups, TrailerArg};
-use crate::cli::question::{QuestionArgs, exit_of};
+use crate::cli::question::{OldCheckArg, QuestionArgs, exit_of};
 use crate::cli::{Exit, Failure, Outcome};
 use crate::config::Trailer;
 use crate::metrics::fields::counted;
@@ -31,8 +31,8 @@ pub struct Args {
     /// Captures of a feed, or their folder: pcap or pcapng, plain or compressed; `-` reads standard input.
     ///
     /// Several files are read as one, in the order of their first timestamps. If the input has several copies of a feed, each copy has its
-    /// own result. Without --check, gaps do not change the exit code. It is 3 if a part of the input was not read, and 6 if the input has no
-    /// feed.
+    /// own result. The exit code is 0 if the input is complete, 1 if it is incomplete, 3 if sluice cannot prove either, and 6 if the input
+    /// has no feed.
     #[arg(value_name = "FILE", required_unless_present = "interface", conflicts_with_all = ["interface", "source", "groups", "bound", "promiscuous", "replace", "force"])]
     #[arg(value_parser = crate::cli::input_flags::local_text)]
     pub files: Vec<String>,
@@ -42,9 +42,8 @@ pub struct Args {
     /// Print one JSON object instead of a table.
     #[arg(long)]
     pub json: bool,
-    /// Report the verdict in the exit code: 0 if the input is complete, 1 if it is incomplete, 3 if sluice cannot prove either.
-    #[arg(long, conflicts_with = "interface")]
-    pub(crate) check: bool,
+    #[command(flatten)]
+    _check: OldCheckArg,
     #[command(flatten)]
     pub(crate) question: QuestionArgs,
     /// Print every gap as a row of CSV instead of a table: group, side, first, last, count, and the times before and after it.
@@ -111,6 +110,9 @@ pub fn run(args: Args) -> Outcome {
         println!("{}", serde_json::to_string(&json).expect("a report is plain data"));
     } else if prints_table {
         table::print(verdict, report);
+    } else if has_feed && !judged.coverage.complete {
+        // The rows of the gaps do not show each cause of the exit code, such as a missing end.
+        verdict.lines.iter().for_each(|line| eprintln!("{line}"));
     }
     let is_whole = print_warnings(&judged, protocol, live.as_ref());
     if prints_table {
@@ -118,7 +120,7 @@ pub fn run(args: Args) -> Outcome {
     }
 
     Ok(match () {
-        () if has_feed && args.check => exit_of(verdict.state),
+        () if has_feed && !judged.coverage.complete => exit_of(verdict.state),
         () if !is_whole => Exit::Damage,
         () if has_feed => Exit::Done,
         () => Exit::NothingFound,

@@ -69,8 +69,13 @@ impl Released {
 
     /// The output of a command in the folder. It must end with 0.
     fn output(&self, args: &[&str]) -> String {
+        self.ends(0, args)
+    }
+
+    /// The same for a command that must end with `code`.
+    fn ends(&self, code: i32, args: &[&str]) -> String {
         let output = sluice_in(self.folder.path(), args);
-        assert!(output.status.success(), "sluice {}: {output:?}", args.join(" "));
+        assert_eq!(output.status.code(), Some(code), "sluice {}: {output:?}", args.join(" "));
         text(&output.stdout)
     }
 

@@ -158,7 +158,7 @@ fn a_released_store_with_losses_gives_its_rows_and_names_each_loss() {
     let strict = sluice_in(released.folder.path(), &["store", "query", "store-losses"]);
     assert_eq!(strict.status.code(), Some(3));
     let losses = || -> Vec<Value> {
-        let report = released.output(&["store", "coverage", "store-losses", "--json"]);
+        let report = released.ends(1, &["store", "coverage", "store-losses", "--json"]);
         let report: Value = serde_json::from_str(&report).expect("JSON");
         assert_eq!(report["complete"], false);
         let spans = report["channels"][0]["spans"].as_array().expect("a list");
@@ -188,7 +188,7 @@ fn a_new_run_continues_a_released_upload() {
     old.iter().map(String::as_str).chain(plain).for_each(upload);
     let channels = || {
         let report: Value =
-            serde_json::from_str(&released.output(&["store", "coverage", "up", "--json"])).expect("JSON");
+            serde_json::from_str(&released.ends(1, &["store", "coverage", "up", "--json"])).expect("JSON");
         report["channels"].as_array().expect("a list").clone()
     };
     let before = channels();
@@ -215,8 +215,8 @@ fn released_stores_of_busy_feeds_keep_their_rows_and_packets() {
     let Some(released) = Released::copy(SIXTH) else { return };
     for feed in ["opra", "miax"] {
         exports_the_payloads(&released, feed);
-        let repaired = released.output(&["store", "repair", &format!("store-{feed}"), &format!("{feed}.pcap.gz")]);
-        assert!(repaired.starts_with("0 messages stored"), "{feed}: {repaired}");
+        let repaired = released.ends(1, &["store", "repair", &format!("store-{feed}"), &format!("{feed}.pcap.gz")]);
+        assert!(repaired.contains("\n0 messages stored"), "{feed}: {repaired}");
     }
 
     for (store, count) in [("store-mixed", 12_010), ("store-opra", 1_764), ("store-miax", 1_884)] {

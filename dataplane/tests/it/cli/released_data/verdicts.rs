@@ -10,11 +10,12 @@ use crate::support::command::sluice_in;
 
 /// The first of these times ends before the only loss of `store-repaired`, and the second includes it.
 const BEFORE_THE_LOSS: &str = "2026-12-30T18:53:33..18:53:42";
+const UNTIL_THE_NIGHT: &str = "..2026-12-30T23:00";
 const WITH_THE_LOSS: &str = "2026-12-30T18:53:33..18:53:45";
 
-/// The exit code of `--check`, and the stream and the numbers of each span that is not complete.
+/// The exit code of a verdict, and the stream and the numbers of each span that is not complete.
 fn verdict(released: &Released, subject: &str, flags: &[&str]) -> (Option<i32>, Value) {
-    let output = sluice_in(released.folder.path(), &[&[subject, "--check", "--json"], flags].concat());
+    let output = sluice_in(released.folder.path(), &[&[subject, "--json"], flags].concat());
     let report: Value = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"));
     let channels = report["channels"].as_array().expect("a list");
     let spans = channels.iter().chain([&report]).flat_map(|owner| owner["spans"].as_array().expect("a list"));
@@ -53,8 +54,23 @@ fn released_marks_give_each_day_its_verdict() {
 fn a_released_store_that_was_repaired_lacks_only_its_lost_messages() {
     let Some(released) = Released::copy(FIFTH) else { return };
     rows(&released, "store-repaired").equal(&released.printed("store-repaired.csv.gz"), 237);
-    assert_eq!(verdict(&released, "store-repaired", &[]), only_loss_of_the_repaired_store());
+    assert_eq!(verdict(&released, "store-repaired", &["--time", UNTIL_THE_NIGHT]), only_loss_of_the_repaired_store());
     released.output(&["store", "verify", "store-repaired"]);
+}
+
+/// The store has trading hours on each day, and its capture has ended on the first one.
+#[test]
+fn a_live_store_lacks_the_days_since_its_capture_stopped_but_its_upload_does_not() {
+    let Some(released) = Released::copy(FIFTH) else { return };
+    let after_the_loss = ["store-repaired", "--time", "2026-12-30T18:53:45.."];
+    let dead = released.ends(1, &after_the_loss);
+    assert!(
+        dead.contains("sluice was not running") && dead.contains("2026-12-31T17:53:00.000..19:53:00.000"),
+        "{dead}"
+    );
+
+    std::fs::write(released.path("store-repaired/store.owner"), "").expect("written");
+    released.ends(0, &after_the_loss);
 }
 
 #[test]
@@ -119,7 +135,7 @@ fn a_released_repair_of_a_morning_or_a_lap_is_complete() {
 #[test]
 fn a_released_lap_is_a_loss_of_this_host_until_its_repair() {
     let Some(released) = Released::copy(SEVENTH) else { return };
-    let output = sluice_in(released.folder.path(), &["store-lapped", "--check", "--json"]);
+    let output = sluice_in(released.folder.path(), &["store-lapped", "--json"]);
     let report: Value = serde_json::from_slice(&output.stdout).expect("JSON");
     let spans = report["channels"][0]["spans"].as_array().expect("a list").iter();
     let lost =
@@ -127,7 +143,7 @@ fn a_released_lap_is_a_loss_of_this_host_until_its_repair() {
     assert_eq!((output.status.code(), Value::from_iter(lost)), (Some(1), json!([[151, 290], [292, 292]])), "{report}");
 
     let repaired = released.output(&["store", "repair", "store-lapped", "whole.pcap.gz"]);
-    assert!(repaired.starts_with("141 messages stored"), "{repaired}");
+    assert!(repaired.contains("\n141 messages stored"), "{repaired}");
     assert_eq!(verdict(&released, "store-lapped", &[]), complete());
 }
 

@@ -12,7 +12,7 @@ fn the_list_of_gaps_has_groups_sides_and_times() {
     let folder = Folder::new();
     folder.capture("a", mold_packets(1, 1, without(1..=20, &[5, 6, 7])));
     folder.capture("b", mold_packets(2, 1, without(1..=20, &[7, 8])));
-    for (verb, stream) in [("gaps", "moldudp64/SESSION001"), ("arbitrate", "moldudp64/SESSION001/r0")] {
+    for (verb, code, stream) in [("gaps", 1, "moldudp64/SESSION001"), ("arbitrate", 0, "moldudp64/SESSION001/r0")] {
         let row = |gap: &str, before: &str, after: &str| {
             format!("{gap},2026-09-21T14:13:20.{before}000Z,2026-09-21T14:13:20.{after}000Z,{stream},0")
         };
@@ -22,14 +22,14 @@ fn the_list_of_gaps_has_groups_sides_and_times() {
             row("239.0.0.2:30000,B,7,8,2", "006002", "009002"),
             row("239.0.0.1:30000 239.0.0.2:30000,all,7,7,1", "006002", "008001"),
         ];
-        assert_eq!(folder.ends(0, &format!("feed {verb} a b --csv")).out.lines().collect::<Vec<_>>(), rows);
+        assert_eq!(folder.ends(code, &format!("feed {verb} a b --csv")).out.lines().collect::<Vec<_>>(), rows);
     }
     let text = folder.ends(0, "feed arbitrate a b --details").out;
     for line in ["groups: side A 239.0.0.1:30000, side B 239.0.0.2:30000", "lost on A: 5–7", "lost on every side: 7\n"]
     {
         assert!(text.contains(line), "{line}: {text}");
     }
-    let gaps = folder.ends(0, "feed gaps a").out;
+    let gaps = folder.ends(1, "feed gaps a").out;
     assert!(gaps.contains("\nmoldudp64/SESSION001 run 0: lost 5–7") && gaps.contains("239.0.0.1:30000\n"), "{gaps}");
 }
 
@@ -44,7 +44,7 @@ fn loops(folder: &Folder, count: i64) {
 fn many_runs_are_summed_up_and_each_gap_has_the_times_of_its_run() {
     let folder = Folder::new();
     loops(&folder, 4200);
-    let gaps = folder.ends(0, "feed gaps loops --protocol cme-mdp3").out;
+    let gaps = folder.ends(1, "feed gaps loops --protocol cme-mdp3").out;
     let row: Vec<&str> =
         gaps.lines().find(|line| line.starts_with("cme-mdp3")).expect("a row").split_whitespace().collect();
     assert_eq!(row[2..9], ["239.0.0.1:30000", "4200", "20958", "0", "20958", "42", "42"], "{gaps}");
@@ -55,8 +55,8 @@ fn many_runs_are_summed_up_and_each_gap_has_the_times_of_its_run() {
         merged.contains("300 streams: 1497 messages; 3 messages lost on every side; 297 streams lost nothing"),
         "{merged}"
     );
-    for command in ["gaps loops", "arbitrate loops loops"] {
-        let list = folder.ends(0, &format!("feed {command} --protocol cme-mdp3 --csv")).out;
+    for (command, code) in [("gaps loops", 1), ("arbitrate loops loops", 0)] {
+        let list = folder.ends(code, &format!("feed {command} --protocol cme-mdp3 --csv")).out;
         let last = list.lines().last().expect("rows");
         let row = "239.0.0.1:30000,all,4,4,1,2026-09-21T14:13:22.000306000Z,2026-09-21T14:13:22.000506000Z,cme-mdp3";
         assert!(last.starts_with(row) && last.ends_with(",200"), "{command}: {list}");
@@ -94,7 +94,7 @@ fn each_of_nine_real_channels_has_a_row_of_leads() {
     let report = folder.ends(0, "feed arbitrate day/data/cme-nine-channels.pcap --json").json();
     let leads = report["leads"].as_array().expect("a list");
     assert_eq!((leads.len(), &leads[0]["groups"]), (9, &json!(["224.0.28.3:14312", "224.0.28.130:15312"])));
-    let list = folder.ends(0, "feed gaps day/data/cme-nine-channels.pcap --csv").out;
+    let list = folder.ends(1, "feed gaps day/data/cme-nine-channels.pcap --csv").out;
     let mut gaps: Vec<String> =
         list.lines().skip(1).map(|row| row.split(',').take(3).collect::<Vec<_>>().join(" ")).collect();
     gaps.sort();

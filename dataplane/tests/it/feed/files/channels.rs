@@ -12,7 +12,7 @@ fn channels_with_one_session_name_are_separate_streams() {
     assert_eq!(merged.each("stream"), json!(["moldudp64/20240315/r0", "moldudp64/20240315/g2/r0"]));
     assert_eq!((merged.each("unique"), merged.each("gap")), (json!([199, 199]), json!([1, 1])));
     assert_eq!(merged.each("groups")[1], json!([["239.10.1.2:20002"], ["239.10.2.2:21002"]]));
-    let gaps = folder.ends(0, &format!("feed gaps {} --json", files[0]));
+    let gaps = folder.ends(1, &format!("feed gaps {} --json", files[0]));
     assert_eq!(gaps.each("copy"), json!(["239.10.1.1:20001", "239.10.1.2:20002"]));
     assert_eq!((gaps.each("messages"), &gaps.json()["copies"]), (json!([198, 198]), &Value::Null));
     let run = folder.run("moldudp64", &files);
@@ -49,7 +49,7 @@ fn run_reads_every_group_of_a_file() {
 fn a_file_with_only_the_first_copies_has_no_loss() {
     let Some(folder) = Folder::with_cases() else { return };
     for pair in ["", " --pair 239.10.1.1:20001,239.10.2.1:21001"] {
-        let gaps = folder.ends(0, &format!("feed gaps day/first-copy-only.pcap.xz --json{pair}"));
+        let gaps = folder.ends(1, &format!("feed gaps day/first-copy-only.pcap.xz --json{pair}"));
         assert_eq!((gaps.each("messages"), gaps.each("gaps")), (json!([400]), json!([[]])), "{gaps:?}");
         let merged = folder.ends(0, &format!("feed arbitrate day/first-copy-only.pcap.xz --json{pair}"));
         assert_eq!((merged.each("unique"), merged.each("gap")), (json!([400]), json!([0])), "{merged:?}");
@@ -83,7 +83,7 @@ fn a_third_copy_and_a_channel_with_one_copy_are_stored() {
 #[test]
 fn a_lossy_group_is_a_feed() {
     let Some(folder) = Folder::with_cases() else { return };
-    let gaps = folder.ends(0, "feed gaps day/lossy-group.pcap.xz");
+    let gaps = folder.ends(1, "feed gaps day/lossy-group.pcap.xz");
     let row: Vec<&str> = gaps
         .out
         .lines()
@@ -95,13 +95,13 @@ fn a_lossy_group_is_a_feed() {
     assert_eq!((row[2], row[10]), ("239.10.1.2:20002", "238"), "{gaps:?}");
     // Also if no better group shows the protocol.
     folder.capture("alone", (1..=60).map(|at| cme_packet(1, 5 * at, 5000 * i64::from(at))));
-    assert_eq!(folder.ends(0, "feed gaps alone --json").each("protocol"), json!(["cme-mdp3"]));
+    assert_eq!(folder.ends(1, "feed gaps alone --json").each("protocol"), json!(["cme-mdp3"]));
 }
 
 #[test]
 fn the_real_miax_capture_is_detected() {
     let Some(folder) = Folder::with_cases() else { return };
-    let gaps = folder.ends(0, "feed gaps data/feeds/Miax.Tom.Mach.v1.9.Miax.Tom.Mach.v1.9.Example.pcap --json");
+    let gaps = folder.ends(1, "feed gaps data/feeds/Miax.Tom.Mach.v1.9.Miax.Tom.Mach.v1.9.Example.pcap --json");
     let found = ["protocol", "messages", "gaps"].map(|key| gaps.each(key));
     assert_eq!(found, [json!(["miax-mach"]), json!([50_892]), json!([[]])]);
 }
@@ -113,7 +113,7 @@ fn a_group_of_resent_packets_fills_the_gaps() {
     for resent in ["239.10.1.5:20005", "239.10.1.5:20005=239.10.2.1:21001"] {
         let merged = folder.ends(0, &format!("feed arbitrate {files} --json --resent {resent}"));
         assert_eq!(merged.each("gap"), json!([0]), "{merged:?}");
-        let gaps = folder.ends(0, &format!("feed gaps {files} --json --resent {resent}")).json();
+        let gaps = folder.ends(1, &format!("feed gaps {files} --json --resent {resent}")).json();
         assert_eq!((&gaps["copies"][0]["lost_on_all"], &gaps["resent"][0]["filled"]), (&json!(0), &json!(4)), "{gaps}");
     }
     let unnamed = folder.ends(0, &format!("feed arbitrate {files}"));

@@ -18,7 +18,7 @@ fn a_day_can_begin_with_hours_of_heartbeats() {
     let folder = Folder::new();
     let beats = (1..=21_000).map(|second| (-second * 1_000_000, frame(1, &[8, 0, 0, 1, 0, 0, 0, 0])));
     folder.capture("day", beats.chain(pitch_day(1, 0)));
-    assert!(folder.ends(0, "day").err.contains("read as cboe-pitch"));
+    assert!(folder.ends(1, "day").err.contains("read as cboe-pitch"));
     assert!(folder.ends(0, "feed arbitrate day --out s").out.contains("200 messages stored"));
     assert!(folder.ends(0, "init day --interface lo --store live").out.contains("239.0.0.1:30000"));
 }
@@ -32,11 +32,11 @@ fn a_folder_with_an_empty_file_is_a_complete_day() {
     folder.capture("day/rest", [mold_packets(1, 1, 21..=40), vec![(50_000, frame(1, &end))]].concat());
     std::fs::write(folder.path("day/a.pcap1"), "").unwrap();
     std::fs::write(folder.path("day/a.pcap.md5"), "a checksum").unwrap();
-    let judged = folder.ends(0, "day --check");
+    let judged = folder.ends(0, "day");
     assert!(judged.err.contains("day/a.pcap1") && judged.err.contains("day/a.pcap.md5"), "{judged:?}");
     assert!(folder.ends(0, "feed arbitrate day day --out s").out.contains("40 messages stored"));
     std::fs::write(folder.path("day/a.pcap1"), "a failed download").unwrap();
-    folder.ends(3, "day");
+    folder.ends(1, "day");
 }
 
 #[test]
@@ -45,7 +45,7 @@ fn a_wrong_protocol_finds_no_feed_and_names_the_right_one() {
     folder.ends(0, "feed generate --protocol tops --messages 300 --out iex-tp");
     folder.capture("cboe-pitch", pitch_day(1, 0));
     for (file, named) in [("iex-tp", "XNAS.ITCH"), ("cboe-pitch", "cme-mdp3")] {
-        for verb in ["gaps", "gaps --check", "decode", "arbitrate --out s"] {
+        for verb in ["gaps", "decode", "arbitrate --out s"] {
             let ran = folder.ends(6, &format!("feed {verb} {file} --protocol {named}"));
             assert!(ran.err.contains(&format!("match {file}")), "{ran:?}");
         }

@@ -174,7 +174,7 @@ fn the_name_in_a_report_selects_a_padded_session_in_the_store() {
         let rows = folder.ends(0, &format!("store query s --stream {name} {flags}")).out;
         assert_eq!(rows.matches(",message,").count(), 3, "{flags}: {rows}");
     }
-    let check = "s --check --time 2026-09-21T14:13:20.002..14:13:20.004";
+    let check = "s --time 2026-09-21T14:13:20.002..14:13:20.004";
     folder.ends(1, check);
     folder.ends(0, &format!("{check} --without {name}"));
 }

@@ -81,7 +81,7 @@ fn compare(protocol: &str, place_b: impl Fn(&mut Sent) -> bool) -> u64 {
         write_day(&folder, link, &day);
         let limits = "--window 1024 --fingerprints 4096";
         let merged = folder.output(&format!("feed arbitrate day --protocol {protocol} {limits} --out s --json"));
-        let verdict = folder.ends(1, "s --check").out;
+        let verdict = folder.ends(1, "s").out;
         (merged.json(), (merged.code, merged.err, verdict), folder.records("s"))
     });
     assert_eq!(lanes.0, general.0);

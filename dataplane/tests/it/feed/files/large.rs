@@ -27,10 +27,10 @@ fn gzip(bytes: &[u8]) -> Vec<u8> {
     encoder.finish().unwrap()
 }
 
-/// The report of `feed gaps`. Standard input has no second thread, and must give the same one.
-fn report(folder: &Folder, bytes: &[u8], code: i32) -> Value {
+/// The report of `feed gaps` for a capture without an end mark. Standard input has no second thread, and must give the same one.
+fn report(folder: &Folder, bytes: &[u8]) -> Value {
     fs::write(folder.path("f"), bytes).unwrap();
-    let of_file = folder.ends(code, "feed gaps f --json");
+    let of_file = folder.ends(1, "feed gaps f --json");
     let mut command = command_in(folder.0.path(), &["feed", "gaps", "-", "--json"]);
     let piped = Process::run(command.stdin(File::open(folder.path("f")).unwrap()));
     assert_eq!(text(&piped.stdout).replace("\"standard input\"", "\"f\""), of_file.out);
@@ -43,17 +43,17 @@ fn a_large_file_is_read_as_a_pipe_is() {
     let folder = Folder::new();
     let (first, second) = (pcap(&folder, 1..1501), pcap(&folder, 1501..1801));
     let counts = |report: &Value| json!([report["streams"][0]["messages"], report["damage"].as_array().map(Vec::len)]);
-    assert_eq!(counts(&report(&folder, &first, 0)), json!([1500, 0]));
-    assert_eq!(counts(&report(&folder, &first[..first.len() - 1], 3)), json!([1499, 1]));
-    assert_eq!(counts(&report(&folder, &[&first[..], &gzip(&second)].concat(), 0)), json!([1800, 0]));
-    let hole = report(&folder, &[&first[..], &vec![0; 600_000], &second[24..]].concat(), 3);
+    assert_eq!(counts(&report(&folder, &first)), json!([1500, 0]));
+    assert_eq!(counts(&report(&folder, &first[..first.len() - 1])), json!([1499, 1]));
+    assert_eq!(counts(&report(&folder, &[&first[..], &gzip(&second)].concat())), json!([1800, 0]));
+    let hole = report(&folder, &[&first[..], &vec![0; 600_000], &second[24..]].concat());
     assert_eq!((counts(&hole), &hole["damage"][0]["offset"]), (json!([1800, 1]), &json!(first.len())));
     let mut packed = gzip(&first);
-    assert_eq!(counts(&report(&folder, &packed[..packed.len() - 4], 3)), json!([1500, 1]));
+    assert_eq!(counts(&report(&folder, &packed[..packed.len() - 4])), json!([1500, 1]));
     // The checksum comes before the length.
     let checksum_at = packed.len() - 8;
     packed[checksum_at] ^= 1;
-    assert_eq!(counts(&report(&folder, &packed, 3)), json!([1500, 1]));
+    assert_eq!(counts(&report(&folder, &packed)), json!([1500, 1]));
 }
 
 #[test]

@@ -50,7 +50,7 @@ fn the_losses_of_one_cause_are_one_line_with_a_next_step_that_works() {
             assert!(lines.len() == 1 && lines[0].contains(TOTAL), "{command} {input}: {err}");
             assert!(lines[0].ends_with(&format!("; next: sluice ./{input}")), "{err}");
         }
-        folder.ends(1, &format!("./{input} --check"));
+        folder.ends(1, &format!("./{input}"));
     }
     let single = folder.ends(0, "store query store --sequence 5..15").err;
     assert!(single.contains(": message 10 of moldudp64/") && single.contains("/r0, from 2026-"), "{single}");

@@ -41,10 +41,10 @@ fn lost(list: &Ran, side: &str) -> Vec<(u64, u64)> {
 }
 
 #[track_caller]
-fn pipe_ends_with_3(folder: &Folder, file: &str, line: &str, why: &str) {
+fn pipe_ends(folder: &Folder, code: i32, file: &str, line: &str, why: &str) {
     let mut command = command_in(folder.0.path(), &line.split(' ').collect::<Vec<_>>());
     let output = Process::run(command.stdin(std::fs::File::open(folder.path(file)).unwrap()));
-    assert!(output.status.code() == Some(3) && text(&output.stderr).contains(why), "{}", text(&output.stderr));
+    assert!(output.status.code() == Some(code) && text(&output.stderr).contains(why), "{}", text(&output.stderr));
 }
 
 /// Writes the files `a`, `b` and `both`. Returns the messages that no side has.
@@ -87,10 +87,10 @@ fn both_commands_find_the_true_losses_of_random_days() {
     for seed in (seeds[0]..seeds[1]).chain([137, 191]) {
         let (mut folder, protocol) = (Folder::new(), ["cme-mdp3", "moldudp64", "cboe-pitch"][seed as usize % 3]);
         let (truth, files) = (random_day(&folder, protocol, seed), ["a b", "both"][seed as usize % 2]);
-        for verb in ["gaps", "arbitrate"] {
+        for (verb, code) in [("gaps", 1), ("arbitrate", 0)] {
             let list = folder.output(&format!("feed {verb} {files} --csv --protocol {protocol}"));
             let found = lost(&list, "all");
-            if (list.code, &found) != (0, &truth) {
+            if (list.code, &found) != (code, &truth) {
                 folder.0.disable_cleanup(true);
                 let path = folder.0.path().display();
                 wrong.push(format!(
@@ -111,11 +111,11 @@ fn a_copy_that_begins_three_loops_later_is_compared_with_the_same_loops() {
     let numbers = |run| (1..=20).filter(move |&number| ![(1, 7), (6, 9)].contains(&(run, number)));
     let side = |group, from| (from..10).flat_map(move |run| part("cme-mdp3", group, run, numbers(run)));
     folder.capture("loops", side(1, 0).chain(side(2, 3)));
-    let list = folder.ends(0, "feed gaps loops --csv");
+    let list = folder.ends(1, "feed gaps loops --csv");
     let before_b = (0..3).flat_map(|run| (1..=20).map(move |number| (run, number)));
     assert_eq!(lost(&list, "all"), [(1, 7), (6, 9)]);
     assert_eq!(lost(&list, "B"), Vec::from_iter(before_b.chain([(6, 9)])));
-    pipe_ends_with_3(&folder, "loops", "feed gaps - --protocol cme-mdp3", "the copies have different runs");
+    pipe_ends(&folder, 3, "loops", "feed gaps - --protocol cme-mdp3", "the copies have different runs");
 }
 
 #[test]
@@ -128,9 +128,9 @@ fn a_run_keeps_the_first_messages_that_it_repeats() {
             .concat()
     };
     folder.capture("whole", side(1, &[]));
-    let gaps = folder.ends(0, "feed gaps whole --json");
+    let gaps = folder.ends(1, "feed gaps whole --json");
     assert_eq!([gaps.each("messages"), gaps.each("duplicates")], [json!([900, 900]), json!([0, 0])]);
-    pipe_ends_with_3(&folder, "whole", "feed gaps -", "its duplicates may be another run");
+    pipe_ends(&folder, 1, "whole", "feed gaps -", "its duplicates may be another run");
     folder.capture("a", side(1, &[1, 70, 500]));
     folder.capture("b", side(2, &[300]));
     folder.ends(0, "feed arbitrate whole --out one");
@@ -158,8 +158,8 @@ fn a_side_that_is_down_during_a_restart_joins_the_new_run() {
     let folder = Folder::new();
     folder.capture("a", [part("cboe-pitch", 1, 0, 1..=200), part("cboe-pitch", 1, 1, 300..=400)].concat());
     folder.capture("b", later((0..2).flat_map(|run| part("cboe-pitch", 2, run, 1..=400)).collect(), 300));
-    for verb in ["gaps", "arbitrate"] {
-        let list = folder.ends(0, &format!("feed {verb} a b --protocol cboe-pitch --csv"));
+    for (verb, code) in [("gaps", 1), ("arbitrate", 0)] {
+        let list = folder.ends(code, &format!("feed {verb} a b --protocol cboe-pitch --csv"));
         assert!(
             lost(&list, "A").into_iter().eq((201..=400).map(|n| (0, n)).chain((1..300).map(|n| (1, n)))),
             "{list:?}"
@@ -180,7 +180,7 @@ fn a_side_that_is_an_hour_late_fills_the_gaps_and_keeps_its_times() {
     assert!(merged.err.contains("the times of side B are 3600.000001 s later"), "{merged:?}");
     let late = folder.ends(0, "store query s --time 2026-09-21T15:00:00Z..2026-09-21T16:00:00Z");
     assert_eq!(late.out.matches(",message,").count(), 30);
-    pipe_ends_with_3(&folder, "b", "feed arbitrate a - --protocol cboe-pitch", "a run may be counted twice");
+    pipe_ends(&folder, 3, "b", "feed arbitrate a - --protocol cboe-pitch", "a run may be counted twice");
     folder.capture("b", [side(2, 0..16, 9), later(side(2, 16..30, 9), HOUR_US)].concat());
     let stepped = folder.ends(3, "feed arbitrate a b --protocol cboe-pitch");
     assert!(stepped.err.contains("a side can lag by at most 8 runs"), "{stepped:?}");
@@ -199,7 +199,7 @@ fn a_sender_that_sets_its_clock_back_continues_its_run() {
     };
     folder.capture("a", side(1));
     folder.capture("b", side(2));
-    assert_eq!(folder.ends(0, "feed gaps a --protocol cme-mdp3 --json").each("messages"), json!([60, 60]));
+    assert_eq!(folder.ends(3, "feed gaps a --protocol cme-mdp3 --json").each("messages"), json!([60, 60]));
     assert_eq!(folder.ends(0, "feed arbitrate a b --protocol cme-mdp3 --json").each("unique"), json!([60, 60]));
 }
 

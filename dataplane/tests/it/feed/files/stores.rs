@@ -104,7 +104,7 @@ fn stores_of_different_channels_do_not_fill_each_other() {
     assert!(merged.err.contains("239.0.0.1:30000 (side A) and 239.0.0.2:30000 (side B) differ"), "{merged:?}");
     assert_eq!(folder.stored("s"), ["moldudp64/SESSION001/r0 19", "unplaced/moldudp64/B/differs 20"]);
     folder.ends(0, "store export s --unplaced --format pcap --out unplaced.pcap");
-    assert_eq!(folder.ends(0, "feed gaps unplaced.pcap --json").each("messages"), json!([20]));
+    assert_eq!(folder.ends(1, "feed gaps unplaced.pcap --json").each("messages"), json!([20]));
 }
 
 #[test]

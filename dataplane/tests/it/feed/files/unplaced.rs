@@ -32,8 +32,9 @@ fn raw_frames(folder: &Folder, store: &str) -> Vec<Vec<u8>> {
 fn other_traffic_is_named_and_changes_no_exit_code() {
     let folder = Folder::new();
     folder.capture("a", (1..=30).map(|number| cme_packet(1, number, 1000 * i64::from(number))).chain(other_traffic()));
-    for command in ["gaps a", "gaps a --protocol cme-mdp3", "arbitrate a a --out merged"] {
-        let ran = folder.ends(0, &format!("feed {command}"));
+    // CME has no end mark, so its verdict is "not proved".
+    for (command, code) in [("gaps a", 3), ("gaps a --protocol cme-mdp3", 3), ("arbitrate a a --out merged", 0)] {
+        let ran = folder.ends(code, &format!("feed {command}"));
         for line in
             ["to 10.0.0.53:53 in no stream: DNS", "to 224.0.0.251:5353 in no stream: mDNS", "1 frame in no stream: ARP"]
         {
@@ -51,7 +52,7 @@ fn a_group_that_the_detection_leaves_out_is_named_and_kept() {
     let text = (0..5).map(|at| (at, frame(9, b"a line of text that is no packet of this feed")));
     folder.capture("a", (1..=30).map(|number| cme_packet(1, number, 1000 * i64::from(number))).chain(text));
     folder.capture("b", (1..=30).map(|number| cme_packet(2, number, 1000 * i64::from(number))));
-    let gaps = folder.ends(0, "feed gaps a --json");
+    let gaps = folder.ends(3, "feed gaps a --json");
     assert_eq!(gaps.json()["left_out"][0]["group"], "239.0.0.9:30000");
     assert!(
         gaps.err.contains("5 frames to 239.0.0.9:30000 in no stream: the group does not match cme-mdp3"),
@@ -229,7 +230,7 @@ fn without_udp_checksums_a_run_stores_the_damaged_packet_and_says_so() {
     folder.configure("moldudp64", &format!("udp_checksums = false\n{}{}", side("a"), side("b")));
     folder.ends(0, "run run.toml");
     assert_eq!(folder.stored("s"), ["moldudp64/SESSION001/r0 400"]);
-    assert!(folder.ends(0, "s").out.contains("a checksum shows damage in 1 kept packet"));
+    assert!(folder.ends(1, "s").out.contains("a checksum shows damage in 1 kept packet"));
     let doubt = json!({"packets": 1, "unplaced": false});
-    assert_eq!(folder.ends(0, "store coverage s --json").json()["spans"][0]["doubt"], doubt);
+    assert_eq!(folder.ends(1, "store coverage s --json").json()["spans"][0]["doubt"], doubt);
 }

@@ -11,10 +11,10 @@ use crate::support::mold;
 const TOPS: &str = "data/iex/20180127_IEXTP1_TOPS1.6.pcap.gz";
 
 impl Folder {
-    /// Runs a command with `--check`. Its verdict must have each part.
+    /// Judges some files or a store. The verdict must have each part.
     #[track_caller]
     fn judges(&self, code: i32, files: &str, parts: &[&str]) {
-        let text = self.ends(code, &format!("{files} --check")).out;
+        let text = self.ends(code, files).out;
         let verdict = text.split("\n\n").next().expect("a first part");
         assert!(parts.iter().all(|part| verdict.contains(part)), "{parts:?}: {text}");
     }
@@ -42,7 +42,7 @@ fn session(group: u8, lost: &[u64]) -> Vec<Timed> {
 fn nightly_job(store: &str, day: &str) -> String {
     let mut commands =
         include_str!("../../../../../docs/complete.md").lines().filter_map(|line| line.strip_prefix("sluice "));
-    let command = commands.find(|command| command.starts_with(&format!("{store} --check"))).expect("in the manual");
+    let command = commands.find(|command| command.starts_with(&format!("{store} --day"))).expect("in the manual");
     command.replace(['"', '{', '}'], "").replace("$DAY", day)
 }
 
@@ -77,7 +77,7 @@ fn a_channel_of_hkex_with_only_its_reset_is_no_copy_of_another() {
     let folder = Folder::new();
     let orders = (1..=120).map(|nth: u8| hkex_packet(1, nth.into(), nth.into(), &[5, 0, 74, 1, nth]));
     folder.capture("day", orders.chain([1, 2].map(|group| hkex_packet(group, 0, 1, RESET))));
-    folder.ends(3, "day --protocol hkex-omd --check --time 2026-09-21T15:00..16:00");
+    folder.ends(3, "day --protocol hkex-omd --time 2026-09-21T15:00..16:00");
 }
 
 #[test]
@@ -94,8 +94,8 @@ fn a_day_of_hkex_with_only_its_reset_is_not_complete() {
             folder.ends(0, &format!("feed arbitrate --protocol hkex-omd --side-a {import}"));
         }
         for subject in ["monday tuesday --protocol hkex-omd", "together", "apart"] {
-            folder.ends(1, &format!("{subject} --check --time 2026-09-21T15:00..16:00"));
-            folder.ends(0, &format!("{subject} --check --time 2026-09-22T15:00..16:00"));
+            folder.ends(1, &format!("{subject} --time 2026-09-21T15:00..16:00"));
+            folder.ends(0, &format!("{subject} --time 2026-09-22T15:00..16:00"));
         }
     }
 }
@@ -115,13 +115,13 @@ fn half_of_a_real_day_is_incomplete() {
     for (file, store, codes) in [(TOPS, "iex", [0, 0, 0]), ("first", "s1", [1, 1, 1]), ("second", "s2", [1, 1, 0])] {
         folder.ends(0, &format!("feed arbitrate {file} --out {store}"));
         for (time, code) in ["", " --time 2018-01-27", " --time 2018-01-27T16:03..16:15"].into_iter().zip(codes) {
-            folder.ends(code, &format!("{file} --check{time}"));
-            folder.ends(code, &format!("{store} --check{time}"));
+            folder.ends(code, &format!("{file}{time}"));
+            folder.ends(code, &format!("{store}{time}"));
         }
     }
     folder.ends(0, &nightly_job("iex", "2018-01-27"));
     folder.ends(1, &nightly_job("iex", "2018-01-28"));
-    let report = folder.ends(0, "feed gaps second --json").json();
+    let report = folder.ends(1, "feed gaps second --json").json();
     assert_eq!(report["verdict"]["state"], "incomplete");
     assert_eq!(report["verdict"]["sessions"][0]["missing_before"], 64_675);
     let times = ["first_capture_ns", "last_capture_ns"].map(|key| report["streams"][0][key].as_i64().unwrap());
@@ -150,8 +150,43 @@ fn only_a_loss_on_all_sides_makes_a_capture_incomplete() {
     folder.judges(0, "filled", &["moldudp64, 1 channel, 2 sides", "another side fills them"]);
     folder.judges(1, "lost", &["lost   1 message on every side"]);
     folder.judges(1, "last-lost", &["lost   1 message"]);
-    assert_eq!(folder.ends(0, "lost").out, folder.ends(0, "feed gaps lost").out);
-    folder.ends(1, "--check lost");
+    assert_eq!(folder.ends(1, "lost").out, folder.ends(1, "feed gaps lost").out);
+}
+
+#[test]
+fn each_form_of_a_verdict_has_its_exit_code() {
+    let folder = Folder::new();
+    folder.capture("whole", session(1, &[]));
+    folder.capture("lossy", session(1, &[5]));
+    folder.capture("endless", (1..=30).map(|number| cme_packet(1, number, 1000 * i64::from(number))));
+
+    for (file, code) in [("whole", 0), ("lossy", 1), ("endless", 3)] {
+        folder.ends(0, &format!("feed arbitrate {file} --out {file}.store"));
+        for command in ["FILE", "feed gaps FILE", "FILE.store", "store coverage FILE.store"] {
+            let command = command.replace("FILE", file);
+            folder.ends(code, &command);
+            folder.ends(code, &format!("{command} --json"));
+            let rows = folder.ends(code, &format!("{command} --csv"));
+            assert!(code == 0 || !rows.err.is_empty(), "{command} gives no reason");
+        }
+        folder.ends(code, &format!("store repair {file}.store {file}"));
+        folder.ends(code, &format!("store repair {file}.store"));
+    }
+
+    let foreign = folder.ends(3, "store repair whole.store endless");
+    assert!(foreign.out.contains("Complete: 1 channel"), "{foreign:?}");
+}
+
+#[test]
+fn the_old_flag_check_changes_nothing() {
+    let folder = Folder::new();
+    folder.capture("lossy", session(1, &[5]));
+    folder.ends(0, "feed arbitrate lossy --out s");
+
+    for line in ["FLAGlossy", "feed gaps FLAGlossy", "store coverage FLAGs", "store repair FLAGs lossy"] {
+        let [plain, old] = ["", "--check "].map(|flag| folder.ends(1, &line.replace("FLAG", flag)).out);
+        assert_eq!(plain, old);
+    }
 }
 
 #[test]
@@ -231,10 +266,11 @@ fn each_suggested_command_runs() {
     folder.capture("both", [session(1, &[5]), session(2, &[])].concat());
     let verbs = ["store query", "feed decode", "feed gaps", "feed arbitrate", "store info"];
     for (path, verb) in ["iex", "plain", "lossy", "both", "merged"].into_iter().zip(verbs) {
-        let text = folder.ends(0, path).out;
+        let code = i32::from(path == "lossy");
+        let text = folder.ends(code, path).out;
         let next = text.lines().find_map(|line| line.strip_prefix("next: sluice ")).expect("a next command");
         assert!(next.starts_with(verb), "{text}");
-        assert!(!folder.ends(0, next.split(['#', '|']).next().expect("a command").trim()).out.is_empty(), "{next}");
+        assert!(!folder.ends(code, next.split(['#', '|']).next().expect("a command").trim()).out.is_empty(), "{next}");
     }
     folder.judges(0, "merged", &["Complete: 1 channel"]);
     assert!(folder.ends(2, "check plain").err.contains("is a capture, not a configuration"));

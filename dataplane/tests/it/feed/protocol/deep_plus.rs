@@ -79,7 +79,7 @@ fn gaps_and_arbitrate_know_deep_plus() {
     let stream = &report["streams"][0];
     assert_eq!(
         (output.status.code(), &stream["messages"], &stream["protocol_id"]),
-        (Some(0), &7.into(), &0x8005.into())
+        (Some(1), &7.into(), &0x8005.into())
     );
     let rows = String::from_utf8(sluice(&["feed", "decode", &file]).stdout).expect("ASCII");
     assert!(rows.contains(",C,1790000000000000000,ZIEXT,0,,,,\n"), "{rows}");

@@ -38,7 +38,7 @@ impl Site {
 
     #[track_caller]
     fn verdict(&self, store: &str, day: u32, code: i32) -> String {
-        self.sluice(&format!("store coverage {store} --check --time 2024-03-{day}"), code)
+        self.sluice(&format!("store coverage {store} --time 2024-03-{day}"), code)
     }
 
     fn copy_files(&self, from: &str, to: &str) {
@@ -62,7 +62,7 @@ fn only_damage_changes_an_archived_day() {
     let oldest = segments(&site.path("store")).into_keys().next().expect("a segment");
     fs::remove_file(site.path("store").join(&oldest)).expect("there");
     fs::remove_file(site.path("store/segments.spans")).expect("there");
-    site.sluice("store repair store", 0);
+    site.sluice("store repair store", 3);
     site.trade(13);
     assert_eq!(site.verdict("up", 11, 0), before);
     assert_eq!(written(), first_written, "an old day does not travel again");
@@ -73,7 +73,7 @@ fn only_damage_changes_an_archived_day() {
     site.verdict("up", 13, 0);
     fs::write(&object, bytes).expect("writable");
     fs::remove_file(site.path("up").join(oldest)).expect("there");
-    assert!(site.sluice("store coverage up --check", 1).contains("segment 1 is missing"));
+    assert!(site.sluice("store coverage up", 1).contains("segment 1 is missing"));
     site.sluice("store query up", 3);
     site.verdict("up", 12, 0);
 }
@@ -101,7 +101,7 @@ fn a_new_disk_and_a_disk_from_a_backup_get_folders_of_their_own() {
     assert!(first() == before);
     assert!(site.verdict("up", 12, 0).contains("`sluice up/store-2`"));
     for archive in ["up".into(), format!("file://{}", site.path("up").display())] {
-        site.sluice(&format!("store coverage {archive} --check"), 3);
+        site.sluice(&format!("store coverage {archive}"), 3);
     }
     site.verdict("up/store-2", 13, 0);
     site.verdict("up/store-3", 11, 0);
@@ -117,13 +117,13 @@ fn an_upload_without_its_last_part_is_incomplete() {
     }
     fs::write(site.path("store/parts"), "2\n").expect("writable");
     site.trade(13);
-    site.sluice("store coverage up --check", 0);
+    site.sluice("store coverage up", 0);
     assert_eq!(fs::read(site.path("up/streams.channels")).ok(), fs::read(site.path("store/streams.channels")).ok());
     fs::remove_dir_all(site.path("up/part-1")).expect("there");
-    assert!(site.sluice("store coverage up --check", 1).contains("this part of the store is missing"));
+    assert!(site.sluice("store coverage up", 1).contains("this part of the store is missing"));
     // A disk that is not mounted looks so.
     fs::create_dir(site.path("up/part-1")).expect("a folder");
-    assert!(site.sluice("store coverage up --check", 1).contains("this part of the store is missing"));
+    assert!(site.sluice("store coverage up", 1).contains("this part of the store is missing"));
 }
 
 #[test]
@@ -143,16 +143,16 @@ fn an_archive_that_loses_its_manifest_and_its_last_segments_is_not_complete() {
 
         let url = format!("file://{}", site.path("up").display());
         for (line, code) in [
-            (format!("store coverage {url} --check"), 1),
-            (format!("store coverage {url} --check --time 2024-03-12"), 1),
+            (format!("store coverage {url}"), 1),
+            (format!("store coverage {url} --time 2024-03-12"), 1),
             (format!("store restore {url} --out copy"), 3),
             ("store query up".into(), 3),
         ] {
             let told = site.sluice(&line, code);
             assert!(told.contains("days/manifest is missing"), "{line}: {told}");
         }
-        assert!(site.sluice("store coverage up --check", 1).contains("the next upload writes it again"));
-        assert!(!site.sluice("store coverage copy", 0).starts_with("Complete"));
+        assert!(site.sluice("store coverage up", 1).contains("the next upload writes it again"));
+        assert!(!site.sluice("store coverage copy", 3).starts_with("Complete"));
         assert_eq!(segments(&site.path("copy")), segments(&site.path("up")), "the restore fetches all that is left");
 
         site.trade(13);
@@ -176,7 +176,7 @@ fn an_archive_gets_back_its_claim_and_all_its_dates() {
         fs::remove_file(site.path("store").join(name)).expect("there");
     }
     fs::remove_file(site.path("store/segments.spans")).expect("there");
-    site.sluice("store repair store", 0);
+    site.sluice("store repair store", 3);
     for key in ["up/days/manifest", "up/store.owner"] {
         fs::remove_file(site.path(key)).expect("there");
     }

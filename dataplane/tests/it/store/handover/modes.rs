@@ -37,7 +37,7 @@ fn a_member_reads_a_new_store_and_cannot_change_it() {
     };
     for store in ["store", "far/up"] {
         let before = segments(&folder.join(store));
-        done(member(&format!("store coverage {store} --check")));
+        done(member(&format!("store coverage {store}")));
         assert!(ended(member(&format!("store query {store} --limit 20")), 0).0.contains(",message,"));
         let prune = member(&format!("store prune {store} --max-bytes 1 --force"));
         assert!(ended(prune, 4).1.contains("Permission denied"));

@@ -195,7 +195,7 @@ fn a_lost_run_of_iex_is_not_stored_in_the_first_gap_of_the_next_one() {
     for (site, file) in [(&expected, whole), (&by_repair, &lossy), (&by_import, &lossy), (&by_import, whole)] {
         assert!(sluice(&["feed", "arbitrate", file, "--out", site.path()]).status.success());
     }
-    assert!(sluice(&["store", "repair", by_repair.path(), whole]).status.success());
+    assert_eq!(sluice(&["store", "repair", by_repair.path(), whole]).status.code(), Some(1), "it is a part of a day");
 
     let [expected, by_repair, by_import] =
         [expected, by_repair, by_import].map(|site| exported(&site, &Selection::default()).0);

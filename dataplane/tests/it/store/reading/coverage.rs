@@ -33,20 +33,20 @@ fn the_verdict_comes_first_and_the_text_is_short_for_100_channels() {
         store.append(&RecordMeta { kind, ..meta }, &sequence.to_le_bytes()).unwrap();
     }
     store.close().unwrap();
-    let good = ended(folder, "store coverage s --check --time 2024-03-15T13:30:02.000..13:30:04.000", 0);
+    let good = ended(folder, "store coverage s --time 2024-03-15T13:30:02.000..13:30:04.000", 0);
     assert_eq!(
         good,
         "Complete: 100 channels, 2024-03-15T13:30:02.000..13:30:04.000 UTC.\nnext: sluice store info s  # show the streams\n"
     );
-    let bad = ended(folder, "store coverage s --check --time 2024-03-15T13:30:01..13:30:09", 1);
+    let bad = ended(folder, "store coverage s --time 2024-03-15T13:30:01..13:30:09", 1);
     assert!(bad.starts_with("Incomplete: 40 of 100 channels") && bad.lines().count() <= 10, "{bad}");
     for part in ["lost on every side: 40 ranges in 40 channels, 40 messages", "/r0  7..7", "next: ", "complete: 60"] {
         assert!(bad.contains(part), "{part}: {bad}");
     }
-    assert!(ended(folder, "store coverage s --check --time 2023", 1).contains("sluice was not running"));
+    assert!(ended(folder, "store coverage s --time 2023", 1).contains("sluice was not running"));
 
     let server = Server::start(&folder.join("s"), &[]);
-    let json = ended(folder, "store coverage s --json --time 2024-03-15", 0);
+    let json = ended(folder, "store coverage s --json --time 2024-03-15", 1);
     let (status, served) = get(&server, "coverage?time=2024-03-15");
     assert_eq!((status, served.replace(r#","marks":{}"#, "").replace(r#","takes_runs":true"#, "")), (200, json));
     assert_eq!(["coverage?time=noon", "coverage?tme=2024"].map(|path| get(&server, path).0), [400; 2]);
@@ -58,14 +58,14 @@ fn a_broken_manifest_names_the_command_that_repairs_it() {
     let folder = folder.path();
     write_store(&folder.join("s"), SESSION, 120);
     rot(&folder.join("s/segments.manifest"), |bytes| bytes.fill(0));
-    for line in ["store coverage s --check", "store verify s", "store info s"] {
-        let code = if line.ends_with("--check") { 1 } else { 3 };
+    for line in ["store coverage s", "store verify s", "store info s"] {
+        let code = if line.contains("coverage") { 1 } else { 3 };
         assert!(ended(folder, line, code).contains("sluice store repair"), "{line}");
     }
     assert_eq!(ended(folder, "store query s --partial", 0).matches(",message,").count(), 120);
-    ended(folder, "store repair s", 0);
+    ended(folder, "store repair s", 3);
     ended(folder, "store verify s", 0);
-    assert!(ended(folder, "store coverage s --check", 3).starts_with("No loss found"));
+    assert!(ended(folder, "store coverage s", 3).starts_with("No loss found"));
 }
 
 #[test]
@@ -75,7 +75,7 @@ fn each_reader_reports_a_deleted_end() {
     write_store(&folder.join("s"), SESSION, 150);
     fs::remove_file(sealed(&folder.join("s")).last().unwrap()).unwrap();
     for line in [
-        "store coverage s --check",
+        "store coverage s",
         "store info s",
         "store verify s",
         "store query s --sequence 149..150",
@@ -85,7 +85,7 @@ fn each_reader_reports_a_deleted_end() {
         "ring tail ring --store s --from oldest",
         "ring play s ring --flat-out --readers=0 --capacity=4096 --arena=1MiB",
     ] {
-        ended(folder, line, if line.ends_with("--check") { 1 } else { 3 });
+        ended(folder, line, if line.contains("coverage") { 1 } else { 3 });
     }
     let streams: Value = serde_json::from_str(&get(&Server::start(&folder.join("s"), &[]), "streams").1).unwrap();
     assert!(streams["damage"][0].is_object(), "{streams}");
@@ -122,7 +122,7 @@ fn a_time_that_only_some_parts_still_have_is_incomplete() {
         let said = ended(folder, &format!("ring tail none --store s --from {from}"), code);
         assert_eq!(said.contains("some parts"), is_named, "{from}");
     }
-    assert!(ended(folder, &format!("store coverage s --check --time {early}.."), 1).contains("pruned"));
+    assert!(ended(folder, &format!("store coverage s --time {early}.."), 1).contains("pruned"));
     ended(folder, "store verify s", 0);
     let server = Server::start(&folder.join("s"), &[]);
     assert_eq!([early, late].map(|from| server.curl(&format!("?time={from}.."), &[]).1), [500, 200]);

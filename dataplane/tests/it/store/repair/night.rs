@@ -35,8 +35,11 @@ fn bytes_read(io: &str) -> i64 {
     io.lines().find_map(|line| line.strip_prefix("rchar: ")).unwrap().parse().unwrap()
 }
 
-fn bytes_read_by(folder: &Path, line: &str) -> i64 {
-    bytes_read(&shell(folder, &format!("$0 {line} > /dev/null; cat /proc/$$/io")))
+fn bytes_read_by(folder: &Path, line: &str, code: i32) -> i64 {
+    bytes_read(&shell(
+        folder,
+        &format!("code=0; $0 {line} > /dev/null || code=$?; [ $code = {code} ]; cat /proc/$$/io"),
+    ))
 }
 
 pub(super) fn segments(part: &Path) -> Vec<PathBuf> {
@@ -167,7 +170,8 @@ fn a_further_gap_reads_no_list_of_older_segments() {
 
         let server = Server::start(&folder.join("other"), &[]);
         std::thread::sleep(Duration::from_millis(50));
-        let command = bytes_read_by(folder, &format!("store repair own http://{} {MONDAY}", server.address()));
+        let repair = format!("store repair own http://{} {MONDAY} --no-verify", server.address());
+        let command = bytes_read_by(folder, &repair, 1);
         assert!(exported(folder, &format!("own {MONDAY}")) == exported(folder, &format!("other {MONDAY}")));
         let served = bytes_read(&std::fs::read_to_string(format!("/proc/{}/io", server.process.id())).unwrap());
         [command, served, size(&folder.join("other/segments.index"))]
@@ -225,7 +229,7 @@ fn more_gaps_than_fit_into_memory_fetch_only_their_messages_and_edges() {
     write(&folder.join("other"), 1..gaps * period);
     write(&folder.join("own"), (1..gaps * period).filter(|number| !(100..100 + lost).contains(&(number % period))));
 
-    let printed = expect(folder, "store repair own other --time 2024-01-08T00:00:01..00:18:25 --check", 0);
+    let printed = expect(folder, "store repair own other --time 2024-01-08T00:00:01..00:18:25", 0);
     assert_eq!(count_of(&printed, "messages of 1 run"), gaps * (64 + lost + 64), "{printed}");
     let own = Reader::open(&folder.join("own")).unwrap();
     assert_eq!(Vec::from_iter(own.streams().iter().map(|stream| stream.data_records)), [gaps * period - 1]);
@@ -245,8 +249,10 @@ fn threads_repair_the_parts_within_the_limit_of_any_server() {
     let repair = |source: &str| {
         shell(folder, "rm -rf own; cp -a holed own");
         // No file may reserve more than 8 MiB.
-        let printed =
-            shell(folder, &format!("ulimit -f 16384; $0 store repair own {source} {MONDAY} --threads 6 2>&1"));
+        let printed = shell(
+            folder,
+            &format!("ulimit -f 16384; $0 store repair own {source} {MONDAY} --threads 6 2>&1 || [ $? = 1 ]"),
+        );
         assert!(printed.contains("\n50400 messages stored") && printed.contains("filled with 50400"), "{printed}");
         assert!(exported(folder, "own") == sent && !folder.join("own/.sluice.missing").exists());
     };
@@ -289,11 +295,11 @@ fn verify_and_the_export_of_a_repaired_outage_read_each_block_once() {
     let folder = folder.path();
     write(&folder.join("other"), 1..60_000);
     write(&folder.join("own"), (1..100).chain(59_900..60_000));
-    expect(folder, "store repair own other", 0);
+    expect(folder, "store repair own other", 3);
 
     let stored: i64 = segments(&folder.join("own")).iter().map(|path| size(path)).sum();
     for line in ["store verify own", "store export own --format pcap --out -"] {
-        let read = bytes_read_by(folder, line);
+        let read = bytes_read_by(folder, line, 0);
         assert!((stored * 9 / 10..stored * 13 / 10).contains(&read), "{line} has read {read} of {stored} bytes");
     }
 }

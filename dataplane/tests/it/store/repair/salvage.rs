@@ -19,7 +19,7 @@ use super::sources::{exported, mitch};
 use super::{HOUR_MS, MONDAY_S, Server, bodies, expect, import_cboe, import_payloads, messages};
 use crate::support::wait::wait;
 
-const TIME: &str = "--time 2024-01-08T01:00:01..01:02:29 --check";
+const TIME: &str = "--time 2024-01-08T01:00:01..01:02:29";
 /// A byte of the second chunk.
 const INSIDE: u64 = 25_000;
 
@@ -93,6 +93,45 @@ fn damage_costs_one_chunk_also_for_open_readers_and_without_the_other_host() {
     assert_eq!(read(&mut unread).1, 0);
 }
 
+#[test]
+fn a_repair_without_a_time_salvages_the_whole_store() {
+    for source in ["other", "other.pcap"] {
+        let (folder, segment) = stores("");
+        let folder = folder.path();
+        expect(folder, "store export other --out other.pcap", 0);
+        flip_bit(&segment, INSIDE);
+
+        // MITCH has no end mark, so only a time can be complete.
+        assert!(expect(folder, &format!("store repair own {source}"), 3).contains("salvaged"));
+        expect(folder, &format!("store coverage own {TIME}"), 0);
+        expect(folder, "store query own", 0);
+        assert_whole(folder);
+    }
+}
+
+#[test]
+fn a_repair_of_the_last_day_salvages_an_earlier_day_that_it_fills() {
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path();
+    let today = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() / 86_400;
+    let midnight_ms = ((today - 3) * 86_400 - u64::from(MONDAY_S)) * 1_000;
+    for (store, lost) in [("own", 700..710), ("other", 0..0)] {
+        let packets = (0..1_500).filter(|nth| !lost.contains(nth));
+        import_payloads(
+            folder,
+            store,
+            "mitch",
+            packets.map(|nth| (1, midnight_ms + HOUR_MS + nth * 100, mitch(nth, 1))),
+        );
+    }
+    flip_bit(&segments(&folder.join("own"))[0], INSIDE);
+    fs::write(folder.join("site.toml"), "[feed.hours]\nzone = 'UTC'\nopen = ['Mon-Sun 01:01-01:02']").unwrap();
+
+    // Neither host has the last day.
+    assert!(expect(folder, "store repair own other --day last --hours site.toml", 1).contains("salvaged"));
+    assert_whole(folder);
+}
+
 /// Imports each range of packets into a segment of its own.
 fn import_segments(folder: &Path, store: &str, flags: &str, segments: &[Range<u64>]) {
     for packets in segments {
@@ -109,7 +148,7 @@ fn one_job_mends_a_late_start_whose_first_block_is_damaged() {
     import_segments(folder, "own", "--zstd 1", &[300..400, 400..1_500]);
     flip_bit(&segments(&folder.join("own"))[0], 4_300);
 
-    expect(folder, "store repair own other --time 2024-01-08T01:00:00..01:02:29 --check", 0);
+    expect(folder, "store repair own other --time 2024-01-08T01:00:00..01:02:29", 0);
     assert_whole(folder);
 }
 
@@ -140,7 +179,7 @@ fn a_repair_of_imports_stores_no_pruned_message_again() {
     let kept = messages(folder, "own").len();
 
     // The lost packet has five messages. An archive or a backup still has the pruned ones.
-    expect(folder, "store repair own whole.pcap --time 2024-01-08T01:00:00..01:00:29 --check", 1);
+    expect(folder, "store repair own whole.pcap --time 2024-01-08T01:00:00..01:00:29", 1);
     assert_eq!(messages(folder, "own").len(), kept + 5);
 }
 
@@ -159,7 +198,7 @@ fn a_run_that_began_with_a_gap_gets_its_lost_beginning_back() {
     write(&store, 1_000..3_000);
     fs::write(&segments(&store)[0], b"").unwrap();
 
-    expect(folder, "store repair own other --time 2024-01-08T00:00:00.001..00:00:02 --check", 0);
+    expect(folder, "store repair own other --time 2024-01-08T00:00:00.001..00:00:02", 0);
     assert!(messages(folder, "own --stream cme-mdp3/r0") == messages(folder, "other"));
 }
 
@@ -177,7 +216,7 @@ fn one_job_mends_the_damaged_segment_of_a_crash_that_its_repair_seals() {
     assert_eq!(open.extension().unwrap(), "partial");
     flip_bit(&open, INSIDE);
 
-    let printed = expect(folder, "store repair own other --time 2024-01-08T00:00:00.050..00:00:05 --check", 0);
+    let printed = expect(folder, "store repair own other --time 2024-01-08T00:00:00.050..00:00:05", 0);
     assert!(printed.contains("salvaged"), "{printed}");
     assert!(messages(folder, "own") == messages(folder, "other"));
     expect(folder, "store verify own", 0);
@@ -217,7 +256,7 @@ fn a_segment_that_returns_after_a_repair_is_reported() {
         let folder = folder.path();
         let (segment, away) = (segments(&folder.join("own")).remove(place), folder.join("away.tri"));
         fs::rename(&segment, &away).unwrap();
-        expect(folder, "store repair own other", 0);
+        expect(folder, "store repair own other", 3);
         assert_whole(folder);
 
         fs::rename(&away, &segment).unwrap();
@@ -228,7 +267,7 @@ fn a_segment_that_returns_after_a_repair_is_reported() {
         }
 
         fs::rename(&segment, &away).unwrap();
-        expect(folder, "store repair own away.tri", 0);
+        expect(folder, "store repair own away.tri", 3);
         assert_whole(folder);
     }
 }
@@ -266,7 +305,8 @@ fn a_backup_that_is_copied_over_a_repaired_store_is_reported_and_the_advice_lose
 
         fs::rename(&segment, folder.join("away.tri")).unwrap();
         fs::write(&segment, b"").unwrap();
-        expect(folder, "store repair own away.tri", 0);
+        // MITCH has no end mark, and the other part lacks its own.
+        expect(folder, "store repair own away.tri", if part == "own" { 3 } else { 1 });
         assert_whole(folder);
         for command in ["store query own", &verdict, &job] {
             expect(folder, command, 0);
@@ -298,7 +338,7 @@ fn two_backups_that_were_both_repaired_are_reported_in_one_folder() {
 
     let job = format!("store repair own other {TIME}");
     expect(folder, &job, 0);
-    expect(folder, "store repair backup other", 0);
+    expect(folder, "store repair backup other", 3);
     shell(folder, "cp -a backup/. own");
 
     for command in
@@ -345,12 +385,12 @@ fn the_job_deletes_an_empty_file_only_when_its_messages_are_stored_again() {
     shell(folder, "cp -a own other");
 
     // Empty one segment, and delete the next one. Readers report the two as one loss.
-    // The repair renames the empty file to `.tri.empty`.
+    // A repair without a salvage renames the empty file to `.tri.empty`.
     let lost = segments(&folder.join("own"));
     let empty = lost[1].with_extension("tri.empty");
     fs::write(&lost[1], b"").unwrap();
     fs::remove_file(&lost[2]).unwrap();
-    expect(folder, "store repair own short", 0);
+    expect(folder, "store repair own short --no-verify", 1);
     expect(folder, &format!("store repair own short {TIME}"), 1);
     assert!(empty.exists());
 

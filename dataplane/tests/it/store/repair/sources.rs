@@ -86,7 +86,7 @@ fn fills_get_the_clock_of_the_store() {
         import(folder, "own", 1..=1, &[10..40, 60..90], |_| 0);
         import(folder, "other", 1..=1, &[0..50, 50..100], |_| ahead_s * 1_000);
         each_source(folder, |store, source| {
-            let printed = expect(folder, &format!("store repair {store} {source}"), 0);
+            let printed = expect(folder, &format!("store repair {store} {source}"), 3);
             assert!(printed.contains(&format!("clock is {}.000 s", ahead_s.abs())), "{printed}");
             assert_eq!(timed(folder, store), timed(folder, "right"), "{printed}");
         });
@@ -100,7 +100,7 @@ fn fills_keep_their_times_unless_the_messages_around_them_agree_on_an_offset() {
     import(folder, "own", 1..=1, &[0..40, 60..100], |_| 0);
     import(folder, "other", 1..=1, &[0..50, 50..100], |nth| if nth < 50 { 2_000 } else { 4_000 });
     each_source(folder, |store, source| {
-        let printed = expect(folder, &format!("store repair {store} {source}"), 0);
+        let printed = expect(folder, &format!("store repair {store} {source}"), 3);
         assert!(printed.contains("disagree"), "{printed}");
         assert_eq!(timed(folder, store)[200..300], timed(folder, "other")[200..300]);
     });
@@ -118,7 +118,7 @@ fn a_time_limits_the_repair_by_the_clock_of_the_store() {
     import(folder, "evening", 1..=1, &[599..1_300, 1_310..1_802], |_| 0);
     each_source(folder, |store, source| {
         for (time, right) in [("12:10:00..12:21:00", "morning"), ("12:23:00..12:30:00", "evening")] {
-            let repair = format!("store repair {store} {source} --check --time 2024-01-08T{time}");
+            let repair = format!("store repair {store} {source} --time 2024-01-08T{time}");
             let printed = expect(folder, &repair, 0);
             assert!(timed(folder, store) == timed(folder, right), "{printed}");
             expect(folder, &repair, 0);
@@ -138,11 +138,12 @@ fn a_weekly_run_is_repaired_from_the_first_day_of_the_store_on() {
     import_payloads(folder, "other", "moldudp64", hourly(0..120));
 
     each_source(folder, |store, source| {
-        let day = if source.starts_with("http") { "" } else { "--day 2024-01-10" };
+        // The whole run lacks its first days.
+        let (day, code) = if source.starts_with("http") { ("", 1) } else { ("--day 2024-01-10", 0) };
         for _ in 0..2 {
-            let printed = expect(folder, &format!("store repair {store} {source} --hours site.toml {day}"), 0);
+            let printed = expect(folder, &format!("store repair {store} {source} --hours site.toml {day}"), code);
             assert_eq!(timed(folder, store), timed(folder, "other")[45..], "{printed}");
-            expect(folder, &format!("./{store} --hours site.toml --day 2024-01-10 --check"), 0);
+            expect(folder, &format!("./{store} --hours site.toml --day 2024-01-10"), 0);
         }
     });
 }
@@ -159,7 +160,7 @@ fn the_other_line_repairs_each_of_its_days() {
     import_payloads(folder, "other", "mitch", line(2, 0..300));
     for (store, source) in [("a", "other.pcap"), ("b", "other")] {
         import_payloads(folder, store, "mitch", line(1, 100..150).chain(line(1, 160..280)));
-        expect(folder, &format!("store repair {store} {source}"), 0);
+        expect(folder, &format!("store repair {store} {source}"), 3);
         assert_eq!(messages(folder, &format!("{store} --stream 239.1.1.1:30001")), messages(folder, "other"));
     }
 }
@@ -171,7 +172,7 @@ fn an_outage_of_all_channels_comes_in_one_answer_with_its_packets_unchanged() {
     import(folder, "own", 1..=4, &[0..100, 1_100..1_200], |_| 0);
     import(folder, "other", 1..=5, &[0..600, 600..1_200], |_| 0);
     each_source(folder, |store, source| {
-        let printed = expect(folder, &format!("store repair {store} {source} --time 2024-01-08"), 0);
+        let printed = expect(folder, &format!("store repair {store} {source} --time 2024-01-08"), 1);
         assert!(printed.contains("20000 messages stored"), "{printed}");
         for group in ["--stream 239.1.1.1:30001", "--stream 239.1.1.4:30001"] {
             assert!(exported(folder, &format!("{store} {group}")) == exported(folder, &format!("other {group}")));
@@ -188,7 +189,7 @@ fn messages_that_a_step_of_the_clock_has_moved_come_by_number() {
     import(folder, "own", 1..=1, &[0..100, 1_100..1_200], |_| 0);
     import(folder, "other", 1..=1, &[0..600, 600..1_200], |nth| if (1_050..1_060).contains(&nth) { 70_000 } else { 0 });
     each_source(folder, |store, source| {
-        expect(folder, &format!("store repair {store} {source} --time 2024-01-08"), 0);
+        expect(folder, &format!("store repair {store} {source} --time 2024-01-08"), 1);
         assert!(messages(folder, store) == messages(folder, "other"));
     });
 }
@@ -216,7 +217,7 @@ fn an_interrupted_repair_keeps_its_messages_and_the_next_one_continues_their_run
         assert!(printed.contains("The added messages stay") && printed.contains("Incomplete"), "{printed}");
         assert_eq!(timed(folder, "own")[..6_000], timed(folder, "other")[..6_000]);
 
-        assert!(count_of(&repair(server.address(), 0), "messages of") < 6_000);
+        assert!(count_of(&repair(server.address(), 3), "messages of") < 6_000);
         assert!(exported(folder, "own --stream /r0") == exported(folder, "other"));
     }
 }
@@ -244,8 +245,8 @@ fn a_recorded_ring_is_repaired_and_its_lap_ends() {
     store.close().unwrap();
 
     each_source(folder, |store, source| {
-        expect(folder, &format!("store repair {store} lossy --check --time 2024-01-08T00:00:10..00:01:30"), 1);
-        expect(folder, &format!("store repair {store} {source} --check --time 2024-01-08T00:00:10..00:01:30"), 0);
+        expect(folder, &format!("store repair {store} lossy --time 2024-01-08T00:00:10..00:01:30"), 1);
+        expect(folder, &format!("store repair {store} {source} --time 2024-01-08T00:00:10..00:01:30"), 0);
         assert_eq!(messages(folder, store), messages(folder, "other"));
     });
 }
@@ -268,7 +269,7 @@ fn a_lost_morning_of_more_than_one_batch_becomes_one_run() {
     }
     into_part(folder, "own");
 
-    let printed = expect(folder, "store repair own other --check --time 2024-01-08T00:00:01..04:11:00", 0);
+    let printed = expect(folder, "store repair own other --time 2024-01-08T00:00:01..04:11:00", 0);
     assert!(printed.contains("15000 messages stored"), "{printed}");
     let repaired = sluice::internal::store::Reader::open(&folder.join("own/part-0")).unwrap();
     assert_eq!(repaired.streams().len(), 1);
@@ -289,7 +290,7 @@ fn a_capture_replaces_a_damaged_block_of_the_asked_time() {
     std::fs::write(segment, bytes).unwrap();
 
     assert!(messages(folder, "own --partial").len() < 5_000);
-    expect(folder, "store repair own own.pcap --time 2024-01-08", 0);
+    expect(folder, "store repair own own.pcap --time 2024-01-08", 1);
     assert_eq!(messages(folder, "own --partial").len(), 5_000);
 }
 
@@ -301,7 +302,7 @@ fn a_time_within_a_recorded_gap_is_proved_by_one_repair() {
     super::import_cboe(folder, "own", &[(24.0, 30.0)]);
     super::import_cboe(folder, "other", &[]);
     each_source(folder, |store, source| {
-        expect(folder, &format!("store repair {store} {source} --check --time 2024-01-09T02:00..03:00"), 0);
+        expect(folder, &format!("store repair {store} {source} --time 2024-01-09T02:00..03:00"), 0);
     });
 }
 
@@ -314,6 +315,6 @@ fn the_loops_of_a_snapshot_group_are_not_fetched_again() {
     import_payloads(folder, "other", "mitch", loops());
     let server = Server::start(&folder.join("other"), &[]);
     assert!(
-        expect(folder, &format!("store repair own http://{}", server.address()), 0).contains("nothing was fetched")
+        expect(folder, &format!("store repair own http://{}", server.address()), 3).contains("nothing was fetched")
     );
 }

@@ -42,7 +42,7 @@ fn two_segments() -> Folder {
 fn each_writer_refuses_the_store_and_changes_nothing() {
     let commands = [
         "feed arbitrate day.pcap --out s",
-        "store repair s day.pcap --day 2026-01-05 --check",
+        "store repair s day.pcap --day 2026-01-05",
         "store repair s",
         "store prune s --max-bytes 1KiB --force",
         "run run.toml",
@@ -67,7 +67,7 @@ fn each_writer_refuses_the_store_and_changes_nothing() {
 fn a_damaged_version_field_is_salvaged() {
     let folder = two_segments();
     raise_version(&folder.segments()[1], false);
-    let output = folder.output("store repair s day.pcap --day 2026-01-05 --check");
+    let output = folder.output("store repair s day.pcap --day 2026-01-05");
     assert_eq!(folder.runs(), [(0, 299)], "{output:?}");
     folder.printed("store verify s");
 }

@@ -37,7 +37,7 @@ fn each_channel_goes_to_its_part() {
         assert!(refused.status.code() == Some(2) && text(&refused.stderr).contains("only one part"), "{refused:?}");
         for stored in [2 * 39, 0] {
             assert_eq!(json(&folder.output(&format!("feed arbitrate {source} --out s --json")))["stored"], stored);
-            folder.printed("store coverage s --check");
+            folder.printed("store coverage s");
         }
         folder.capture("next", day(1, |_, _| true));
         folder.printed("feed arbitrate next --out s");
@@ -50,7 +50,7 @@ fn each_channel_goes_to_its_part() {
             };
             assert_eq!((messages(0), messages(1), rows.matches(",message,").count()), (99, 99, 2 * 99));
         }
-        folder.printed("store coverage s --check");
+        folder.printed("store coverage s");
         folder.printed("store verify s");
         assert_eq!(json(&folder.output("store export s --out e.pcap --json"))["rebuilt_headers"], 0);
     }
@@ -68,13 +68,13 @@ fn fills_that_outlive_their_day_prove_nothing_and_lack_nothing() {
         folder.capture("day", packets);
         folder.printed("feed arbitrate day --out s");
     }
-    let begin_ns = || json(&folder.output("store coverage s --check --json"))["times_ns"][0].as_i64().unwrap();
+    let begin_ns = || json(&folder.output("store coverage s --json"))["times_ns"][0].as_i64().unwrap();
     let first_ns = begin_ns();
     delete_oldest_segment(&folder);
     folder.printed("store repair s");
-    folder.printed("store coverage s --check");
+    folder.printed("store coverage s");
     assert_eq!(begin_ns(), first_ns + 86_400 * SECOND);
-    let pruned = folder.output(&format!("store coverage s --check --time ..{}", first_ns + SECOND / 20));
+    let pruned = folder.output(&format!("store coverage s --time ..{}", first_ns + SECOND / 20));
     assert!(pruned.status.code() == Some(1) && text(&pruned.stdout).contains("pruned"), "{pruned:?}");
 }
 
@@ -130,7 +130,7 @@ fn a_live_store_proves_no_time_before_its_start_and_its_pruned_time_never_shrink
         store.notes().watch(report["channels"][0]["groups"].as_str().unwrap(), watched);
         (0..deleted).for_each(|_| delete_oldest_segment(&folder));
         store.close().unwrap();
-        let verdict = folder.output(&format!("store coverage s --check --time ..{until_ns}"));
+        let verdict = folder.output(&format!("store coverage s --time ..{until_ns}"));
         assert!(!verdict.status.success() && text(&verdict.stdout).contains(words), "{verdict:?}");
     }
 }

@@ -149,10 +149,9 @@ fn short_runs_in_tai_are_not_stored_twice() {
             folder.capture("tai.pcap", later(&day, by_ns));
             folder.refuses(&what, || folder.store("arbitrate", "cboe-pitch", ["tai.pcap"; 2]));
 
-            // A repair can measure the offset of a few runs, and then it has nothing to leave out.
+            // A repair measures the offset of a few runs, and leaves out the others.
             let repair = folder.output("store repair s tai.pcap");
-            let is_loud = text(&repair.stderr).contains("left out");
-            assert_eq!(repair.status.code(), Some(if is_loud { 3 } else { 0 }), "{what}");
+            assert_eq!(repair.status.code(), Some(1), "{what}: the day lacks its end mark");
             assert_eq!((folder.messages(), folder.gaps()), (u64::from(runs) * MESSAGES, Vec::new()), "{what}");
         }
     }
@@ -196,7 +195,8 @@ fn a_repair_of_an_earlier_day_names_its_description_and_keeps_the_newest() {
     let refused = folder.output("store repair s first.pcap --day 2026-01-05");
     assert!(refused.status.code() == Some(3) && text(&refused.stderr).contains("description"), "{refused:?}");
     assert_eq!(folder.messages(), 2 * MESSAGES - 3);
-    folder.printed("store repair s first.pcap --day 2026-01-05 --protocol old.toml");
+    let repaired = folder.output("store repair s first.pcap --day 2026-01-05 --protocol old.toml");
+    assert!(text(&repaired.stdout).contains("3 messages stored"), "{repaired:?}");
     assert_eq!(folder.messages(), 2 * MESSAGES);
 
     // The old description would store each packet in its first message, and leave the others empty.
@@ -213,7 +213,7 @@ fn a_repair_gives_added_messages_the_stores_clock_also_below_a_second() {
     let day = run_of(1, 1, 0, 400 * SECOND);
     folder.store_frames("arbitrate", "cboe-pitch", day[20..].to_vec());
     folder.capture("other.pcap", later(&day, 900 * MILLI));
-    folder.printed("store repair s other.pcap");
+    assert_eq!(folder.output("store repair s other.pcap").status.code(), Some(1), "the day lacks its end mark");
 
     let stored = rows(&folder.printed("store query s --format jsonl"));
     let times = stored.iter().filter(|row| row["kind"] == "message").map(|row| row["capture_ns"].as_i64().unwrap());

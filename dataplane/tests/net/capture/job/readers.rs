@@ -47,7 +47,7 @@ fn check_commands(directory: &Path, (first, last): (u64, u64)) {
         output
     };
     for line in [
-        "store coverage store --check",
+        "store coverage store",
         "store info store",
         "store verify store",
         &format!("store query store --sequence {first}..{last}"),
@@ -56,7 +56,7 @@ fn check_commands(directory: &Path, (first, last): (u64, u64)) {
         "store tables store --out lake --feed f --box b",
         "ring play store ring --flat-out --readers=0 --capacity=4096 --arena=1MiB",
     ] {
-        let output = ended(line, if line.ends_with("--check") { 1 } else { 3 });
+        let output = ended(line, if line.contains("coverage") { 1 } else { 3 });
         let said = text(&output.stdout) + &text(&output.stderr);
         assert!(said.contains("lost on this host") && !said.contains("damaged"), "{line}: {said}");
     }

@@ -17,13 +17,13 @@ fn with_loops() -> Folder {
 #[test]
 fn a_looping_group_gets_the_flag_that_completes_its_day() {
     let folder = with_loops();
-    let line = "cme.pcap --check --day 2026-09-22 --hours hours.toml";
+    let line = "cme.pcap --day 2026-09-22 --hours hours.toml";
     assert!(folder.ends(3, line).next().contains("add --quiet-group 239.0.0.9:30000 "));
     folder.ends(0, &format!("{line} --quiet-group 239.0.0.9:30000"));
 
-    let whole = folder.ends(1, "cme.pcap --check");
+    let whole = folder.ends(1, "cme.pcap");
     assert!(whole.next_command().ends_with(" --quiet-group 239.0.0.9:30000"), "{whole:?}");
-    folder.ends(0, &format!("{} --check", whole.next_command()));
+    folder.ends(0, whole.next_command());
 }
 
 #[test]
@@ -32,7 +32,7 @@ fn init_lists_a_looping_group_as_quiet_but_no_group_that_restarts_each_day() {
     let site = folder.ends(0, "init cme.pcap --interface lo").out;
     assert!(site.contains("\nquiet = [\"239.0.0.9:30000\"]\n"), "{site}");
     folder.write("site.toml", &site.replace("# [feed.hours]\n", HOURS));
-    folder.ends(0, "cme.pcap --check --day 2026-09-22 --hours site.toml");
+    folder.ends(0, "cme.pcap --day 2026-09-22 --hours site.toml");
 
     folder.capture("week.pcap", cme_packets(1, (1..=24).cycle().take(5 * 24), HOUR_US));
     assert!(!folder.ends(0, "init week.pcap --interface lo --protocol cme-mdp3").out.contains("quiet"));
@@ -45,11 +45,11 @@ fn files_that_are_cut_at_midnight_get_the_flag_or_the_folder_that_they_need() {
         "hours.toml",
         "[feed.hours]\nzone = 'America/New_York'\nopen = ['Mon-Fri 04:00-20:00']\nclosed = [2026-09-23]",
     );
-    let line = "xnas/22 xnas/23 --check --day 2026-09-22";
+    let line = "xnas/22 xnas/23 --day 2026-09-22";
     assert!(folder.ends(1, line).next().contains("--hours SITE.toml"));
     folder.ends(0, &format!("{line} --hours hours.toml"));
 
-    let whole = folder.ends(1, "xnas/22 xnas/23 --check");
+    let whole = folder.ends(1, "xnas/22 xnas/23");
     assert_eq!(whole.next_command(), "feed gaps xnas/22 xnas/23 --day 2026-09-22 --hours hours.toml");
 
     // The date without quotes is a holiday.
@@ -66,10 +66,10 @@ fn a_day_in_the_middle_of_a_week_gets_the_time_that_it_proves() {
     folder.capture("cme.pcap", cme_packets(1, 70_000..70_120, 30 * SECOND_US));
     folder.write("hours.toml", HOURS);
 
-    let ran = folder.ends(1, "cme.pcap --check --day 2026-09-22 --hours hours.toml");
+    let ran = folder.ends(1, "cme.pcap --day 2026-09-22 --hours hours.toml");
     let (_, time) = ran.next().split_once("replace --day with ").expect("a flag");
     assert_eq!(time, "--time 2026-09-22T00:00:00.002..00:55:00.000");
-    folder.ends(0, &format!("cme.pcap --check --hours hours.toml {time}"));
+    folder.ends(0, &format!("cme.pcap --hours hours.toml {time}"));
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn a_time_without_a_file_does_not_blame_sluice() {
     folder.deliver(frames, |_| "glbx/22/0000.pcap".into());
     folder.write("hours.toml", "[feed.hours]\nzone = 'UTC'\nopen = ['Sun-Thu 22:00-21:00']");
 
-    let ran = folder.ends(1, "glbx/22 --check --day 2026-09-23 --hours hours.toml");
+    let ran = folder.ends(1, "glbx/22 --day 2026-09-23 --hours hours.toml");
     assert!(ran.out.contains("\nno capture has this time: 1 range") && !ran.out.contains("sluice was"), "{ran:?}");
     assert!(ran.next().contains("the folders of both dates"), "{ran:?}");
 }
@@ -98,7 +98,7 @@ fn a_delivery_must_have_each_listed_channel() {
     folder.write("quiet.toml", &format!("[[feed]]\nquiet = ['239.0.0.102:30000']\n{HOURS}{}{}", side(1), side(101)));
 
     for asked in ["--day 2026-09-22", "--time 2026-09-22T00:10..00:20"] {
-        let line = format!("day --check --protocol cme-mdp3 {asked}");
+        let line = format!("day --protocol cme-mdp3 {asked}");
         let ran = folder.ends(3, &format!("{line} --hours site.toml"));
         assert!(ran.next().ends_with("add --without 239.0.0.2:30000"), "{ran:?}");
 
@@ -106,15 +106,12 @@ fn a_delivery_must_have_each_listed_channel() {
         folder.ends(0, &format!("{line} --hours site.toml --quiet-group 239.0.0.2:30000"));
         folder.ends(0, &format!("{line} --hours site.toml --without 239.0.0.2:30000"));
     }
-    folder.ends(
-        3,
-        "day --check --protocol cme-mdp3 --time 2026-09-22T00:10..00:20 --pair 239.0.0.2:30000,239.0.0.102:30000",
-    );
+    folder.ends(3, "day --protocol cme-mdp3 --time 2026-09-22T00:10..00:20 --pair 239.0.0.2:30000,239.0.0.102:30000");
 
     // One file or a store can be a part of a feed on purpose.
     folder.ends(0, "feed arbitrate day --out own --protocol cme-mdp3");
     for subject in ["day/1.pcap --protocol cme-mdp3", "own"] {
-        let ran = folder.ends(0, &format!("{subject} --check --day 2026-09-22 --hours site.toml"));
+        let ran = folder.ends(0, &format!("{subject} --day 2026-09-22 --hours site.toml"));
         assert!(ran.out.contains("that --hours lists, but the data lacks: 239.0.0.2:30000"), "{ran:?}");
     }
 
@@ -122,7 +119,7 @@ fn a_delivery_must_have_each_listed_channel() {
     let later =
         (0..60).map(|minute| cme_packet(2, 1 + minute, TUESDAY_US + 24 * HOUR_US + i64::from(minute) * MINUTE_US));
     folder.capture("day/2.pcap", later);
-    folder.ends(3, "day --check --protocol cme-mdp3 --day 2026-09-22 --hours site.toml");
+    folder.ends(3, "day --protocol cme-mdp3 --day 2026-09-22 --hours site.toml");
 }
 
 #[test]
@@ -173,7 +170,7 @@ fn the_warning_names_the_files_on_another_clock_and_its_distance() {
 
     let frames = cme_packets(1, 7_000..7_100, SECOND_US).into_iter();
     folder.capture("local.pcap", frames.map(|(at_us, frame)| (at_us - 5 * HOUR_US, frame)));
-    let err = folder.ends(0, "local.pcap --protocol cme-mdp3").err;
+    let err = folder.ends(1, "local.pcap --protocol cme-mdp3").err;
     assert!(err.contains("are 5h earlier") && err.contains("local time") && !err.contains("TAI"), "{err}");
 }
 
@@ -187,13 +184,13 @@ fn next_steps_repeat_the_arguments_and_can_be_run() {
 
     files.reverse();
     for (input, repeated) in [(files.join(" "), "day".into()), (files[..6].join(" "), files[..6].join(" "))] {
-        let ran = folder.ends(1, &format!("{input} --check --protocol own.toml"));
+        let ran = folder.ends(1, &format!("{input} --protocol own.toml"));
         assert!(
             ran.next_command().starts_with(&format!("feed gaps {repeated} --protocol own.toml --time ")),
             "{ran:?}"
         );
         assert_eq!(ran.err, "");
-        folder.ends(0, &format!("{} --check", ran.next_command()));
+        folder.ends(0, ran.next_command());
     }
 }
 
@@ -227,7 +224,7 @@ fn a_feed_without_tables_is_named_with_its_one_step() {
 #[test]
 fn one_repeated_packet_hides_no_other_packet() {
     let Some(folder) = Folder::with_cases() else { return };
-    let report = folder.ends(1, "data/framings/iex-deepplus/1_0_2-all_message_types.pcap --check --json");
+    let report = folder.ends(1, "data/framings/iex-deepplus/1_0_2-all_message_types.pcap --json");
     assert_eq!(report.each("segments"), serde_json::json!([13]));
     assert_eq!(report.json()["verdict"]["sessions"][0]["lost"], 59_151);
 }
@@ -246,10 +243,7 @@ fn a_third_path_with_its_own_messages_counts_beside_two_copies() {
     let afternoon = (41..60).filter(|number| *number != 50).collect();
     folder
         .capture("day.pcap", from(1, (1..=40).collect()).chain(from(2, (1..=40).collect())).chain(from(3, afternoon)));
-    assert_eq!(
-        folder.ends(1, "day.pcap --protocol cme-mdp3 --check --json").json()["verdict"]["sessions"][0]["lost"],
-        1
-    );
+    assert_eq!(folder.ends(1, "day.pcap --protocol cme-mdp3 --json").json()["verdict"]["sessions"][0]["lost"], 1);
 }
 
 #[test]

@@ -25,13 +25,13 @@ fn each_file_and_their_store_have_each_channel_once() {
         let (folder, files) = deliver(winners);
         for (minute, file) in files.iter().enumerate() {
             let asked = format!("--time 2026-09-22T00:0{minute}:01..00:0{minute}:44 --protocol cme-mdp3");
-            let verdict = folder.ends(0, &format!("{file} --check {asked}")).out;
+            let verdict = folder.ends(0, &format!("{file} {asked}")).out;
             assert!(verdict.starts_with("Complete: cme-mdp3, 2 channels,"), "{winners}: {verdict}");
             folder.ends(0, &format!("feed arbitrate {file} --out own --protocol cme-mdp3"));
         }
 
         let asked = format!("--time 2026-09-22T00:00:01..00:0{}:44", files.len() - 1);
-        let repaired = folder.ends(0, &format!("store repair own glbx --check {asked}"));
+        let repaired = folder.ends(0, &format!("store repair own glbx {asked}"));
         assert!(repaired.out.contains("Complete: 2 channels,"), "{winners}: {repaired:?}");
         assert_eq!(folder.ends(0, "store query own").messages(), 8 * files.len(), "{winners}");
     }
@@ -41,7 +41,7 @@ fn each_file_and_their_store_have_each_channel_once() {
 fn quiet_channels_at_almost_the_same_number_stay_apart() {
     let folder = Folder::new();
     let packet = |group: u8, number, second: i64| cme_packet(group, number, TUESDAY_US + second * SECOND_US);
-    let channels = |line: &str| folder.ends(0, line).json()["coverage"]["channels"].as_array().expect("a list").len();
+    let channels = |line: &str| folder.ends(1, line).json()["coverage"]["channels"].as_array().expect("a list").len();
 
     // Two groups could continue the first one.
     folder.capture("rivals.pcap", [packet(1, 5_000, 0), packet(2, 5_001, 1), packet(3, 5_001, 2)]);
@@ -81,7 +81,7 @@ fn a_repair_of_a_split_channel_stores_each_message_once() {
     };
     folder.capture("whole.pcap", (0..60).map(packet));
 
-    for (store, asked) in [("all", ""), ("timed", " --time 2026-09-22T00:00:01..00:00:58")] {
+    for (store, asked, code) in [("all", "", 1), ("timed", " --time 2026-09-22T00:00:01..00:00:58", 0)] {
         for numbers in [0..20, 20..30, 30..60] {
             folder.capture("part.pcap", numbers.filter(|number| ![7, 19, 25, 50].contains(number)).map(packet));
             folder.ends(0, &format!("feed arbitrate part.pcap --out {store} --protocol cme-mdp3"));
@@ -89,7 +89,7 @@ fn a_repair_of_a_split_channel_stores_each_message_once() {
         assert_eq!(folder.stored(store).len(), 3);
 
         for _ in 0..2 {
-            folder.ends(0, &format!("store repair {store} whole.pcap{asked}"));
+            folder.ends(code, &format!("store repair {store} whole.pcap{asked}"));
             assert_eq!(folder.ends(0, &format!("store query {store}")).messages(), 60, "{store}");
         }
     }
@@ -103,7 +103,7 @@ fn two_channels_that_each_lack_a_file_are_not_one_whole_channel() {
     };
     folder.deliver(half(1, 10..30).chain(half(2, 30..50)), |frame| format!("day/{}.pcap", group_of(frame)));
 
-    let ran = folder.ends(1, "day --check --protocol cme-mdp3 --time 2026-09-22T00:00:11..00:00:48");
+    let ran = folder.ends(1, "day --protocol cme-mdp3 --time 2026-09-22T00:00:11..00:00:48");
     assert!(ran.out.starts_with("Incomplete: cme-mdp3, 2 channels,"), "{ran:?}");
     folder.ends(0, "feed arbitrate day --protocol cme-mdp3 --out own");
     assert_eq!(folder.stored("own"), ["cme-mdp3/g2/r0 20", "cme-mdp3/r0 20"]);
@@ -153,7 +153,7 @@ fn a_repair_from_the_other_side_keeps_the_stored_group() {
     folder.capture("b.pcap", side(101));
     folder.ends(0, "feed arbitrate a.pcap --out own --protocol cme-mdp3");
 
-    let repaired = folder.ends(0, "store repair own b.pcap --check --time 2026-09-22T00:01:41..00:02:18");
+    let repaired = folder.ends(0, "store repair own b.pcap --time 2026-09-22T00:01:41..00:02:18");
     assert!(repaired.out.contains("A=239.0.0.1:30000"), "{repaired:?}");
     assert_eq!(folder.ends(0, "store query own --stream 239.0.0.1:30000").messages(), 40);
 }

@@ -31,7 +31,7 @@ fn each_command_reads_a_folder_as_it_reads_one_file_with_the_same_packets() {
     }
     assert_eq!(folder.ends(0, "store query xnas --table trade --day 2026-09-22").out.lines().count(), 1 + 205);
     assert_eq!(folder.ends(0, "feed bench xnas --json").json()["cores"][0]["messages"], 3 * 205);
-    assert!(folder.ends(0, "xnas --check").out.starts_with("Complete: moldudp64, 1 channel, 3 sessions"));
+    assert!(folder.ends(0, "xnas").out.starts_with("Complete: moldudp64, 1 channel, 3 sessions"));
 }
 
 #[test]
@@ -40,7 +40,7 @@ fn a_repair_takes_a_day_from_two_subfolders() {
     folder.capture("own.pcap", nasdaq_session(0).into_iter().take(190));
     folder.ends(0, "feed arbitrate own.pcap --out own");
 
-    folder.ends(0, "store repair own xnas --day 2026-09-22 --check");
+    folder.ends(0, "store repair own xnas --day 2026-09-22");
     assert_eq!(folder.ends(0, "store query own").messages(), 205);
 }
 
@@ -56,7 +56,7 @@ fn only_a_folder_without_captures_is_descended_and_never_a_store() {
     symlink(".", folder.path("xnas/again")).expect("a link");
     symlink("22", folder.path("xnas/latest")).expect("a link");
 
-    let ran = folder.ends(0, "xnas --check");
+    let ran = folder.ends(0, "xnas");
     let expected = [
         "sluice: left out xnas/.trash and 1 more: hidden, or no capture file",
         "sluice: left out xnas/stored: sluice reads no captures from a store",
@@ -66,7 +66,7 @@ fn only_a_folder_without_captures_is_descended_and_never_a_store() {
 
     // A date whose disk is not mounted is no empty date.
     symlink("/nowhere/24", folder.path("xnas/25")).expect("a link");
-    assert!(folder.ends(1, "xnas --check").err.contains("xnas/25"));
+    assert!(folder.ends(1, "xnas").err.contains("xnas/25"));
     assert!(folder.ends(2, "store info xnas").err.contains("xnas is a folder of captures, not a store"));
 }
 
@@ -74,7 +74,7 @@ fn only_a_folder_without_captures_is_descended_and_never_a_store() {
 fn too_many_files_get_their_folder_as_advice() {
     let folder = nasdaq();
     for (line, common) in [
-        ("store repair own xnas/22/08.pcap xnas/22/10.pcap --check", "xnas/22"),
+        ("store repair own xnas/22/08.pcap xnas/22/10.pcap", "xnas/22"),
         ("feed arbitrate xnas/22/08.pcap xnas/22/10.pcap xnas/23/00.pcap --out day", "xnas"),
         ("store query xnas/21 xnas/22", "xnas"),
     ] {
@@ -114,7 +114,7 @@ fn each_of_192_groups_has_its_own_rotated_files() {
         assert!(output.status.success(), "{output:?}");
         text(&output.stdout)
     };
-    let verdict = limited("day --check --time 2026-09-22T00:02..00:20");
+    let verdict = limited("day --time 2026-09-22T00:02..00:20");
     assert!(verdict.starts_with("Complete: cme-mdp3, 96 channels, 2 sides,"), "{verdict}");
     assert!(limited("feed arbitrate day --out own").contains("3840 messages stored in own"));
 }

@@ -60,8 +60,8 @@ pub struct Outcome {
     pub unplaced: BTreeMap<String, u64>,
     /// The number after the end mark, by the key of each run that has one.
     pub ends: BTreeMap<String, u64>,
-    /// The exit codes of `feed gaps` and `feed arbitrate`.
-    pub exits: [Option<i32>; 2],
+    /// `feed gaps` has checked all of its input, and `feed arbitrate` has ended with 0.
+    pub is_healthy: bool,
     /// The report of `feed gaps` for side A.
     pub gaps: Value,
     /// The report of `feed arbitrate`.
@@ -143,13 +143,19 @@ fn play_into(protocol: &str, a: &Path, b: &Path, store: &Path) -> Outcome {
     let [a, b, out] = [a, b, store].map(|path| path.to_str().expect("UTF-8"));
     let gaps = sluice(&["feed", "gaps", "--json", "--protocol", protocol, a]);
     let merged = sluice(&["feed", "arbitrate", "--json", "--protocol", protocol, "--out", out, a, b]);
+    let report = json(&gaps);
+    let codes = [("complete", 0), ("incomplete", 1), ("not_proved", 3)];
+    let code = codes.into_iter().find(|(state, _)| report["verdict"]["state"] == *state).map(|(_, code)| code);
+    assert_eq!(gaps.status.code(), code, "{report}");
+
+    let is_checked = !report["coverage"]["spans"].to_string().contains("a part was not checked");
     let mut outcome = Outcome {
         runs: Vec::new(),
         bodies: BTreeMap::new(),
         unplaced: BTreeMap::new(),
         ends: marks::of(store).into_iter().filter_map(|(key, marks)| Some((key, marks.end?.next))).collect(),
-        exits: [gaps.status.code(), merged.status.code()],
-        gaps: json(&gaps),
+        is_healthy: is_checked && merged.status.success(),
+        gaps: report,
         arbitrate: json(&merged),
         said: text(&gaps.stderr) + &text(&merged.stderr),
     };
@@ -193,7 +199,7 @@ impl Outcome {
         self
     }
 
-    /// Asserts a healthy day: the store and both reports have exactly these runs, and both commands end with 0.
+    /// Asserts a healthy day: the store and both reports have exactly these runs, and neither command finds a fault.
     ///
     /// `unnumbered` is how many packets of one side have no number by their protocol. No other packet may be unplaced.
     #[track_caller]
@@ -208,7 +214,7 @@ impl Outcome {
         assert_eq!(gaps_of(&self.arbitrate), gaps, "feed arbitrate: {}", self.arbitrate);
         let unplaced = (unnumbered > 0).then(|| ("unnumbered".to_string(), 2 * unnumbered));
         assert_eq!(self.unplaced, unplaced.into_iter().collect::<BTreeMap<_, _>>(), "{}", self.said);
-        assert_eq!(self.exits, [Some(0); 2], "{}", self.said);
+        assert!(self.is_healthy, "{}", self.said);
     }
 }
 

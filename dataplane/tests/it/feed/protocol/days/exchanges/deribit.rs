@@ -42,7 +42,7 @@ fn real_channels_begin_at_0() {
     let outcome = real("deribit", &file, &file);
     let mut messages: Vec<u64> = outcome.runs.iter().map(|run| run.messages).collect();
     messages.sort();
-    assert_eq!((messages, outcome.unplaced.len(), outcome.exits), (vec![175, 1_102], 0, [Some(0); 2]));
+    assert_eq!((messages, outcome.unplaced.len(), outcome.is_healthy), (vec![175, 1_102], 0, true));
     for stream in outcome.gaps["streams"].as_array().expect("streams") {
         assert!(stream["first_sequence"] == 0 && stream["gaps"] == serde_json::json!([]), "{stream}");
     }

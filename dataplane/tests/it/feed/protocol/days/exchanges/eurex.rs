@@ -69,7 +69,7 @@ fn a_late_datagram_of_the_old_sender_makes_no_gap() {
     day.send(late);
     (3..=4).for_each(|number| day.send(eobi(&day, number, false, &order_add(&day, number))));
     let outcome = day.play();
-    assert_eq!(outcome.exits, [Some(0); 2], "{:?} {:?} {}", outcome.runs, outcome.unplaced, outcome.said);
+    assert!(outcome.is_healthy, "{:?} {:?} {}", outcome.runs, outcome.unplaced, outcome.said);
     assert_eq!(outcome.runs, [run("eobi/r0", 3, &[]), run("eobi/r1", 4, &[])], "{:?}", outcome.unplaced);
 }
 

@@ -79,5 +79,5 @@ fn four_real_groups_have_no_gap() {
     let mut runs: Vec<_> = outcome.runs.iter().map(|run| (run.messages, run.gaps.len())).collect();
     runs.sort_unstable();
     assert_eq!(runs, [(6, 0), (11, 0), (35, 0), (48, 0)]);
-    assert_eq!((outcome.unplaced.len(), outcome.exits), (0, [Some(0); 2]), "{}", outcome.said);
+    assert_eq!((outcome.unplaced.len(), outcome.is_healthy), (0, true), "{}", outcome.said);
 }

@@ -93,7 +93,7 @@ fn repeated_resets_of_pillar_with_new_times_are_no_fault() {
     }
     day.send(pillar(&day, ORIGINAL, 2, &[symbol_clear(&day, 1), symbol_clear(&day, 2)]));
     let outcome = day.play();
-    assert_eq!(outcome.exits, [Some(0); 2], "{:?} {:?} {}", outcome.runs, outcome.unplaced, outcome.said);
+    assert!(outcome.is_healthy, "{:?} {:?} {}", outcome.runs, outcome.unplaced, outcome.said);
     assert_eq!(outcome.runs, [run("nyse-pillar/r0", 3, &[])], "{:?}", outcome.unplaced);
 }
 
