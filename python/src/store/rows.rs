@@ -144,7 +144,7 @@ impl Table {
             Arc::new(StringArray::from_iter_values(rows.iter().map(|row| self.keys.value(row.stream)))),
             Arc::new(StringArray::from_iter_values(rows.iter().map(|row| KINDS[row.header.kind as usize]))),
             Arc::new(StringArray::from_iter_values(rows.iter().map(|row| side_name(row.header.side.0)))),
-            Arc::new(Int32Array::from_iter_values(rows.iter().map(|row| i32::from(row.header.flags)))),
+            Arc::new(Int32Array::from_iter_values(rows.iter().map(|row| i32::from(row.header.shown_flags())))),
         ]
     }
 
@@ -159,7 +159,7 @@ impl Table {
             Arc::new(DictionaryArray::<Int32Type>::try_new(streams, self.keys.clone())?),
             Arc::new(small(|row| row.header.kind as i8, &KINDS)?),
             Arc::new(small(|row| row.header.side.0 as i8, &SIDES)?),
-            Arc::new(UInt16Array::from_iter_values(rows.iter().map(|row| row.header.flags))),
+            Arc::new(UInt16Array::from_iter_values(rows.iter().map(|row| row.header.shown_flags()))),
         ])
     }
 }

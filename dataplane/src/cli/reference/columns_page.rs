@@ -10,7 +10,7 @@ const OWN: [&str; 9] = [
     "the run. Each host counts its own runs",
     "the sequence number",
     "the message's position in its packet, if the packet has only one sequence number",
-    "the line that delivered the message first",
+    "the line that delivered the message first: A, B, or C for a retransmission. Null if a repair brought it",
     "the capture time, in ns since 1970",
     "the send time, in ns since 1970. Null if the protocol has none",
     "the capture time in µs, UTC",

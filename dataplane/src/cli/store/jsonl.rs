@@ -93,7 +93,7 @@ impl Lines {
         if let Some(clock) = clock_name(header.flags) {
             push_name(out, b",\"clock\":\"", clock);
         }
-        push_pair(out, b",\"flags\":", header.flags.into());
+        push_pair(out, b",\"flags\":", header.shown_flags().into());
         push_name(out, b",\"kind\":\"", header.kind.name());
         if matches!(header.kind, RecordKind::Gap | RecordKind::Lost) {
             numbers.push(out, b",\"last\":", |out| push_unsigned(out, header.sequence_last(found.body)));

@@ -268,6 +268,11 @@ impl Output {
 
     /// Stores an unplaced packet. The name of the protocol stands for the feed in its key.
     pub fn unplaced(&mut self, feed: &str, packet: Unplaced<'_>) {
+        self.unplaced_with_flags(feed, packet, 0);
+    }
+
+    /// As [`Output::unplaced`], with further flags for its record.
+    pub fn unplaced_with_flags(&mut self, feed: &str, packet: Unplaced<'_>, flags: u16) {
         let Some(store) = &mut self.store else { return };
         if self.equal_packets.as_mut().is_some_and(|packets| packets.is_copy(&packet, self.common_ns)) {
             return;
@@ -282,7 +287,7 @@ impl Output {
         }
         let meta = unplaced_record(&packet, stream, *next);
         *next += 1;
-        self.append(meta, packet.frame);
+        self.append(RecordMeta { flags: meta.flags | flags, ..meta }, packet.frame);
     }
 
     /// Writes into the manifest that an import begins.

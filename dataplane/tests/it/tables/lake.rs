@@ -350,3 +350,51 @@ fn one_key_converts_each_sealed_segment_also_of_an_own_protocol() {
         "{out}{told}"
     );
 }
+
+#[test]
+fn only_a_repaired_row_has_no_side() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let folder = folder.path();
+    run(folder, 0, "feed generate --protocol deep --messages 3000 --out all.pcapng");
+    run(folder, 0, "feed split all.pcapng --out-dir . --loss-a 5% --seed 1");
+    run(folder, 0, "feed arbitrate a.pcap --out store");
+    let sides = |rows: &[Json]| {
+        BTreeMap::from_iter(
+            numbers(rows, "_sequence").into_iter().zip(rows.iter().map(|row| row["_side"].as_str().map(String::from))),
+        )
+    };
+    let captured = sides(&rows(folder, 0, "store --table price_level --partial"));
+    crate::support::command::sluice_in(folder, &["store", "repair", "store", "all.pcapng"]);
+
+    let all = sides(&rows(folder, 0, "store --table price_level --partial"));
+    assert!(all.len() > captured.len(), "the repair has added rows");
+    assert!(all.iter().all(|(sequence, side)| side.as_deref() == captured.get(sequence).map(|_| "A")));
+    let (csv, _) = run(folder, 0, "store query store --table price_level --partial");
+    assert_eq!(csv.lines().filter(|line| line.split(',').nth(4) == Some("")).count(), all.len() - captured.len());
+    assert!(numbers(&rows(folder, 0, "store --partial"), "flags").iter().all(|flags| *flags <= 1));
+
+    let of_batches = |batches: &[RecordBatch]| {
+        let sides = batches.iter().flat_map(|batch| batch["_side"].as_string::<i32>().iter());
+        BTreeMap::from_iter(longs(batches, "_sequence").into_iter().zip(sides.map(|side| side.map(String::from))))
+    };
+    let export = |name: &str| {
+        run(folder, 0, &format!("store export store --table price_level --partial --out {name}"));
+        File::open(folder.join(name)).expect("written")
+    };
+    let parquet = ParquetRecordBatchReaderBuilder::try_new(export("rows.parquet")).and_then(|file| file.build());
+    assert_eq!(of_batches(&Vec::from_iter(parquet.expect("Parquet").flatten())), all);
+    let arrow = arrow_ipc::reader::StreamReader::try_new(export("rows.arrows"), None);
+    assert_eq!(of_batches(&Vec::from_iter(arrow.expect("Arrow").flatten())), all);
+    convert(folder, 0, "");
+    assert_eq!(of_batches(&batches(&folder.join("lake"), "price_level")), all);
+
+    // A late side, or a retransmission, has reached this host.
+    let mut store = SyncStore::create(&folder.join("late"), SyncSettings::default()).expect("a store");
+    store.stream_begin_key(StreamId(0), IEX);
+    let fill = RecordMeta::message(StreamId(0), Side(2), 1, MIDNIGHT);
+    store
+        .append(&RecordMeta { flags: sluice::internal::store::FLAG_LATE_FILL, ..fill }, &trade("AWP", 1, 1))
+        .expect("stored");
+    store.close().expect("closed");
+    assert_eq!(rows(folder, 0, "late --table trade --partial")[0]["_side"], "C");
+}

@@ -23,6 +23,7 @@ pub(crate) enum Values {
         bytes: Vec<u8>,
     },
     /// For each run of rows with one label: the row behind it, and the label's place in `bytes`. A number has four, little-endian.
+    /// A null has the empty label. Only text can be null.
     Runs {
         runs: Vec<(u32, Range<usize>)>,
         bytes: Vec<u8>,
@@ -111,7 +112,7 @@ impl Cells {
             Values::Wide(values) => values.push(0),
             Values::Floats(values) => values.push(0.0),
             Values::Bytes { ends, .. } | Values::List { ends, .. } => ends.push(ends[ends.len() - 1]),
-            Values::Runs { .. } => unreachable!("a label is never null"),
+            Values::Runs { .. } => self.push_label(&[]),
             Values::Struct { rows, members } => {
                 *rows += 1;
                 members.iter_mut().for_each(Cells::push_null);

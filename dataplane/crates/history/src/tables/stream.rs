@@ -8,7 +8,7 @@ use crate::store::{NO_TIME, RecordKind, is_unplaced, parse_key, split_run};
 use crate::wire::framing::field::Field;
 use crate::wire::framing::plan::Plan;
 use crate::wire::framing::segment::{Framing, Messages, Protocol};
-use crate::wire::tri::RecordHeader;
+use crate::wire::tri::{FLAG_REPAIRED, RecordHeader};
 
 /// What a record of the stream holds.
 #[derive(Clone, Copy, Debug)]
@@ -218,7 +218,11 @@ impl Stream {
         run.push_label(&self.run.to_le_bytes());
         sequence.push_number(header.sequence.wrapping_add(part.later).into());
         place.push_label(&part.place.to_le_bytes());
-        side.push_label(&[header.side.letter() as u8]);
+        if header.flags & FLAG_REPAIRED == 0 {
+            side.push_label(&[header.side.letter() as u8]);
+        } else {
+            side.push_null();
+        }
         capture.push_number(header.capture_ns.into());
         send.push_option(send_ns);
         time.push_number(header.capture_ns.div_euclid(1_000).into());

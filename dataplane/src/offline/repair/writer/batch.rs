@@ -22,6 +22,7 @@ use crate::store::streams::groups::SideGroups;
 use crate::units::StreamId;
 use crate::wire::framing::envelope::Envelope;
 use crate::wire::framing::segment::SessionKey;
+use crate::wire::tri::FLAG_REPAIRED;
 
 /// The batches of all threads together. Their records wait twice: in a temporary file, and in the inboxes.
 /// A running store seals a segment for each batch.
@@ -95,7 +96,7 @@ impl Batch {
 
     pub fn add_unplaced(&mut self, feed: &str, packet: Unplaced<'_>) {
         self.bytes += RECORD_BYTES + packet.frame.len();
-        self.output.unplaced(feed, packet);
+        self.output.unplaced_with_flags(feed, packet, FLAG_REPAIRED);
     }
 
     /// Begins a run whose first number is `base`.

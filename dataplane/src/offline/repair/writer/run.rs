@@ -11,6 +11,7 @@ use crate::store::streams::number_set::NumberSet;
 use crate::store::{FLAG_LATE_FILL, RecordMeta, clock_flag};
 use crate::units::{Side, StreamId};
 use crate::wire::framing::marks::Point;
+use crate::wire::tri::FLAG_REPAIRED;
 
 pub(super) struct RunWriter<'a> {
     pub checked: Checked<'a>,
@@ -181,7 +182,7 @@ impl<'a> RunWriter<'a> {
             open.latest_ns = capture_ns;
         }
 
-        let flags = clock_flag(clock) | if is_late { FLAG_LATE_FILL } else { 0 };
+        let flags = FLAG_REPAIRED | clock_flag(clock) | if is_late { FLAG_LATE_FILL } else { 0 };
         let meta = RecordMeta { flags, send_ns, ..RecordMeta::message(open.stream, side, sequence, capture_ns) };
         batch.add_message(meta, body, envelope, begins_packet);
     }

@@ -108,7 +108,7 @@ impl Form {
                 let (runs, mut bytes) = (Cells { nulls: Vec::new(), values }, Vec::new());
                 runs.runs().for_each(|(label, rows)| (0..rows).for_each(|_| bytes.extend_from_slice(label)));
                 let lengths = runs.runs().flat_map(|(label, rows)| std::iter::repeat_n(label.len(), rows as usize));
-                Arc::new(StringArray::new(OffsetBuffer::from_lengths(lengths), bytes.into(), None))
+                Arc::new(StringArray::new(OffsetBuffer::from_lengths(lengths), bytes.into(), nulls))
             }
             (Values::Struct { members, .. }, _) => Arc::new(structs(members, nulls)),
             (Values::List { ends, members: cells }, _) => {

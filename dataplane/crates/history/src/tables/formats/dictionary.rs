@@ -91,11 +91,27 @@ impl DictionaryColumn {
     pub fn add(&mut self, cells: &Cells) {
         let (dictionary, kind) = (&mut self.dictionary, self.column.physical_type());
         let width = if kind == Type::INT32 { 4 } else { 8 };
+        if matches!(cells.values, Values::Runs { .. }) {
+            let mut row = 0;
+            for (label, rows) in cells.runs() {
+                let is_null = cells.nulls.binary_search(&row).is_ok();
+                row += rows;
+                let place = match kind {
+                    _ if is_null => continue,
+                    Type::INT32 => dictionary.number(label_number(label).into(), width),
+                    _ => dictionary.text(label, label.len()),
+                };
+                match self.runs.last_mut().filter(|(last, _)| *last == place) {
+                    Some((_, before)) => *before += rows,
+                    None => self.runs.push((place, rows)),
+                }
+            }
+        }
+
         let mut begin = 0;
         // The rows between two nulls.
         for end in cells.nulls.iter().map(|row| *row as usize).chain([cells.len()]) {
             match &cells.values {
-                _ if begin == end => {}
                 Values::Short(values) => {
                     self.places.extend(values[begin..end].iter().map(|number| dictionary.number(*number, width)));
                 }
@@ -104,18 +120,7 @@ impl DictionaryColumn {
                         |ends: &[i32]| dictionary.text(&bytes[ends[0] as usize..], (ends[1] - ends[0]) as usize);
                     self.places.extend(ends[begin..=end].windows(2).map(place));
                 }
-                _ => {
-                    for (label, rows) in cells.runs() {
-                        let place = match kind {
-                            Type::INT32 => dictionary.number(label_number(label).into(), width),
-                            _ => dictionary.text(label, label.len()),
-                        };
-                        match self.runs.last_mut().filter(|(last, _)| *last == place) {
-                            Some((_, before)) => *before += rows,
-                            None => self.runs.push((place, rows)),
-                        }
-                    }
-                }
+                _ => {}
             }
             begin = end + 1;
         }

@@ -173,7 +173,7 @@ impl<W: RecordBatchWriter> Rows for ColumnRows<W> {
         columns.stream.push(found.stream, || key);
         columns.kind.push(header.kind as usize, || header.kind.name());
         columns.side.push(usize::from(header.side.0), || header.side.letter().to_string());
-        columns.flags.push(header.flags.into());
+        columns.flags.push(header.shown_flags().into());
         columns.sequence.push(header.sequence as i64);
         columns.capture.push(header.capture_ns);
         columns.send.push(send_unix_ns(header));

@@ -52,7 +52,7 @@ fn push_line(out: &mut Vec<u8>, stream_cell: &str, found: &FoundRecord<'_>) -> (
     out.push(b',');
     out.extend_from_slice(header.kind.name().as_bytes());
     out.extend_from_slice(&[b',', header.side.letter() as u8, b',']);
-    push_unsigned(out, header.flags.into());
+    push_unsigned(out, header.shown_flags().into());
     let sequence_at = out.len();
     push_pair(out, b",", header.sequence);
     let times_at = out.len();
