@@ -192,7 +192,7 @@ fn the_manifest_of_each_part_has_its_channels_and_their_packets() {
             let groups = format!("A={0}:{PORT} B={0}:{PORT}", group(channel));
             assert!(has(channel % 2, groups.as_bytes()) && !has(1 - channel % 2, groups.as_bytes()), "{groups}");
         }
-        let rows = done(folder.path(), &["store", "query", "store", "--format", "jsonl"]);
+        let rows = done(folder.path(), &["store", "query", "store", "--raw", "--format", "jsonl"]);
         let frames = rows.lines().flat_map(serde_json::from_str::<Value>).filter(|row| row["kind"] == "raw");
         let times: Vec<i64> = frames.filter_map(|row| row["capture_ns"].as_i64()).collect();
         // The manifest has the two times as JSON, until they move to the spans.

@@ -55,7 +55,10 @@ fn stores_the_earlier_copy(config: Config<'static>, record: &'static str, is_one
         let report = run.stop();
         let wins_of_b = (1..=PACKETS).map(leader).sum::<usize>() as u64;
         assert_eq!(number(&streams(&report)[0]["sides"][1], "wins"), wins_of_b);
-        let rows = done(directory, &["store", "query", "store", "--format", "jsonl"]);
+        let mut rows = done(directory, &["store", "query", "store", "--format", "jsonl"]);
+        if record == "both" {
+            rows += &done(directory, &["store", "query", "store", "--raw", "--format", "jsonl"]);
+        }
         let rows: Vec<Value> = rows.lines().map(|row| serde_json::from_str(row).expect("JSON")).collect();
         let of_kind = |kind: &'static str| rows.iter().filter(move |row| row["kind"] == kind);
         assert_eq!(of_kind("message").count() as u64, if record == "raw" { 0 } else { PACKETS });

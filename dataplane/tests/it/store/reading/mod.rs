@@ -13,6 +13,7 @@ mod coverage;
 mod http;
 mod order;
 mod parts;
+mod raw_frames;
 mod rows;
 mod table;
 

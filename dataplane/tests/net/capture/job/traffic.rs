@@ -184,6 +184,7 @@ fn frames_of_several_buffers_are_captured_and_raw_frames_are_stored_unchanged() 
         let bodies = read_rows(&rows).into_values().next().expect("one stream");
         assert!(bodies.keys().copied().eq(1..end));
         assert!(bodies.iter().all(|(&sequence, body)| *body == Publisher::body(sequence, 1000)));
+        let rows = done(directory, &["store", "query", "store", "--raw", "--format", "jsonl"]);
         let rows = rows.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
         let raw: Vec<Vec<u8>> =
             rows.filter(|row| row["kind"] == "raw").map(|row| unhex(row["body"].as_str().expect("a body"))).collect();

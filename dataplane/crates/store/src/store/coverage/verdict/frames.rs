@@ -1,26 +1,45 @@
 //! Tells which lost frames cost no message. No repair brings frames, so their loss must not keep a day incomplete.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
+use super::store_facts::each_note;
+use crate::store::coverage::manifest::evidence::Evidence;
 use crate::store::coverage::manifest::segment_facts::has_differing;
 use crate::store::segments::scan::{Damage, DamageKind};
 use crate::store::{RAW_PREFIX, is_unplaced};
 
 /// For each feed that stores raw frames: whether each of its captures has stored the messages too.
 #[derive(Default)]
-pub(super) struct RawFeeds(BTreeMap<String, bool>);
+pub(in crate::store) struct RawFeeds(BTreeMap<String, bool>);
 
 impl RawFeeds {
+    /// Reads the notes in the directories of a store's parts.
+    pub fn of_parts<'a>(parts: impl Iterator<Item = &'a Path>) -> RawFeeds {
+        let mut feeds = RawFeeds::default();
+        for part in parts {
+            each_note(part, |_, fact| {
+                if let Some((feed, Evidence::RawFrames { has_messages, .. })) = Evidence::parse(fact) {
+                    feeds.add(feed, has_messages);
+                }
+            });
+        }
+        feeds
+    }
+
+    /// Whether the feed of a stream of raw frames has stored its messages too. `None` if no note says it.
+    pub fn has_messages(&self, key: &str) -> Option<bool> {
+        let (feed, _side) = key.strip_prefix(RAW_PREFIX)?.rsplit_once('/')?;
+        self.0.get(feed).copied()
+    }
+
     pub fn add(&mut self, feed: &str, has_messages: bool) {
         *self.0.entry(feed.into()).or_insert(true) &= has_messages;
     }
 
     /// Whether a loss in this stream gives only a warning. A packet that differs is evidence against a stored message.
     pub fn only_warns(&self, key: &str) -> bool {
-        match key.strip_prefix(RAW_PREFIX).and_then(|rest| rest.rsplit_once('/')) {
-            Some((feed, _side)) => self.0.get(feed) == Some(&true),
-            None => is_unplaced(key) && !has_differing(key),
-        }
+        self.has_messages(key).unwrap_or_else(|| is_unplaced(key) && !has_differing(key))
     }
 }
 

@@ -175,7 +175,7 @@ pub(crate) fn marks_of_parts(parts: &[PathBuf]) -> HashMap<String, Marks> {
 }
 
 /// Gives the readable facts of a part's writers, each with the time up to which retention has taken records.
-fn each_note(part: &Path, mut take: impl FnMut(i64, &Fact<'_>)) {
+pub(super) fn each_note(part: &Path, mut take: impl FnMut(i64, &Fact<'_>)) {
     let Ok(ManifestState::Whole(manifest)) = ManifestState::read(part) else { return };
     let mut take_all = |facts: &[Fact<'_>]| facts.iter().for_each(|fact| take(manifest.pruned.to_ns, fact));
     take_all(&manifest.facts);

@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use crate::config::capture::hours::SiteHours;
 use crate::store::coverage::AskedDay;
 use crate::store::read::reader::find_stream;
-use crate::store::{Reader, Select, StoreError, StreamInfo, UNPLACED_PREFIX, Wanted, is_unplaced};
+use crate::store::{RAW_PREFIX, Reader, Select, StoreError, StreamInfo, UNPLACED_PREFIX, Wanted, is_unplaced, selects};
 
-/// Selects records. The default selects all, except unplaced packets. All ranges include their ends.
+/// Selects records. The default selects all, except unplaced packets and the raw frames of a feed whose messages are stored too.
+/// All ranges include their ends.
 ///
 /// A selection inside a gap has no record, but a warning:
 ///
@@ -89,7 +90,16 @@ impl Selection {
 
         let refusal = |text: &str| Err(StoreError::Unsupported(text.into()));
         let asks_unplaced = self.unplaced || self.stream.as_deref().is_some_and(is_unplaced);
-        let is_selected = |stream: usize| is_unplaced(&streams[stream].key) == asks_unplaced;
+
+        // A text that fits a feed's messages and its raw frames means the messages.
+        let text = self.stream.as_deref().unwrap_or_default();
+        let is_raw = |key: &str| key.starts_with(RAW_PREFIX);
+        let fits_messages = |key: &str| !is_raw(key) && !is_unplaced(key) && selects(key, text);
+        let means_messages = !self.raw && streams.iter().any(|stream| fits_messages(&stream.key));
+        let is_selected = |stream: usize| {
+            let key = &streams[stream].key;
+            is_unplaced(key) == asks_unplaced && !(means_messages && is_raw(key))
+        };
         match self {
             Selection { sequence: Some(_), time: Some(_), .. } => {
                 refusal("give either sequence numbers or times, not both")

@@ -25,6 +25,7 @@ impl Answer {
             )
         }));
         lines.extend(self.other_run_warning());
+        lines.extend(self.raw_frames_warning());
         lines
     }
 

@@ -20,8 +20,7 @@ use crate::store::segments::summary::SegmentSummary;
 use crate::store::{RAW_PREFIX, StoreError, UNPLACED_PREFIX};
 use crate::wire::tri::{RangeClass, SegmentIndex};
 
-const ONLY_FRAMES: &str =
-    "only raw frames or unplaced packets are lost here: select a stream or a group to read only messages";
+const ONLY_FRAMES: &str = "only raw frames or unplaced packets are lost here, and no message";
 
 /// The records of the segments that were read so far.
 #[derive(Default)]
