@@ -300,6 +300,7 @@ class Store:
         name: one of `Store.tables`, such as "trade". In ITCH and DEEP+, that table has only hidden orders.
         symbol: one symbol, "AAPL,MSFT", or a list. None: all.
             A number of an instrument gets its symbol from the definitions.
+            A symbol without a row gives an `AmbiguousWarning`, and one that the store does not know a `ValueError`.
         levels: for the name "book": the price levels of each side, from 1 (the default) to 50. This table is the order
             book of ITCH, IEX DEEP or CME. Stale rows give a `LossWarning`.
         start, end, time, day, hours, stream, sequence, skip_damage: as in `Store.query`.

@@ -49,20 +49,23 @@ class TableStream:
         self._warned = new_losses(reading.schema_warnings, [])
         self._prices: Prices = "decimal"
         self._times: Times = "ns"
-        self._has_hinted = False
+        self._symbol_warning: str | None = None
 
     def _for_scan(self, prices: Prices, times: Times) -> TableStream:
         _columns.check(prices, times)
         self._prices = prices
         self._times = times
         # Another library reads the stream, so no later moment can warn.
-        self._hint()
+        if self._arguments[4]:
+            self._judge_symbols(*_native.TableReading(*self._arguments).foresee_absent_symbols())
         return self
 
-    def _hint(self) -> None:
-        if self._reading is not None and self._reading.symbol_hint and not self._has_hinted:
-            self._has_hinted = True
-            ambiguous(self._reading.symbol_hint)
+    def _judge_symbols(self, warning: str | None, refusal: str | None) -> None:
+        if refusal is not None:
+            raise ValueError(refusal)
+        if warning is not None and warning != self._symbol_warning:
+            self._symbol_warning = warning
+            ambiguous(warning)
 
     @property
     def damage(self) -> list[str]:
@@ -123,9 +126,10 @@ class TableStream:
         if self.damage:
             loss(f"the table is incomplete: {self.damage[0]}")
         new_losses(self.warnings, self._warned)
-        self._hint()
-        if table.num_rows == 0 and self._arguments[3].lower() == "book" and not self._has_hinted:
-            ambiguous(f"the book has no row of {','.join(self._arguments[4]) or 'any symbol'} in the selection")
+        if self._reading is not None:
+            self._judge_symbols(*self._reading.absent_symbols)
+        if table.num_rows == 0 and self._arguments[3].lower() == "book" and not self._arguments[4]:
+            ambiguous("the book has no row of any symbol in the selection")
         return _columns.converted(table, _columns.schema_of(table, prices, times))
 
 

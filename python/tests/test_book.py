@@ -109,7 +109,7 @@ class Book(Case):
         self.assertEqual(pyarrow.table(rows), pyarrow.parquet.read_table(file))
         self.assertRaisesRegex(ValueError, "1 to 50 levels", store.table, "book", levels=-1)
         self.assertRaisesRegex(ValueError, "book has levels", store.table, "trade", levels=2)
-        self.assertWarnsRegex(sluice.AmbiguousWarning, "no row of NONE", store.table, "book", "NONE")
+        self.assertRaisesRegex(ValueError, "no message of NONE", store.table, "book", "NONE")
 
 
 @needs_data

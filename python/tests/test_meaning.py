@@ -7,6 +7,7 @@ import pickle
 import re
 import struct
 import subprocess
+import urllib.error
 import urllib.parse
 import urllib.request
 from collections import defaultdict
@@ -57,13 +58,18 @@ class Arguments(Case):
             for given in f"{one}, {two}", [one, f"{two} "], pa.array(self.symbols), pd.Series(self.symbols):
                 self.assertEqual(self.store.table(name, given), want)
             for call in self.store.table, self.store.scan:
-                with caught() as found:
-                    call(name, [one, two.lower()])
-                hints = [each.category for each in found if f"did you mean {two}?" in str(each.message)]
-                self.assertEqual(hints, [sluice.AmbiguousWarning])
+                self.assertRaisesRegex(ValueError, f"did you mean {two}", call, name, [one, two.lower()])
+                self.assertRaisesRegex(ValueError, "no message of NOSUCH", call, name, [one, "NOSUCH"])
+        first = self.store.table("trade", one)["_sequence"][0].as_py()
+        for call in self.store.table, self.store.scan:
+            with caught() as found:
+                call("trade", self.symbols, sequence=(first, first))
+            named = [each.category for each in found if f"no row of {two}" in str(each.message)]
+            self.assertEqual(named, [sluice.AmbiguousWarning])
         self.assertRaisesRegex(ValueError, "is empty", self.store.table, "trade", f"{one}, ")
         self.assertRaisesRegex(TypeError, "one column", self.store.table, "trade", pd.DataFrame({"S": [one]}))
-        self.assertWarnsRegex(sluice.AmbiguousWarning, "one name", self.store.table, "trade", [f"{one},{two}"])
+        with self.assertWarnsRegex(sluice.AmbiguousWarning, "one name"), self.assertRaises(ValueError):
+            self.store.table("trade", [f"{one},{two}"])
 
     def test_the_library_trims_symbols_for_each_caller(self) -> None:
         for name in "trade", "book":
@@ -79,12 +85,16 @@ class Arguments(Case):
 
         def by_http(symbols: str) -> tuple[str, str]:
             query = urllib.parse.urlencode({"table": "trade", "symbol": symbols})
-            with urllib.request.urlopen(f"http://{address}/records?{query}") as answer:
-                return answer.read().decode(), answer.headers.get("Sluice-Note", "")
+            try:
+                with urllib.request.urlopen(f"http://{address}/records?{query}") as answer:
+                    return answer.read().decode(), ""
+            except urllib.error.HTTPError as refusal:
+                with refusal:
+                    return "", refusal.read().decode()
 
         def by_command(symbols: str) -> tuple[str, str]:
             words = [PROGRAM, "store", "query", str(whole()), "--table", "trade", "--symbol", symbols]
-            ended = subprocess.run(words, check=True, capture_output=True, text=True)
+            ended = subprocess.run(words, check=False, capture_output=True, text=True)
             return ended.stdout, ended.stderr
 
         for ask in by_http, by_command:

@@ -80,8 +80,7 @@ class Tables(Case):
             expected = database.execute(query, symbols).fetchall()
         self.assertEqual(polars.DataFrame(rows).select("_sequence", "price").rows(), expected)
         self.assertEqual(store.table("trade", symbol=",".join(symbols)).num_rows, len(expected))
-        with self.assertWarnsRegex(sluice.AmbiguousWarning, "did you mean NONE"):
-            self.assertEqual(store.table("trade", symbol="none").num_rows, 0)
+        self.assertRaisesRegex(ValueError, "did you mean NONE", store.table, "trade", symbol="none")
 
     @needs_data
     def test_a_day_file_needs_a_store_and_its_hidden_trades_warn(self) -> None:

@@ -15,7 +15,7 @@ use super::parts::{DamageList, Failure, Part, Parts};
 use super::{Asked, Damaged, damaged};
 use crate::fields::Schemas;
 use crate::wait::in_thread;
-use crate::wrong;
+use crate::{failed, wrong};
 
 /// The answer to `Store.table`. It can be read once.
 #[pyclass(frozen, module = "sluice._native")]
@@ -30,17 +30,17 @@ pub struct TableReading {
 }
 
 /// The warnings of a table so far. Python has a category for each field.
+#[derive(Default)]
 struct Doubts {
     losses: Vec<String>,
-    symbol_hint: Option<String>,
+    symbol_warning: Option<String>,
+    symbol_refusal: Option<String>,
 }
 
-impl Doubts {
-    fn of(answer: &TableAnswer) -> Doubts {
-        let symbol_hint = answer.symbol_hint();
-        let mut losses = answer.schema_warnings(false);
-        losses.retain(|text| Some(text) != symbol_hint.as_ref());
-        Doubts { losses, symbol_hint }
+impl TableReading {
+    fn take_answer(&self) -> PyResult<TableAnswer> {
+        let answer = self.answer.lock().unwrap_or_else(PoisonError::into_inner).take();
+        answer.ok_or_else(|| wrong("the table was read before: select it again"))
     }
 }
 
@@ -63,7 +63,7 @@ impl TableReading {
         let answer = in_thread(py, open)?;
         let answer = answer.map_err(|error| asked.refused(error))?;
         let tables = answer.tables();
-        let doubts = Arc::new(Mutex::new(Doubts::of(&answer)));
+        let doubts = Arc::new(Mutex::new(Doubts { losses: answer.schema_warnings(false), ..Doubts::default() }));
         let answer = Mutex::new(Some(answer));
         let (damage, lost) = Default::default();
         Ok(TableReading { answer, tables, damage, lost, doubts })
@@ -96,26 +96,41 @@ impl TableReading {
         self.doubts.lock().unwrap_or_else(PoisonError::into_inner).losses.clone()
     }
 
-    /// Names the symbols with small letters that were not found so far.
+    /// The warning about the symbols without a row, and the refusal of unknown ones. They are known at the end.
     #[getter]
-    fn symbol_hint(&self) -> Option<String> {
-        self.doubts.lock().unwrap_or_else(PoisonError::into_inner).symbol_hint.clone()
+    fn absent_symbols(&self) -> (Option<String>, Option<String>) {
+        let doubts = self.doubts.lock().unwrap_or_else(PoisonError::into_inner);
+        (doubts.symbol_warning.clone(), doubts.symbol_refusal.clone())
+    }
+
+    /// As `absent_symbols`, in place of the reading. It reads only until each symbol has a row.
+    fn foresee_absent_symbols(&self, py: Python<'_>) -> PyResult<(Option<String>, Option<String>)> {
+        let answer = self.take_answer()?;
+        let absent = in_thread(py, move || answer.foresee_absent_symbols())?.map_err(failed)?;
+        Ok((absent.warning, absent.refusal))
     }
 
     /// The result as a capsule of Arrow's PyCapsule interface.
     fn arrow<'py>(&self, py: Python<'py>, skip_damage: bool, is_main_thread: bool) -> PyResult<Bound<'py, PyCapsule>> {
-        let answer = self.answer.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let mut answer = answer.ok_or_else(|| wrong("the table was read before: select it again"))?;
+        let mut answer = self.take_answer()?;
         let (schema, lost, doubts) = (answer.arrow_schema(), Arc::clone(&self.lost), Arc::clone(&self.doubts));
         let next = move || {
             let step = answer.step();
             lost.store(answer.lost(), Ordering::Relaxed);
-            *doubts.lock().unwrap_or_else(PoisonError::into_inner) = Doubts::of(&answer);
+            doubts.lock().unwrap_or_else(PoisonError::into_inner).losses = answer.schema_warnings(false);
             match step {
                 // An empty batch is sent too: so the thread sees that the program has stopped reading.
                 Ok(Some(Ok(_))) => Part::Rows(Ok(answer.take_batch())),
                 Ok(Some(Err(damage))) => Part::Skipped(damage),
-                Ok(None) => Part::End,
+                Ok(None) => match answer.absent_symbols() {
+                    Ok(absent) => {
+                        let mut doubts = doubts.lock().unwrap_or_else(PoisonError::into_inner);
+                        doubts.symbol_warning = absent.warning;
+                        doubts.symbol_refusal = absent.refusal;
+                        Part::End
+                    }
+                    Err(error) => Part::Failed(Failure::Host(error.to_string())),
+                },
                 Err(error) => Part::Failed(Failure::Host(error.to_string())),
             }
         };

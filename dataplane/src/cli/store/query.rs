@@ -4,7 +4,7 @@ use std::io::Write;
 use std::path::PathBuf;
 
 use super::jsonl::{Lines, Numbers};
-use super::messages::{Messages, Stopped, add_fields, write_table};
+use super::messages::{Messages, Stopped, add_fields, judge_symbols, write_table};
 use super::select::{Records, refused};
 use super::source::{Asked, Decoding, Source};
 use super::{Interrupt, failure, judge, print_damage};
@@ -13,6 +13,7 @@ use crate::cli::{Exit, Failure, Outcome};
 use crate::store::export::csv;
 use crate::store::{FoundRecord, QueryResult};
 use crate::sys::clock;
+use crate::tables::absent::Reading;
 use crate::tables::formats::output::TableFormat;
 use crate::tables::{Schemas, StoreDecoder, TableAnswer};
 use crate::units::counted;
@@ -129,7 +130,11 @@ fn print_table(args: &Args, source: &Source, mut table: TableAnswer, opened_at: 
         let has_records = table.records() > 0;
         return Err(args.messages.nothing_in(&args.records, table.source(), has_records));
     }
-    Ok(judge(table.source(), &damage, args.partial, true))
+    let exit = judge(table.source(), &damage, args.partial, true);
+    if rows.is_some() && args.limit != Some(0) {
+        judge_symbols(table.absent_symbols())?;
+    }
+    Ok(exit)
 }
 
 fn print_records(args: &Args, source: &Source, schemas: &Schemas, opened_at: i64) -> Outcome {
@@ -214,6 +219,9 @@ fn print_records(args: &Args, source: &Source, schemas: &Schemas, opened_at: i64
             message: format!("interrupted after {}", counted(records, "record")),
             exit: Exit::Damage,
         });
+    }
+    if args.limit != Some(0) {
+        judge_symbols(kept.absent_symbols(Reading::of(args.limit != Some(records), !damage.is_empty())))?;
     }
     Ok(exit)
 }

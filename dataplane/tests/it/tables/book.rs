@@ -416,8 +416,8 @@ fn a_snapshot_has_a_channel_after_its_last_message() {
     let rows = book(folder, "store --time 2024-03-15T00:00:02.5");
     assert_eq!(Vec::from_iter(rows.iter().map(|row| &row[SYMBOL])), ["S1", "S2"]);
     assert!(rows.iter().all(|row| row[STATE] == "complete"));
-    let (_, told) = run(folder, 0, "store query store --table book --symbol S1,S2,S3");
-    assert!(told.contains("the book has no row of S3\n"), "{told}");
+    let (_, told) = run(folder, 6, "store query store --table book --symbol S1,S2,S3");
+    assert!(told.contains("the source has no message of S3\n"), "{told}");
 }
 
 #[test]
@@ -603,4 +603,33 @@ fn a_feed_without_a_book_is_refused_unless_its_schema_has_that_message() {
     fs::write(folder.join("s.xml"), layouts::schema(0, "", own)).expect("written");
     write(folder, ITCH, 1, 1, &[layouts::message(1, 0, &[7], &[])]);
     assert_eq!(numbers(&rows(folder, 0, "store --table book --schema s.xml"), "own"), [7]);
+}
+
+#[test]
+fn no_symbol_of_a_book_vanishes() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let folder = folder.path();
+    let listed = [&b"Y\0\x03"[..], &[0; 8], b"S3      0"].concat();
+    let messages = [start(), listed, add(1, 1, b'B', 1, 10), add(2, 2, b'B', 1, 10), end()];
+    write(folder, ITCH, 0, 1, &messages);
+    select::assert_each_symbol_is_accounted_for(folder, "--table book --sequence 3", ["S1", "S2"], "");
+    select::assert_each_symbol_is_accounted_for(folder, "--table book", ["S1", "S3"], "");
+
+    fs::write(folder.join("2024-03-15.itch"), day_file(messages)).expect("written");
+    let (_, told) = run(folder, 0, "store query 2024-03-15.itch --table book --symbol S1,S3");
+    assert!(told.contains("the answer has no row of S3\n"), "{told}");
+    let (_, told) = run(folder, 6, "store query 2024-03-15.itch --table book --symbol S1,S4");
+    assert!(told.contains("the source has no message of S4\n"), "{told}");
+}
+
+#[test]
+fn no_symbol_of_cme_vanishes() {
+    let Some(folder) = real() else { return };
+    let folder = folder.path();
+    let mut other = definition(2, &[]);
+    *other.iter_mut().find(|byte| **byte == b'X').expect("its symbol") = b'Y';
+    write(folder, "cme-mdp3/r0", 0, 1, &[definition(1, &[]), other, bid(1, 1, 0, 1, 10)]);
+    for selection in ["--sequence 3", "--table book"] {
+        select::assert_each_symbol_is_accounted_for(folder, selection, ["X", "Y"], "cme.xml");
+    }
 }

@@ -211,3 +211,131 @@ fn a_capture_with_one_side_is_read_and_its_gaps_and_its_damage_are_told() {
     let names = fs::read_dir(folder).expect("a folder").map(|entry| entry.expect("an entry").file_name());
     assert_eq!(names.filter(|name| name.to_string_lossy().starts_with('.')).count(), 0, "a temporary store is left");
 }
+
+/// `Sluice-Note`, or else the body, with the status.
+fn served_note(server: &Server, query: &str) -> (u16, String) {
+    let (_, status, answer) = server.curl(query, &["--include"]);
+    let answer = String::from_utf8_lossy(&answer);
+    let (head, body) = answer.split_once("\r\n\r\n").expect("a head");
+    let note = head.lines().find_map(|line| line.strip_prefix("Sluice-Note: "));
+    (status, note.unwrap_or(if status == 200 { "" } else { body }).into())
+}
+
+/// `selection` has rows of A. The store names B only outside of it, and MSTF nowhere.
+#[track_caller]
+pub(super) fn assert_each_symbol_is_accounted_for(folder: &Path, selection: &str, [a, b]: [&str; 2], schema: &str) {
+    let schema_file = folder.join(schema).display().to_string();
+    let schema_flags = if schema.is_empty() { vec![] } else { vec!["--schema", &schema_file] };
+    let words = |command: &str, symbols: &str| {
+        [&["store", command, "store", "--symbol", symbols, selection][..], &schema_flags].concat().join(" ")
+    };
+    let (no_row, unknown) = (format!("the answer has no row of {b}"), "the source has no message of MSTF");
+
+    let (alone, told) = run(folder, 0, &words("query", a));
+    assert!(!told.contains("no row"), "{selection}: {told}");
+    let (rows, told) = run(folder, 0, &words("query", &format!("{a},{b}")));
+    assert!(rows == alone && told.contains(&no_row), "{selection}: {told}");
+    let (rows, told) = run(folder, 6, &words("query", &format!("{a},{b},MSTF")));
+    assert!(rows == alone && told.contains(&no_row) && told.contains(unknown), "{selection}: {told}");
+
+    let (_, told) = run(folder, 6, &words("export", &format!("{a},MSTF --out rows.csv")));
+    assert!(told.contains(unknown) && !folder.join("rows.csv").exists(), "{selection}: {told}");
+    let (_, told) = run(folder, 0, &words("export", &format!("{a},{b} --out rows.csv")));
+    assert!(told.contains(&no_row), "{selection}: {told}");
+    fs::remove_file(folder.join("rows.csv")).expect("written");
+
+    let server = Server::start(&folder.join("store"), &schema_flags);
+    let query = selection.replace(" --", "&").replace("--", "?").replace(' ', "=");
+    let (status, note) = served_note(&server, &format!("{query}&symbol={a},{b}"));
+    assert!(status == 200 && note.contains(&no_row), "{selection}: {status} {note}");
+    for symbols in [format!("{a},MSTF"), "MSTF".into()] {
+        let (status, text) = served_note(&server, &format!("{query}&symbol={symbols}"));
+        assert!(status == 400 && text.contains(unknown), "{selection}: {status} {text}");
+    }
+}
+
+#[test]
+fn no_symbol_of_iex_vanishes() {
+    let folder = trades();
+    for selection in ["--sequence 3", "--sequence 3 --table trade"] {
+        assert_each_symbol_is_accounted_for(folder.path(), selection, ["AWP", "IBM"], "");
+    }
+}
+
+#[test]
+fn no_symbol_of_itch_vanishes() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let define = |locate, symbol: &str| itch(b'Y', locate, format!("{symbol:8}0").as_bytes());
+    let delete = |locate| itch(b'D', locate, &[0; 8]);
+    let bodies = [define(1, "AAPL"), define(2, "MSFT"), delete(1), delete(2)];
+    let messages = (1..).zip(bodies).map(|(sequence, body)| (sequence, MIDNIGHT, body));
+    add_segment(&folder.path().join("store"), "moldudp64/DAY/r0", messages);
+    for selection in ["--sequence 3", "--sequence 3 --table order_delete"] {
+        assert_each_symbol_is_accounted_for(folder.path(), selection, ["AAPL", "MSFT"], "");
+    }
+}
+
+#[test]
+fn a_limit_claims_nothing_about_the_rest() {
+    let folder = trades();
+    let (folder, server) = (folder.path(), Server::start(&folder.path().join("store"), &[]));
+    let want = "the limit has ended the answer before any row of AWP or MSTF";
+    for (flag, parameter) in [("", ""), (" --table trade", "&table=trade")] {
+        let (_, told) = run(folder, 0, &format!("store query store --symbol AWP,IBM,MSTF --limit 1{flag}"));
+        assert!(told.contains(want), "{told}");
+        assert!(served_note(&server, &format!("?symbol=AWP,IBM,MSTF&limit=1{parameter}")).1.contains(want));
+        run(folder, 6, &format!("store query store --symbol AWP,MSTF --limit 100{flag}"));
+    }
+}
+
+#[test]
+fn a_pasted_list_gives_the_rows_of_the_clean_one() {
+    let folder = trades();
+    let query = |code, list| run(folder.path(), code, &format!("store query store --table trade --symbol {list}"));
+    for list in ["\u{feff}AWP,IBM", "AWP,\u{a0}IBM\u{a0}", "AWP,IBM\r\n", "AWP\u{200b},IBM"] {
+        assert_eq!(query(0, list), query(0, "AWP,IBM"), "{list:?}");
+    }
+    for list in ["AWP\u{a0}IBM", "AWP;IBM", "AWP,IBM\nAWP"] {
+        assert!(query(6, list).1.contains("only commas separate symbols"), "{list:?}");
+    }
+}
+
+#[test]
+fn the_library_fails_for_an_unknown_symbol_and_names_one_without_a_row() {
+    use sluice::internal::history::TableAnswer;
+
+    let folder = trades();
+    let read = |symbols: [&str; 2]| {
+        let mut selection = sluice::internal::store::Selection::default();
+        selection.sequence = Some((3, 3));
+        let (store, symbols) = (folder.path().join("store"), symbols.map(String::from));
+        let mut answer = TableAnswer::open(&store, &selection, &Schemas::default(), "trade", &symbols).expect("opens");
+        while answer.step().map_err(|error| error.to_string())?.is_some() {}
+        Ok::<_, String>(answer.warnings())
+    };
+    assert_eq!(read(["AWP", "IBM"]), Ok(vec!["the answer has no row of IBM".into()]));
+    assert_eq!(read(["AWP", "MSTF"]), Err("the source has no message of MSTF".into()));
+}
+
+#[test]
+fn a_plus_at_the_end_of_a_symbol_in_a_url_is_no_space() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let symbols = ["AIG", "AIG+", "IBM", "A B", "BAC+A"];
+    let trades = (1..).zip(symbols).map(|(sequence, symbol)| (sequence, MIDNIGHT, trade(symbol, 1, 1)));
+    add_segment(&folder.path().join("store"), IEX, trades);
+    let server = Server::start(&folder.path().join("store"), &[]);
+    for (list, want) in [
+        ("AIG+", &["AIG+"][..]),
+        ("AIG+,IBM", &["AIG+", "IBM"]),
+        ("AIG+%2CIBM", &["AIG+", "IBM"]),
+        ("AIG%2B+%2C+IBM", &["AIG+", "IBM"]),
+        ("AIG,+IBM", &["AIG", "IBM"]),
+        ("A+B,BAC%2BA", &["A B", "BAC+A"]),
+    ] {
+        let lines = text(&server.curl(&format!("?symbol={list}&table=trade&format=jsonl"), &[]).2);
+        let found = lines.lines().map(|line| serde_json::from_str::<Json>(line).expect("JSON")["symbol"].clone());
+        assert_eq!(Vec::from_iter(found), want, "{list}");
+    }
+    let (status, text) = served_note(&server, "?symbol=IBM,BAC+A");
+    assert!(status == 400 && text.contains("a URL needs %2B"), "{text}");
+}

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use super::absent::{AbsentSymbols, Reading};
 use super::book::BookAnswer;
 use super::cells::{Fields, Rows};
 use super::columns::{BOOK, Table};
@@ -20,6 +21,8 @@ const BATCH_BYTES: usize = 32 << 20;
 const CHECKED_ROWS: usize = 64;
 /// Records after which a step returns, also without a row. So the caller sees a signal, or a closed connection.
 const STEP_RECORDS: u64 = 1 << 20;
+/// The same while it only looks for the first row of each symbol: well under a millisecond.
+const FORESEEN_RECORDS: u64 = 1 << 10;
 
 /// The messages of one type in a store, as rows. They are complete if [`TableAnswer::step`] returns no damage and no error.
 ///
@@ -59,6 +62,11 @@ pub struct TableAnswer {
     /// It comes after the rows before it.
     damage: Option<Box<Damage>>,
     is_at_end: bool,
+    step_records: u64,
+    has_damage: bool,
+    /// Its last step must still judge the symbols, because the caller does not ask for [`TableAnswer::absent_symbols`].
+    judges_symbols: bool,
+    symbol_warning: Option<String>,
 }
 
 enum Content {
@@ -73,6 +81,13 @@ impl Content {
         match self {
             Content::Messages(_, table) => &layout.tables[*table],
             Content::Book(book) => &book.table,
+        }
+    }
+
+    fn has_each_symbol(&self) -> bool {
+        match self {
+            Content::Messages(filter, _) => filter.has_each_symbol(),
+            Content::Book(book) => book.has_each_symbol(),
         }
     }
 }
@@ -90,7 +105,9 @@ impl TableAnswer {
         table: &str,
         symbols: &[String],
     ) -> Result<TableAnswer, StoreError> {
-        TableAnswer::open_with_levels(store, &FileNotes::default(), selection, schemas, table, symbols, None)
+        let answer =
+            TableAnswer::open_with_levels(store, &FileNotes::default(), selection, schemas, table, symbols, None)?;
+        Ok(TableAnswer { judges_symbols: true, ..answer })
     }
 
     /// As [`TableAnswer::open`], with the notes of a single file, and the number of price levels for the table `book`.
@@ -127,14 +144,42 @@ impl TableAnswer {
 
     fn new(answer: Answer, layout: Arc<Layout>, content: Content) -> TableAnswer {
         let rows = Rows::new(content.table(&layout));
-        TableAnswer { answer, content, layout, rows, rows_left: u64::MAX, records: 0, damage: None, is_at_end: false }
+        TableAnswer {
+            answer,
+            content,
+            layout,
+            rows,
+            rows_left: u64::MAX,
+            records: 0,
+            damage: None,
+            is_at_end: false,
+            step_records: STEP_RECORDS,
+            has_damage: false,
+            judges_symbols: false,
+            symbol_warning: None,
+        }
     }
 
     /// Reads the next rows, which can be none. Or returns selected records that the store cannot give. `None` at the end.
     ///
     /// # Errors
-    /// As [`Answer::step`].
+    /// As [`Answer::step`]. After the last row, [`StoreError::Unsupported`] if no message of the store names one of the symbols.
     pub fn step(&mut self) -> Result<Option<Result<usize, Box<Damage>>>, StoreError> {
+        let step = self.read_step()?;
+        self.has_damage |= matches!(step, Some(Err(_)));
+
+        if step.is_none() && self.judges_symbols {
+            let AbsentSymbols { warning, refusal } = self.absent_symbols()?;
+            self.judges_symbols = false;
+            self.symbol_warning = warning;
+            if let Some(refusal) = refusal {
+                return Err(StoreError::Unsupported(refusal));
+            }
+        }
+        Ok(step)
+    }
+
+    fn read_step(&mut self) -> Result<Option<Result<usize, Box<Damage>>>, StoreError> {
         self.rows.clear();
         if let Some(damage) = self.damage.take() {
             return Ok(Some(Err(damage)));
@@ -145,7 +190,7 @@ impl TableAnswer {
                 return Ok(book.doubt().map(|doubt| Err(Box::new(doubt))));
             }
             Content::Book(book) => {
-                self.records += book.read(&mut self.rows, self.rows_left, STEP_RECORDS)?;
+                self.records += book.read(&mut self.rows, self.rows_left, self.step_records)?;
                 self.rows_left -= self.rows.len() as u64;
                 self.damage = book.take_damage().map(Box::new);
                 return Ok(Some(Ok(self.rows.len())));
@@ -154,7 +199,7 @@ impl TableAnswer {
         if self.is_at_end || self.rows_left == 0 {
             return Ok(filter.doubt().map(|doubt| Err(Box::new(doubt))));
         }
-        let (mut checked, last) = (0, self.records + STEP_RECORDS);
+        let (mut checked, last) = (0, self.records + self.step_records);
         while self.records < last && self.rows_left > 0 {
             let (found, head) = match self.answer.step_with_envelope(!self.layout.header_fields.is_empty())? {
                 Some((QueryResult::Record(found), envelope)) => (found, envelope.map_or(&[][..], |it| it.head)),
@@ -199,9 +244,9 @@ impl TableAnswer {
         self.answer.losses().iter().filter_map(|loss| loss.messages).fold(0, u64::saturating_add)
     }
 
-    /// As [`Answer::warnings`].
+    /// As [`Answer::warnings`]. After the last step, a further line names the symbols without a row.
     pub fn warnings(&self) -> Vec<String> {
-        self.answer.warnings()
+        self.answer.warnings().into_iter().chain(self.symbol_warning.clone()).collect()
     }
 
     /// The messages so far that have no table, or whose schema may be the wrong one. `of_older`: also older ones than their schema.
@@ -213,13 +258,29 @@ impl TableAnswer {
         }
     }
 
-    /// The one of these warnings that concerns the spelling of the symbols, and no loss.
+    /// After the last step: the wanted symbols without a row. It can read the store again.
     #[doc(hidden)]
-    pub fn symbol_hint(&self) -> Option<String> {
+    pub fn absent_symbols(&self) -> Result<AbsentSymbols, StoreError> {
         match &self.content {
-            Content::Messages(filter, _) => filter.symbol_hint(),
-            Content::Book(book) => book.symbol_hint(),
+            Content::Messages(filter, _) => filter.absent_symbols(Reading::of(self.is_at_end, self.has_damage)),
+            Content::Book(book) => book.absent_symbols(Reading::of(book.is_at_end(), self.has_damage)),
         }
+    }
+
+    /// As [`TableAnswer::absent_symbols`], for a caller that must name them before the first row of a second, equal answer.
+    /// It reads until each symbol has a row.
+    #[doc(hidden)]
+    pub fn foresee_absent_symbols(mut self) -> Result<AbsentSymbols, StoreError> {
+        // A book's first row needs all earlier messages of its session. If its only symbol has none, the empty answer shows that.
+        if let Content::Book(book) = &self.content
+            && book.has_one_known_symbol()?
+        {
+            return Ok(AbsentSymbols::default());
+        }
+
+        self.step_records = FORESEEN_RECORDS;
+        while !self.content.has_each_symbol() && self.step()?.is_some() {}
+        self.absent_symbols()
     }
 
     /// The names of all tables of the store.

@@ -3,13 +3,14 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::absent::{AbsentSymbols, Reading};
 use super::columns::{Column, Table, Type};
 use super::layout::{Layout, Source, TRADES_VIEW};
 use super::message::Unread;
 use super::schemas::{BuiltIn, Schemas};
 use super::stream::{Part, Stream, send_time};
 use super::streams::Streams;
-use super::symbols::{Symbols, Verdict, capitals_hint, trimmed};
+use super::symbols::{Symbols, Verdict, trimmed};
 use super::tally::Tally;
 use crate::store::scan::Damage;
 use crate::store::{Answer, FoundRecord, RecordKind, StoreError, StreamInfo, parse_key, whole_file};
@@ -165,11 +166,18 @@ impl Filter {
 
     /// How the table can mislead, and the doubts about the schemas of the messages so far.
     pub fn warnings(&self, of_older: bool) -> Vec<String> {
-        [self.known.clone(), self.tally.warnings(self.layout(), of_older), Vec::from_iter(self.symbol_hint())].concat()
+        [self.known.clone(), self.tally.warnings(self.layout(), of_older)].concat()
     }
 
-    pub(super) fn symbol_hint(&self) -> Option<String> {
-        capitals_hint(self.symbols.as_ref()?.not_found())
+    /// Whether each wanted symbol has had a message.
+    pub fn has_each_symbol(&self) -> bool {
+        self.symbols.as_ref().is_none_or(|symbols| symbols.without_row().next().is_none())
+    }
+
+    /// The wanted symbols without a message so far. It can read the store again.
+    pub fn absent_symbols(&self, reading: Reading) -> Result<AbsentSymbols, StoreError> {
+        let Some(symbols) = &self.symbols else { return Ok(AbsentSymbols::default()) };
+        AbsentSymbols::new(symbols.without_row().cloned().collect(), reading, || symbols.unknown(&self.infos))
     }
 }
 

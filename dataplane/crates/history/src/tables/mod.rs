@@ -2,6 +2,7 @@
 //!
 //! Never does: run on a capture core; drop a message that it cannot decode.
 
+pub mod absent;
 mod answer;
 mod book;
 #[cfg(feature = "cli")]

@@ -8,12 +8,13 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
+use super::absent::unknown_in;
 use super::layout::Layout;
 use super::message::{Instrument, Unread};
 use super::stream::{Stream, name_and_run, send_time};
 use super::streams::{Lookup, Streams, is_unnumbered};
 use crate::store::scan::Damage;
-use crate::store::{Answer, Selection, StoreError, whole_file};
+use crate::store::{Answer, Selection, StoreError, StreamInfo, whole_file};
 use crate::units::{NANOS_PER_SECOND, counted};
 
 /// Most numbers in memory, with about 100 bytes each. OPRA has 2 million instruments.
@@ -21,28 +22,20 @@ const NUMBERS_MAX: usize = 4_000_000;
 /// The first step of the search for earlier definitions. Each further step is twice as long.
 const STEP_NS: i64 = 60 * NANOS_PER_SECOND;
 const SYMBOLS_MAX: usize = 1_000;
-/// Most symbols that a hint names, because it must fit into a header of HTTP.
-const HINTED_MAX: usize = 10;
 
-/// The symbols of a query without the blanks around them, which a list such as "AWP, AWR" leaves.
+/// The symbols of a query without the blanks of a typed or pasted list, such as "AWP, AWR". A spreadsheet's file begins with a byte
+/// order mark, and a web page has no-break spaces.
 pub(super) fn trimmed(symbols: &[String]) -> Result<Vec<String>, StoreError> {
     if symbols.len() > SYMBOLS_MAX {
         return Err(StoreError::Unsupported(format!("give at most {SYMBOLS_MAX} symbols")));
     }
-    if symbols.iter().any(|symbol| symbol.trim().is_empty()) {
+
+    let is_blank = |c: char| c.is_whitespace() || matches!(c, '\u{feff}' | '\u{200b}');
+    let symbols = Vec::from_iter(symbols.iter().map(|symbol| symbol.trim_matches(is_blank).replace('\u{a0}', " ")));
+    if symbols.iter().any(String::is_empty) {
         return Err(StoreError::Unsupported("a symbol is empty: remove it from the list".into()));
     }
-    Ok(symbols.iter().map(|symbol| symbol.trim().into()).collect())
-}
-
-/// Suggests capitals for the symbols that were not found. It is only a hint, because a feed can use small letters.
-pub(super) fn capitals_hint<'a>(not_found: impl Iterator<Item = &'a String>) -> Option<String> {
-    let small = not_found.map(String::as_str).filter(|symbol| symbol.chars().any(char::is_lowercase));
-    let small = small.take(HINTED_MAX).collect::<Vec<_>>().join(",");
-    let capitals = small.to_uppercase();
-    (!small.is_empty()).then(|| {
-        format!("capital letters matter in {}: did you mean {}?", small.escape_debug(), capitals.escape_debug())
-    })
+    Ok(symbols)
 }
 
 /// Whether a message has one of the symbols. The strongest answer of its entries counts.
@@ -54,10 +47,26 @@ pub(super) enum Verdict {
     Yes,
 }
 
+/// The symbol that an instrument has.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Meaning {
+    /// With its index among the wanted ones, which is below [`SYMBOLS_MAX`].
+    Wanted(u16),
+    Other,
+    Undefined,
+}
+
+impl Meaning {
+    #[inline(always)]
+    fn of(place: Option<usize>) -> Meaning {
+        place.map_or(Meaning::Other, |place| Meaning::Wanted(place as u16))
+    }
+}
+
 /// The definitions of one stream, or those that hold in all streams.
 struct Definitions {
     /// When each number became a wanted symbol, or another one. In the order of time.
-    changes: HashMap<i128, Vec<(i64, bool)>>,
+    changes: HashMap<i128, Vec<(i64, Meaning)>>,
     /// For each wanted symbol: the time of its first known definition.
     found: Vec<Option<i64>>,
     /// The wanted symbols without one.
@@ -79,14 +88,14 @@ impl Definitions {
 
     /// Whether the number has only later definitions, and the first of them is a wanted one.
     fn is_wanted_later(&self, number: i128, ns: i64) -> bool {
-        self.changes.get(&number).is_some_and(|changes| changes[0].1 && changes[0].0 > ns)
+        self.changes.get(&number).is_some_and(|changes| changes[0].1 != Meaning::Other && changes[0].0 > ns)
     }
 
-    fn verdict(&self, number: i128, at_ns: i64) -> Verdict {
+    fn meaning(&self, number: i128, at_ns: i64) -> Meaning {
         match self.changes.get(&number) {
-            Some(changes) if changes[changes.partition_point(|(ns, _)| *ns <= at_ns).max(1) - 1].1 => Verdict::Yes,
-            None if self.missing > 0 => Verdict::Unknown,
-            _ => Verdict::No,
+            Some(changes) => changes[changes.partition_point(|(ns, _)| *ns <= at_ns).max(1) - 1].1,
+            None if self.missing > 0 => Meaning::Undefined,
+            None => Meaning::Other,
         }
     }
 }
@@ -94,8 +103,8 @@ impl Definitions {
 pub(super) struct Symbols {
     /// In order.
     wanted: Vec<String>,
-    /// For each wanted symbol: whether a message has named it.
-    is_named: Vec<bool>,
+    /// For each wanted symbol: whether a selected message is of it.
+    has_row: Vec<bool>,
     /// The capture times of the store, and the selected ones.
     held: (i64, i64),
     selected: (i64, i64),
@@ -119,7 +128,7 @@ impl Symbols {
         let held = answer.times().unwrap_or_default();
         let wanted: Vec<String> = wanted.iter().cloned().collect::<BTreeSet<String>>().into_iter().collect();
         Symbols {
-            is_named: vec![false; wanted.len()],
+            has_row: vec![false; wanted.len()],
             wanted,
             held,
             selected: time.map_or(held, |(first, last)| (first.max(held.0), last.min(held.1))),
@@ -135,37 +144,49 @@ impl Symbols {
         &self.wanted
     }
 
-    /// The wanted symbols that neither a message nor a definition has named so far.
-    pub fn not_found(&self) -> impl Iterator<Item = &String> {
+    /// The wanted symbols of which no message has had the verdict [`Verdict::Yes`].
+    pub fn without_row(&self) -> impl Iterator<Item = &String> {
+        self.wanted.iter().zip(&self.has_row).filter(|(_, has_row)| !**has_row).map(|(symbol, _)| symbol)
+    }
+
+    /// Those of them that no message of the store names.
+    pub fn unknown(&self, infos: &[StreamInfo]) -> Result<Vec<String>, StoreError> {
         let is_defined = |place: usize| self.definitions.values().any(|all| all.found[place].is_some());
-        let places = (0..self.wanted.len()).filter(move |&place| !self.is_named[place] && !is_defined(place));
-        places.map(|place| &self.wanted[place])
+        let places = (0..self.wanted.len()).filter(|&place| !self.has_row[place] && !is_defined(place));
+        let unseen = places.map(|place| self.wanted[place].clone()).collect();
+        unknown_in(&self.lookup.path, infos, &self.streams.layout, self.selected.0, unseen)
     }
 
     #[inline(always)]
     pub fn verdict(&mut self, stream: &Stream, instrument: &Instrument<'_>, ns: i64) -> Result<Verdict, StoreError> {
-        match (instrument.symbol, instrument.number) {
-            (Some(symbol), _) => {
-                let Some(place) = place_of(&self.wanted, symbol) else { return Ok(Verdict::No) };
-                self.is_named[place] = true;
-                Ok(Verdict::Yes)
+        let meaning = match (instrument.symbol, instrument.number) {
+            (Some(symbol), _) => Meaning::of(place_of(&self.wanted, symbol)),
+            (None, Some((number, by_stream))) => {
+                self.of_number(if by_stream { &stream.name } else { "" }, number, ns)?
             }
-            (None, Some((number, by_stream))) => self.of_number(if by_stream { &stream.name } else { "" }, number, ns),
-            _ => Ok(Verdict::No),
-        }
+            _ => Meaning::Other,
+        };
+        Ok(match meaning {
+            Meaning::Wanted(place) => {
+                self.has_row[usize::from(place)] = true;
+                Verdict::Yes
+            }
+            Meaning::Other => Verdict::No,
+            Meaning::Undefined => Verdict::Unknown,
+        })
     }
 
-    fn of_number(&mut self, scope: &str, number: i128, ns: i64) -> Result<Verdict, StoreError> {
+    fn of_number(&mut self, scope: &str, number: i128, ns: i64) -> Result<Meaning, StoreError> {
         let is_open = |all: &Definitions| all.read_from > self.held.0 && all.is_wanted_later(number, ns);
         if let Some(all) = self.definitions.get(scope).filter(|all| !is_open(all)) {
-            return Ok(all.verdict(number, ns));
+            return Ok(all.meaning(number, ns));
         }
         let mut all = self.definitions.remove(scope).map_or_else(|| self.search_around(scope), Ok)?;
         // The number can have had another symbol before.
         while all.read_from > self.held.0 && all.is_wanted_later(number, ns) {
             self.step_back(scope, &mut all)?;
         }
-        Ok(self.definitions.entry(scope.into()).or_insert(all).verdict(number, ns))
+        Ok(self.definitions.entry(scope.into()).or_insert(all).meaning(number, ns))
     }
 
     /// Reads the selected time; then earlier times, back to a definition of each symbol; then later ones if there is none.
@@ -214,7 +235,7 @@ impl Symbols {
         ends_early: bool,
         all: &mut Definitions,
     ) -> Result<(), StoreError> {
-        let (mut changes, wanted) = (HashMap::<i128, Vec<(i64, bool)>>::new(), &self.wanted);
+        let (mut changes, wanted) = (HashMap::<i128, Vec<(i64, Meaning)>>::new(), &self.wanted);
         let mut bad = 0;
         self.streams.clear();
         let damage = self.lookup.scan(selection, |streams, found| {
@@ -236,8 +257,8 @@ impl Symbols {
                         *found = Some(found.unwrap_or(ns).min(ns));
                     }
                     let known = changes.entry(number).or_default();
-                    if known.last().is_none_or(|(_, is_wanted)| *is_wanted != place.is_some()) {
-                        known.push((ns, place.is_some()));
+                    if known.last().is_none_or(|(_, meaning)| *meaning != Meaning::of(place)) {
+                        known.push((ns, Meaning::of(place)));
                     }
                 });
             });
@@ -271,7 +292,7 @@ impl Symbols {
 }
 
 #[inline(always)]
-fn place_of(wanted: &[String], symbol: &[u8]) -> Option<usize> {
+pub(super) fn place_of(wanted: &[String], symbol: &[u8]) -> Option<usize> {
     if !symbol.is_ascii() && str::from_utf8(symbol).is_err() {
         // As the tables show it.
         return wanted.binary_search(&symbol.iter().map(|byte| char::from(*byte)).collect()).ok();

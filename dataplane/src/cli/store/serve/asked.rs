@@ -105,7 +105,11 @@ pub(super) fn parse<T: Parser>(query: &str) -> Result<T, Refusal> {
     let mut flags = Vec::new();
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        let value = if name == "time" { decode_times(value) } else { decode(value) };
+        let value = match name {
+            "time" => decode_times(value),
+            "symbol" => decode_symbols(value),
+            _ => decode(value),
+        };
         let (Some(name), Some(value)) = (decode(name), value) else {
             return Err(Refusal::new(400, format!("\"{pair}\": write % as %25")));
         };
@@ -121,6 +125,20 @@ pub(super) fn parse<T: Parser>(query: &str) -> Result<T, Refusal> {
         let line: Vec<&str> = first.split_whitespace().collect();
         Refusal::new(400, line.join(" ").replace("--", ""))
     })
+}
+
+/// Decodes a list of symbols. In a query, `+` means a space. But no symbol ends with one, and warrants end with `+`, as `AIG+` does.
+fn decode_symbols(value: &str) -> Option<String> {
+    let decode_one = |text: &str| {
+        let stem = text.trim_end_matches('+');
+        let mut symbol = decode(stem)?;
+        if stem.len() < text.len() && !symbol.is_empty() && !symbol.ends_with('+') {
+            symbol.push('+');
+        }
+        Some(symbol)
+    };
+    let list = value.replace("%2C", ",").replace("%2c", ",");
+    Some(list.split(',').map(decode_one).collect::<Option<Vec<_>>>()?.join(","))
 }
 
 /// Decodes a range of times. In a query, `+` means a space. But between a time of day and a digit, it begins the offset of a zone.

@@ -95,6 +95,19 @@ impl Selected {
         Ok(Selected::Records(Box::new(answer), kept))
     }
 
+    /// The warning about the symbols without a row, or the refusal of unknown ones. Both must precede the answer's first byte.
+    fn foresee_symbols(catalog: &Catalog, asked: &Asked, schemas: &Schemas) -> Result<Option<String>, Refusal> {
+        if asked.messages.symbol.is_empty() || asked.limit == Some(0) {
+            return Ok(None);
+        }
+        let absent = match Selected::open(catalog, asked, schemas).map_err(refusal)? {
+            Selected::Records(mut answer, kept) => kept.foresee_absent_symbols(&mut answer, asked.limit),
+            Selected::Table(table, _) => table.foresee_absent_symbols(),
+        };
+        let absent = absent.map_err(refusal)?;
+        absent.refusal.map_or(Ok(absent.warning), |text| Err(Refusal::new(400, text)))
+    }
+
     /// How the selected table can mislead.
     fn warnings(&self) -> Vec<String> {
         match self {
@@ -188,7 +201,9 @@ impl Served {
             _ if is_empty => Some(asked.records.nothing_in(answer).message),
             _ => Some(answer.warnings().join("; ")).filter(|warnings| !warnings.is_empty()),
         };
-        let note = note.into_iter().chain(selected.warnings()).reduce(|all, next| format!("{all}; {next}"));
+        let of_symbols = Selected::foresee_symbols(&self.catalog, asked, &self.schemas)?;
+        let note =
+            note.into_iter().chain(of_symbols).chain(selected.warnings()).reduce(|all, next| format!("{all}; {next}"));
         let (kind, file) = asked.format.kind();
         let mut fields = format!("Content-Type: {kind}\r\nContent-Disposition: inline; filename=\"{file}\"\r\n");
         if let Some(note) = note {

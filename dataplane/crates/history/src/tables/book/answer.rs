@@ -14,6 +14,7 @@ use super::venue::{VENUES, Venue, is_cme};
 use crate::store::coverage::{ALL_TIMES, Span};
 use crate::store::scan::Damage;
 use crate::store::{Answer, Selection, StoreError, StreamInfo, whole_file};
+use crate::tables::absent::{AbsentSymbols, Reading, unknown_in};
 use crate::tables::cells::Rows;
 use crate::tables::columns::Table;
 use crate::tables::layout::Layout;
@@ -21,7 +22,7 @@ use crate::tables::message::Unread;
 use crate::tables::schemas::BuiltIn;
 use crate::tables::stream::{Stream, name_and_run};
 use crate::tables::streams::Streams;
-use crate::tables::symbols::{capitals_hint, trimmed};
+use crate::tables::symbols::trimmed;
 use crate::tables::tally::Tally;
 use crate::units::counted;
 
@@ -42,6 +43,8 @@ impl Current {
 pub(crate) struct BookAnswer {
     pub table: Table,
     store: PathBuf,
+    /// `None` for a day file, whose messages all pass through the books.
+    selected_from_ns: Option<i64>,
     /// Selects one run at a time.
     reader: Arc<Mutex<Answer>>,
     infos: Vec<StreamInfo>,
@@ -79,6 +82,7 @@ impl BookAnswer {
         let table = rows::table(levels, has_cme);
         Ok(BookAnswer {
             store: store.into(),
+            selected_from_ns: None,
             reader: Arc::new(Mutex::new(Answer::without_records(store))),
             infos: Vec::new(),
             streams: Streams::new(store, layout),
@@ -133,6 +137,7 @@ impl BookAnswer {
         }
         let mut reader = Answer::open_with_notes(store, asked.notes(), &Selection::default())?;
         let sessions = sessions::selected(store, &mut reader, asked, selection.sequence)?;
+        book.selected_from_ns = Some(asked.selected_times().unwrap_or(ALL_TIMES).0);
         book.infos = reader.streams().to_vec();
         book.losses = reader.losses().to_vec();
         book.reader = Arc::new(Mutex::new(reader));
@@ -284,20 +289,31 @@ impl BookAnswer {
         Some(whole_file(&self.store, 0, what))
     }
 
-    pub fn symbol_hint(&self) -> Option<String> {
-        capitals_hint(self.books.without_row.iter())
+    pub fn has_each_symbol(&self) -> bool {
+        self.books.without_row.is_empty()
+    }
+
+    /// Whether it has one wanted symbol, and the store knows it.
+    pub fn has_one_known_symbol(&self) -> Result<bool, StoreError> {
+        Ok(self.books.wanted.len() == 1 && self.unknown_symbols()?.is_empty())
+    }
+
+    pub fn absent_symbols(&self, reading: Reading) -> Result<AbsentSymbols, StoreError> {
+        AbsentSymbols::new(self.books.without_row.clone(), reading, || self.unknown_symbols())
+    }
+
+    fn unknown_symbols(&self) -> Result<Vec<String>, StoreError> {
+        let unseen = Vec::from_iter(self.books.without_row.intersection(&self.books.unseen).cloned());
+        match self.selected_from_ns {
+            Some(from_ns) => unknown_in(&self.store, &self.infos, &self.streams.layout, from_ns, unseen),
+            None => Ok(unseen),
+        }
     }
 
     pub fn warnings(&self, of_older: bool) -> Vec<String> {
         let mut warnings = self.tally.warnings(&self.streams.layout, of_older);
         warnings.extend(self.left_out.iter().map(|key| format!("streams such as {key} are left out: {VENUES}")));
         warnings.extend(self.earlier_loss.iter().map(|loss| format!("an earlier loss makes a book stale: {loss}")));
-        // The caller explains an answer without any row.
-        if self.is_at_end() && (1..self.books.wanted.len()).contains(&self.books.without_row.len()) {
-            let symbols: Vec<&str> = self.books.without_row.iter().map(String::as_str).collect();
-            warnings.push(format!("the book has no row of {}", symbols.join(" or ").escape_debug()));
-        }
-        warnings.extend(self.symbol_hint());
         if let Some(cause) = &self.books.output.first_cause {
             let rows = counted(self.books.output.stale_rows, "stale row");
             warnings.push(format!("the book has {rows}, whose levels may be wrong; first cause: {cause}"));

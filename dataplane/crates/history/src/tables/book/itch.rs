@@ -13,6 +13,7 @@ use super::orders::{Order, Orders};
 use super::rows::State;
 use crate::store::StoreError;
 use crate::sync::prefetch::prefetch_after;
+use crate::tables::message::unpadded;
 use crate::units::NANOS_PER_SECOND;
 
 /// The rule of New York since 2007.
@@ -93,7 +94,12 @@ impl Itch {
         let is_add = match message[0] {
             b'A' | b'F' => true,
             b'E' | b'C' | b'X' | b'D' | b'U' => false,
-            _ => return Ok(()),
+            _ => {
+                if !books.unseen.is_empty() {
+                    note_symbol(message, books);
+                }
+                return Ok(());
+            }
         };
         let locate = u16::from_be_bytes(field(message, 1));
         if self.stocks.len() <= locate.into() {
@@ -191,4 +197,20 @@ fn change_level(order: Order, shares: i64, orders: i32, book: &mut Book) -> usiz
         level.size += shares;
         *level.orders.get_or_insert(0) += orders;
     })
+}
+
+/// Notes the symbol of a message that changes no book (TotalView-ITCH 5.0, the field "Stock").
+#[inline(never)]
+fn note_symbol(message: &[u8], books: &mut Books) {
+    let at = match message[0] {
+        b'R' | b'H' | b'Y' | b'K' | b'J' | b'h' | b'N' | b'O' => 11,
+        b'L' => 15,
+        b'Q' => 19,
+        b'P' => 24,
+        b'I' => 28,
+        _ => return,
+    };
+    if let Some(Ok(symbol)) = message.get(at..at + 8).map(|symbol| str::from_utf8(unpadded(symbol))) {
+        books.unseen.remove(symbol);
+    }
 }

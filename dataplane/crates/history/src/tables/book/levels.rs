@@ -109,6 +109,8 @@ pub(super) struct Books {
     pub wanted: BTreeSet<String>,
     /// The wanted symbols that have had no row in any session.
     pub without_row: BTreeSet<String>,
+    /// The wanted symbols that have no book, and that no other message of ITCH has named so far.
+    pub unseen: BTreeSet<String>,
     /// That of the newest message.
     pub now: Moment,
     /// The cause of the session's first loss.
@@ -126,6 +128,7 @@ impl Books {
             shown_levels,
             wanted: symbols.iter().cloned().collect(),
             without_row: symbols.iter().cloned().collect(),
+            unseen: symbols.iter().cloned().collect(),
             now: Moment::default(),
             first_loss: None,
             is_selected: false,
@@ -139,6 +142,9 @@ impl Books {
 
     /// Returns the index of the new book.
     pub fn add(&mut self, instrument: Option<i64>, symbol: Option<String>) -> usize {
+        if let Some(symbol) = &symbol {
+            self.unseen.remove(symbol);
+        }
         self.all.push(Book { row: Row { instrument, symbol, ..Row::default() }, ..Book::default() });
         self.all.len() - 1
     }
@@ -170,7 +176,10 @@ impl Books {
         if !was_trusted && !matches!(state, State::Stale(_)) {
             self.trusted.push(index);
         }
-        if !*has_row && let Some(symbol) = &row.symbol {
+        if !*has_row
+            && self.is_selected
+            && let Some(symbol) = &row.symbol
+        {
             self.without_row.remove(symbol);
         }
         *has_row = true;
@@ -212,7 +221,12 @@ impl Books {
     fn write_standing_rows(&mut self) {
         let mut standing: Vec<&Row> = self.all.iter().filter(|book| book.has_row).map(|book| &book.row).collect();
         standing.sort_by_key(|row| (row.moment.sequence, row.moment.time_ns));
-        standing.into_iter().for_each(|row| self.output.push(row));
+        for row in standing {
+            if let Some(symbol) = &row.symbol {
+                self.without_row.remove(symbol);
+            }
+            self.output.push(row);
+        }
     }
 
     pub fn end_session(&mut self) {

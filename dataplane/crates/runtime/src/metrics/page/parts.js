@@ -79,7 +79,9 @@ function searchBox(values, search) {
     make("button", {}, "Search"));
   form.addEventListener("submit", (event) => {
     event.preventDefault();
-    search(new URLSearchParams([...new FormData(form)].map(([name, value]) => [name, value.trim()]).filter(([, value]) => value)));
+    // A URL has "+" for a space, and after a symbol that would mean its warrant.
+    const trimmed = (name, value) => (name === "symbol" ? value.replace(/\s*,\s*/g, ",") : value).trim();
+    search(new URLSearchParams([...new FormData(form)].map(([name, value]) => [name, trimmed(name, value)]).filter(([, value]) => value)));
   });
   return form;
 }

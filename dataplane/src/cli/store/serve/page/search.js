@@ -183,5 +183,7 @@
 
   // The link of a gap leads to its records, so these come before the panels about all channels.
   if (location.search.length > 1) at("coverage").before(at("records"));
-  begin(new URLSearchParams(location.search));
+  // As for the server, a "+" at the end of a symbol is no space: AIG+ is a warrant.
+  const keepPlus = (list) => list.replace(/(?<![+=,]|%2[BC])\+(?=\+*(,|%2C|$))/gi, "%2B");
+  begin(new URLSearchParams(location.search.replace(/[?&]symbol=[^&]*/g, keepPlus)));
 })();
