@@ -23,6 +23,7 @@ impl Answer {
             )
         }));
         lines.extend(self.other_run_warning());
+        lines.extend(self.raw_frames_warning());
         lines
     }
 
@@ -146,7 +147,7 @@ impl Answer {
         let is_named = !self.selected.is_empty() || self.group.is_some();
         let concerns = |loss: &Span| match loss.stream.as_deref() {
             _ if !has_messages => loss.cause == Cause::Pruned,
-            Some(key) => has_key(key),
+            Some(key) => has_key(key) && !self.leaves_out_frames(key),
             None => !(is_named && loss.cause == Cause::Damaged),
         };
         let only_run = key.filter(|_| question.day.is_none() && question.asked() == ALL_TIMES.into());
