@@ -1,5 +1,6 @@
 //! Checks the groups of the live feeds, and gives the state of each channel to its store's manifest. Runs on the control thread.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::capture::groups::{ChannelState, GroupWatch};
@@ -68,13 +69,23 @@ impl ChannelWatch {
     }
 
     pub fn tell(&self) {
+        // Two feeds can have the same groups, and a manifest has one state for these. The one that is further behind counts.
+        let progress = |watched: &Watched| (!watched.is_silent, watched.packets.map(|(_, last_ns)| last_ns));
+        let mut states = BTreeMap::new();
         for feed in &self.0 {
             let (channels, feed_last_ns) = feed.groups.check();
             for ((name, notes), ChannelState { packets, is_silent, doubt, .. }) in feed.stored.iter().zip(channels) {
                 let is_silent = is_silent || doubt.is_some_and(|doubt| doubt.is_due);
                 let refused = doubt.map(|doubt| (doubt.cause, doubt.last_ns));
-                notes.watch(name, Watched { packets, feed_last_ns, is_silent, refused });
+                let watched = Watched { packets, feed_last_ns, is_silent, refused };
+
+                let (_, state) = states.entry((Arc::as_ptr(notes), name)).or_insert((notes, watched));
+                *state = std::cmp::min_by_key(*state, watched, progress);
             }
+        }
+
+        for ((_, name), (notes, watched)) in states {
+            notes.watch(name, watched);
         }
     }
 }

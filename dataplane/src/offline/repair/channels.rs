@@ -39,18 +39,22 @@ pub(super) struct Pair {
     pub stored_as: Option<(String, u16)>,
     /// That number for each protocol and description that the channel has had in the store.
     pub numbers: HashMap<Protocol, u16>,
+    /// The names of the store's channels that have the same groups and sessions, but belong to other feeds.
+    twins: Vec<String>,
 }
 
 impl Pair {
     /// For a store without any channel.
     pub fn unchanged(offered: OfferedChannel) -> Pair {
-        Pair { groups: offered.groups.clone(), offered, stored_as: None, numbers: HashMap::new() }
+        Pair { groups: offered.groups.clone(), offered, stored_as: None, numbers: HashMap::new(), twins: Vec::new() }
     }
 
     /// Whether a channel of the store's verdict is this one.
     pub fn has(&self, own: &Channel) -> bool {
         if !own.groups.is_empty() {
-            return shares_group(&own.groups, &self.groups);
+            let number = |name: &str| session_of(name).map(name_of);
+            let is_twin = self.twins.iter().any(|twin| number(twin) == number(&own.channel));
+            return shares_group(&own.groups, &self.groups) && !is_twin;
         }
         let name = self.stored_as.clone().or_else(|| self.offered.sessions().next().map(name_of));
         name.is_some() && newest_session(own).map(name_of) == name
@@ -66,7 +70,11 @@ fn name_of(session: SessionKey) -> (String, u16) {
 }
 
 fn newest_session(channel: &Channel) -> Option<SessionKey> {
-    Some(parse_key(&format!("{}/r0", channel.channel))?.0)
+    session_of(&channel.channel)
+}
+
+fn session_of(name: &str) -> Option<SessionKey> {
+    Some(parse_key(&format!("{name}/r0"))?.0)
 }
 
 /// A channel of the store.
@@ -85,8 +93,11 @@ impl<'a> Own<'a> {
         let newest = newest_session(channel);
         let mut groups: BTreeSet<SocketAddr> = addresses(&channel.groups).filter_map(|to| to.parse().ok()).collect();
         let sharing = Vec::from_iter(known.iter().filter(|known| known.all_groups().any(|own| groups.contains(own))));
+        let fitting =
+            sharing.iter().copied().filter(|known| newest.is_none_or(|own| own.protocol.name() == known.protocol));
+        // Two feeds can have the same groups.
         let known =
-            sharing.iter().copied().rfind(|known| newest.is_none_or(|own| own.protocol.name() == known.protocol));
+            fitting.max_by_key(|known| (!known.feed.is_empty(), newest.is_some_and(|own| own.group() == known.number)));
         groups.extend(known.into_iter().flat_map(KnownChannel::all_groups));
 
         let stored_as = known.map(|known| (known.protocol.clone(), known.number)).or(newest.map(name_of));
@@ -101,6 +112,14 @@ impl<'a> Own<'a> {
         let numbers =
             of_runs.chain(named.filter_map(|(name, number)| Some((descriptions::named(name)?, number)))).collect();
         Own { channel, groups, stored_as, numbers, runs, sessions }
+    }
+
+    /// Whether another feed has stored one of its sessions from the same groups.
+    fn is_twin_of(&self, other: &Own<'_>) -> bool {
+        let is_shared = |own: &SessionKey| other.sessions.iter().any(|theirs| theirs.in_group(0) == own.in_group(0));
+        self.stored_as != other.stored_as
+            && shares_group(&self.channel.groups, &other.channel.groups)
+            && self.sessions.iter().any(is_shared)
     }
 
     fn has_group_of(&self, offered: &OfferedChannel) -> bool {
@@ -153,6 +172,7 @@ pub(super) fn pair(
         (0..own.len()).filter(|&at| own[at].has_group_of(offered)).max_by_key(|&at| own[at].has_protocol_of(offered))
     };
     let mut found = Vec::from_iter(offered.iter().map(by_groups));
+    choose_among_twins(&offered, &own, &mut found, source, store)?;
     if source.is_local() {
         pair_by_contents(&offered, &own, &mut found, source, store)?;
     }
@@ -160,6 +180,8 @@ pub(super) fn pair(
 
     let mut paired = Paired::default();
     for (offered, found) in offered.into_iter().zip(found) {
+        let twins = own.iter().filter(|other| found.is_some_and(|at| own[at].is_twin_of(other)));
+        let twins = twins.map(|other| other.channel.channel.clone()).collect();
         match found.map(|at| &own[at]) {
             None => paired.others.push(offered),
             Some(own) if own.has_protocol_of(&offered) => {
@@ -168,6 +190,7 @@ pub(super) fn pair(
                     groups: own.channel.groups.clone(),
                     stored_as: own.stored_as.clone(),
                     numbers: own.numbers.clone(),
+                    twins,
                 });
             }
             // A user's own description can be the same protocol under another name, whose messages would be stored twice.
@@ -182,6 +205,42 @@ pub(super) fn pair(
         }
     }
     Ok(paired)
+}
+
+/// Two feeds can have the same groups on different interfaces or VLANs. Then the messages show which of them a source has.
+/// If both have these messages, each channel of the source goes to another one, and a single channel to the one with a loss.
+fn choose_among_twins(
+    offered: &[OfferedChannel],
+    own: &[Own<'_>],
+    found: &mut [Option<usize>],
+    source: &mut Source,
+    store: &Path,
+) -> Result<(), MergeError> {
+    for (index, channel) in offered.iter().enumerate() {
+        let Some(first) = found[index] else { continue };
+        let twins = Vec::from_iter((0..own.len()).filter(|&at| at == first || own[at].is_twin_of(&own[first])));
+        if twins.len() == 1 {
+            continue;
+        }
+
+        let is_single = offered.iter().filter(|other| own[first].has_group_of(other)).count() == 1;
+        let mut ranks = Vec::new();
+        for at in twins {
+            let (mut is_copy, mut differs) = (false, false);
+            if let Some(meeting) = Meeting::best(channel, &own[at].runs) {
+                let sample = sample::read(source, &[meeting.request])?.remove(0);
+                let agreement = Agreement::of(&sample.messages, &Catalog::new(store), &meeting.overlap)?;
+                (is_copy, differs) = (meeting.is_proved_by(&agreement), agreement.different > 0);
+            }
+
+            let is_free = !found[..index].contains(&Some(at));
+            let has_loss = is_single && own[at].channel.spans.iter().any(|span| span.cause.is_incomplete());
+            let has_name = channel.sessions().any(|session| own[at].sessions.contains(&session));
+            ranks.push((is_copy, !differs, is_free, has_loss, has_name, at));
+        }
+        found[index] = ranks.into_iter().max().map(|(.., at)| at);
+    }
+    Ok(())
 }
 
 /// A common session decides first, because the channels of two feeds can have the same number.

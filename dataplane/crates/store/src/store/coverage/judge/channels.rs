@@ -122,11 +122,18 @@ pub(super) fn collect(
     question: &Question,
 ) -> Vec<Channel> {
     let mut entries = BTreeMap::<String, Entry>::new();
+    let numbers = numbers_of_groups(&runs);
     for mut run in runs {
         run.groups.sort_unstable();
         let newest = run.groups.pop().map_or_else(|| without_groups(&run.key), |groups| groups.1);
         for (_, older) in run.groups.drain(..).filter(|groups| groups.1 != newest) {
-            entries.entry(older).or_default().successor = Some(newest.clone());
+            // An earlier release has put two feeds into one stream. One of them has another number by now.
+            let is_renumbered =
+                |groups: &str| addresses(groups).any(|own| numbers.get(own).is_some_and(|own| own.len() > 1));
+            let is_disjoint = addresses(&older).all(|own| addresses(&newest).all(|other| other != own));
+            if !(is_disjoint && (is_renumbered(&older) || is_renumbered(&newest))) {
+                entries.entry(older).or_default().successor = Some(newest.clone());
+            }
         }
         // Other questions need not know the day of a loss, so they report a gap as the store has it.
         let runs = if question.day.is_some() { split_at_end_marks(run) } else { vec![run] };
@@ -148,6 +155,20 @@ pub(super) fn collect(
     }
     let groups = |owner: usize| if names[owner].starts_with('\t') { "" } else { &names[owner][..] };
     joined.into_iter().flat_map(|(owner, entry)| entry.into_channels(groups(owner), question)).collect()
+}
+
+/// For each group, the channel numbers of its streams.
+fn numbers_of_groups(runs: &[Run]) -> HashMap<String, BTreeSet<u16>> {
+    let mut numbers = HashMap::<&str, BTreeSet<u16>>::new();
+    // Only a stream that has had several texts of groups asks for them.
+    if runs.iter().any(|run| run.groups.iter().any(|groups| groups.1 != run.groups[0].1)) {
+        for run in runs {
+            let number = parse_key(&run.key).map(|(session, _)| session.group());
+            let groups = run.groups.iter().flat_map(|groups| addresses(&groups.1));
+            groups.for_each(|group| numbers.entry(group).or_default().extend(number));
+        }
+    }
+    numbers.into_iter().map(|(group, numbers)| (group.to_owned(), numbers)).collect()
 }
 
 /// The name of the entry for a stream whose groups are unknown, as in a recorded ring.
@@ -224,6 +245,7 @@ impl Entry {
 fn split_concurrent(sessions: Vec<Session>, heartbeat_ns: i64) -> Vec<Vec<Session>> {
     let mut rows = Vec::<Vec<Session>>::new();
     let mut row_of_id = HashMap::<String, usize>::new();
+    let mut row_of_name = HashMap::<String, usize>::new();
     // The time of each row's last message, and the row's index.
     let mut free = BTreeSet::<(i64, usize)>::new();
     let busy =
@@ -236,7 +258,17 @@ fn split_concurrent(sessions: Vec<Session>, heartbeat_ns: i64) -> Vec<Vec<Sessio
         let is_free =
             |&(last_ns, index): &(i64, usize)| last_ns.saturating_sub(own.from_ns) <= overlap_max(busy(&rows[index]));
         let newest_free = newest.copied().filter(is_free).map(|(_, index)| index);
-        let index = *row_of_id.entry(session.id.clone()).or_insert(newest_free.unwrap_or(rows.len()));
+
+        // Two feeds can have the same groups and the same session. Only their numbers differ.
+        let has_other_feed = |index: usize| {
+            let is_twin = rows[index].last().is_some_and(|last| last.id == session.id && last.name() != session.name());
+            is_twin && !is_free(&(busy(&rows[index]).to_ns, index))
+        };
+        let earlier = row_of_name.get(session.name()).or(row_of_id.get(&session.id)).copied();
+        let index = earlier.filter(|&index| !has_other_feed(index)).or(newest_free).unwrap_or(rows.len());
+        row_of_id.entry(session.id.clone()).or_insert(index);
+        row_of_name.insert(session.name().into(), index);
+
         if index == rows.len() {
             rows.push(Vec::new());
         }
