@@ -4,6 +4,7 @@
 //! The timestamps in the files are the clock of the feed. A file can wait, unlike a NIC: without a free frame or a place in the link,
 //! nothing is read. So no packet of a file is lost.
 
+pub mod claims;
 mod doubts;
 mod first_reading;
 
@@ -11,6 +12,7 @@ use std::net::SocketAddr;
 use std::os::fd::RawFd;
 use std::path::PathBuf;
 
+use self::claims::FeedClaims;
 use self::doubts::Doubts;
 pub(super) use self::doubts::OnDamaged;
 use self::first_reading::FirstReading;
@@ -93,6 +95,7 @@ pub struct FileWorker {
     doubts: Doubts,
     known: Known,
     channels: Channels,
+    claims: Option<FeedClaims>,
     /// A first reading has found the channels. A pipe has none.
     was_read: bool,
     link: LinkSender<RxItem>,
@@ -157,6 +160,7 @@ impl FileWorker {
             first_reading: None,
             known: Known::default(),
             channels: Channels::default(),
+            claims: None,
             was_read: false,
             link,
             returns,
@@ -174,6 +178,10 @@ impl FileWorker {
         self
     }
 
+    pub(super) fn with_claims(self, claims: Option<FeedClaims>) -> FileWorker {
+        FileWorker { claims, ..self }
+    }
+
     /// Continues the keys of a store. `number` takes a side and a position in its list. `known` is for sides without a list.
     pub(super) fn with_numbers(
         mut self,
@@ -188,8 +196,8 @@ impl FileWorker {
 
     /// Finds the channels of sides without a list. If the store has no key for one, nothing is read.
     fn find_channels(&mut self, survey: Survey, places: Vec<(SocketAddr, u16)>) {
-        let named =
-            Named { places, known: std::mem::take(&mut self.known), protocol: Some(self.protocol), ..Named::default() };
+        let (known, is_beside_feed) = (std::mem::take(&mut self.known), self.claims.is_some());
+        let named = Named { places, known, is_beside_feed, protocol: Some(self.protocol), ..Named::default() };
         match survey.channels(&named, self.protocol.by_group()) {
             Ok(channels) => self.channels = channels,
             Err(error) => self.sides.iter_mut().for_each(|open| open.end(Some(error.clone()), &self.damage)),
@@ -268,7 +276,18 @@ impl FileWorker {
 
         let frame = self.areas.packet(&token);
         let admit = |view: &UdpView<'_>| self.doubts.admit(earliest.1, frame, open.link_type, view, token.capture_ns);
-        let Rejected { reason, mut unplaced } = match classify(frame, open, self.protocol, &mut self.channels, admit) {
+        let mut classified = classify(frame, open, self.protocol, &mut self.channels, admit);
+        if let (Some(claims), Ok(found)) = (&mut self.claims, &mut classified) {
+            match claims.number(found.group, &found.view) {
+                Ok(number) => found.group = number,
+                Err(error) => {
+                    open.end(Some(error), &self.damage);
+                    classified = Err(RejectReason::Unmatched.into());
+                }
+            }
+        }
+
+        let Rejected { reason, mut unplaced } = match classified {
             Ok(Found { group, view, messages, sum }) => {
                 if messages > 0 {
                     self.doubts.note(earliest.1, &view, sum, token.capture_ns);
@@ -454,6 +473,10 @@ impl Worker for FileWorker {
             self.count_free();
             return 1;
         }
+        if !self.stopped && self.claims.as_ref().is_some_and(FeedClaims::must_wait) {
+            return 1;
+        }
+
         let mut work = self.take_returned();
         for _ in 0..BATCH_FRAMES {
             let item = match self.waiting.take() {
@@ -490,6 +513,9 @@ impl Worker for FileWorker {
             }
         }
         let ended = self.waiting.is_none() && self.sides.iter().all(|open| open.ended && open.source.is_none());
+        if ended && let Some(claims) = self.claims.take() {
+            claims.let_next_begin();
+        }
         if ended && let Some(line) = self.doubts.finish() {
             let mut lines = self.damage.lock().expect("another thread panicked while it held this lock");
             lines.push(format!("{}: {line}", self.name));

@@ -428,6 +428,7 @@ impl<'a> Builder<'a> {
         let channels = self.channels(config);
         let known = std::mem::take(&mut channels.known);
         let worker = worker.with_checksums(config.udp_checksums, Arc::clone(&channels.on_damaged));
+        let worker = worker.with_claims(channels.claims.take());
         let worker = worker.with_numbers(known, |side, place| Some(channels.at(side, place)?.number));
         self.workers.push((core, Box::new(worker)));
         Ok(())

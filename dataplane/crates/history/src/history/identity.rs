@@ -60,7 +60,7 @@ pub(super) fn compare(store: &mut StoredRecords, sample: &Sample) -> Result<Fit,
     // A lower sequence cannot be much later, so the store's last message also shows another numbering.
     let sequence = sample.sequence.min(last);
     let mut is_other = false;
-    // Two feeds of one store can have the same key. One equal message is enough.
+    // In a store of an earlier release, two feeds can have the same key. One equal message is enough.
     let equal = store.find(Select::Sequence { stream, first: sequence, last: sequence }, |found| {
         (found.header.kind == RecordKind::Message).then_some(())?;
         let is_later = found.header.capture_ns > sample.capture_ns.saturating_add(CLOCKS_APART_NS);

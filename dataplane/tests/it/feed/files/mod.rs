@@ -10,6 +10,7 @@ mod readers;
 mod runs;
 mod stores;
 mod summary;
+mod two_feeds;
 mod unplaced;
 mod vendors;
 mod verdict;

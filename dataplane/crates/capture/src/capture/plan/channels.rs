@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use crate::capture::file_worker::claims::FeedClaims;
 use crate::capture::queue_worker::heard::Heard;
 use crate::capture::stats::SideCounter;
 use crate::config::{Config, Feed};
 use crate::feed::arbiter::group_counts::ChannelCounts;
-use crate::feed::channels::known::{Apart, GroupSet, Known, Numbered, Wanted};
+use crate::feed::channels::known::{Apart, GroupSet, Known, KnownChannel, Numbered, Wanted};
 use crate::metrics::counter::CounterReader;
 use crate::units::SIDES_MAX;
 use crate::wire::framing::segment::Protocol;
@@ -56,6 +57,8 @@ pub struct FeedChannels {
     pub is_listed: bool,
     /// For such files: what their store knows.
     pub(super) known: Known,
+    /// For such files, if another feed writes the same protocol to their store.
+    pub claims: Option<FeedClaims>,
     /// For files: tells their store the packets that were kept with a wrong checksum.
     pub on_damaged: crate::capture::file_worker::OnDamaged,
     /// The lists show which groups are one channel, and the packets may not.
@@ -99,6 +102,7 @@ impl FeedChannels {
             listed,
             is_listed,
             known: Known::default(),
+            claims: None,
             on_damaged: Arc::default(),
             by_group,
             firsts,
@@ -108,6 +112,12 @@ impl FeedChannels {
     /// The channel of the group at this position of a side's list.
     pub(super) fn at(&mut self, side: usize, place: usize) -> Option<&mut ListedChannel> {
         self.listed.get_mut(self.firsts.get(side)? + place)
+    }
+
+    /// Whether its lists have a group of a stored channel of its protocol.
+    pub fn has_group_of(&self, known: &KnownChannel) -> bool {
+        let is_listed = |group: &SocketAddr| self.listed.iter().any(|own| own.groups.contains(&Some(*group)));
+        known.protocol == self.protocol.name() && known.all_groups().any(is_listed)
     }
 
     /// Gives the channels the numbers that they have in a store. The result is in the order of `listed`, or empty without lists.
@@ -120,16 +130,26 @@ impl FeedChannels {
             return Ok(Vec::new());
         }
         let protocol = self.protocol;
+        let stored = || known.channels.iter().filter(|known| known.protocol == protocol.name());
+
+        // If the packets name their channel, all channels of a feed have one number. It is 0 only for the first feed of a store.
+        let listed = stored().filter(|known| !self.by_group && !known.feed.is_empty() && self.has_group_of(known));
+        let first = listed.map(|known| known.number).min().unwrap_or(0);
+
         // Channels with numbers of their own may share a session, so the session alone cannot name a new one.
-        let has_numbers = known.channels.iter().any(|known| known.protocol == protocol.name() && known.number > 0);
+        let has_numbers = stored().any(|known| known.number != first);
         let names_itself = !self.by_group && (protocol == Protocol::IexTp || !has_numbers);
         let apart = match () {
             () if protocol.by_group() => Apart::Number,
             () if names_itself || self.firsts.iter().any(|first| *first > 0) => Apart::Nothing,
             () => Apart::Channel,
         };
-        let wanted =
-            |own: &ListedChannel| Wanted { protocol, groups: own.group_set(), position: own.number, names_itself };
+        let wanted = |own: &ListedChannel| Wanted {
+            protocol,
+            groups: own.group_set(),
+            position: first + own.number,
+            names_itself,
+        };
         let numbered = known.number(&self.listed.iter().map(wanted).collect::<Vec<_>>(), |_, _| apart, |_| None)?;
         self.listed.iter_mut().zip(&numbered).for_each(|(own, numbered)| own.number = numbered.number);
         Ok(numbered)

@@ -10,6 +10,9 @@ use std::sync::Arc;
 
 use crate::wire::framing::segment::{Protocol, SessionKey};
 
+/// The error of a store that has used the highest number.
+pub const NO_NUMBER_LEFT: &str = "the store has no stream name left for a new channel: use a new store";
+
 /// The groups of one channel, on all sides.
 pub type GroupSet = BTreeSet<SocketAddr>;
 
@@ -40,8 +43,12 @@ impl KnownChannel {
 
 /// The messages of a store.
 pub trait StoredMessages: fmt::Debug + Send + Sync {
+    /// Whether the store has no stream of any session.
+    fn is_empty(&self) -> bool;
     /// Whether the store has a stream of this session, with this number.
     fn has(&self, session: &SessionKey) -> bool;
+    /// The sessions, with their numbers, of the streams that have begun on a group.
+    fn sessions_on(&self, group: &SocketAddr) -> &[SessionKey];
     /// The numbers of the channels that have these messages of a session. A sample is a sequence and a fingerprint, lowest first.
     fn copies_of(&self, session: &SessionKey, samples: &[(u64, u64)]) -> BTreeSet<u16>;
     /// As [`StoredMessages::copies_of`], for an input with several runs. A sample has the fingerprints of two of them.
@@ -71,7 +78,7 @@ pub struct Wanted {
     pub groups: GroupSet,
     /// Its number in a new store.
     pub position: u16,
-    /// Its packets set it apart from the store's channels, so it can take its position even if that is in use.
+    /// Its packets set it apart from its feed's other channels, so it can take its position even if they use that.
     pub names_itself: bool,
 }
 
@@ -171,8 +178,7 @@ impl Known {
             let shared = of_positions.get(&position).copied().filter(|number| is_free(&found, at, *number));
             let highest = self.used(wanted.protocol).chain(found.iter().flatten().map(|found| found.number)).max();
             let next = highest.unwrap_or(0).checked_add(1).filter(|number| *number < u16::MAX);
-            let number =
-                shared.or(next).ok_or("the store has no stream name left for a new channel: use a new store")?;
+            let number = shared.or(next).ok_or(NO_NUMBER_LEFT)?;
             of_positions.insert(position, number);
             found[at] = Some(self.as_new(wanted, number));
         }
@@ -187,14 +193,22 @@ impl Known {
     /// The number that a channel has in a new store, unless it belongs to another channel here.
     fn at_position(&self, wanted: &Wanted) -> Option<Numbered> {
         let Wanted { protocol, position: number, .. } = *wanted;
+        let own = || self.of_protocol(protocol).filter(|(_, known)| known.number == number);
+        let mut others = self.others.iter().filter(|other| other.protocol == protocol.name()).peekable();
+        let is_alone = others.peek().is_none();
+        if others.any(|other| other.number == number && (!other.feed.is_empty() || own().next().is_none())) {
+            return None;
+        }
+
         if wanted.names_itself || self.used(protocol).next().is_none() {
             return Some(Numbered { number, ..Numbered::default() });
         }
         if self.used(protocol).all(|used| used != number) {
-            return Some(self.as_new(wanted, number));
+            // Beside another feed, the new channels follow all others, in their own order.
+            return is_alone.then(|| self.as_new(wanted, number));
         }
+
         // For streams without groups, only the position is known. It counts until a configuration is recorded.
-        let own = || self.of_protocol(protocol).filter(|(_, known)| known.number == number);
         let is_unnamed = own().next().is_some() && own().all(|(_, known)| known.all_groups().next().is_none());
         let is_first = self.of_protocol(protocol).all(|(_, known)| known.feed.is_empty());
         let warning = self.used(protocol).any(|used| used != number).then(|| {
@@ -214,7 +228,9 @@ impl Known {
             false => format!("has no unique match: the store has channel {}", rivals.join(" and channel ")),
         };
         let warning = format!("channel {} {why}; it begins new {}", listed(&wanted.groups), keys(number));
-        Numbered { number, continues: BTreeSet::new(), warning: Some(warning) }
+        let is_new_store = self.messages.as_ref().is_none_or(|messages| messages.is_empty());
+        let is_expected = is_new_store && self.channels.is_empty();
+        Numbered { number, continues: BTreeSet::new(), warning: (!is_expected).then_some(warning) }
     }
 }
 

@@ -38,6 +38,8 @@ pub struct Named {
     pub places: Vec<(SocketAddr, u16)>,
     /// The channels of the store that gets the messages. They count more than `places`.
     pub known: Known,
+    /// Another feed writes the same protocol to this store, so a session's name does not show whose stream it is.
+    pub is_beside_feed: bool,
     /// The protocol under which this store has the groups that no survey has seen. `None`: IEX-TP or MoldUDP64.
     pub protocol: Option<Protocol>,
     /// The groups of the sessions in the stores that are inputs.

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
@@ -49,13 +50,27 @@ pub fn known(store: &Path) -> Result<Known, StoreError> {
     beginnings.sort_by_key(|(capture_ns, ..)| *capture_ns);
     let (mut channels, mut recorded) = (Vec::new(), recorded(store)?);
     let mut of_streams = BTreeMap::<String, GroupSet>::new();
+    let mut on_groups = BTreeMap::<SocketAddr, Vec<SessionKey>>::new();
+    let feed_of: BTreeMap<SocketAddr, String> =
+        recorded.iter().flat_map(|own| own.groups.iter().map(|group| (*group, own.feed.clone()))).collect();
     for (_, key, groups) in beginnings {
         let Some((session, _)) = parse_key(&key) else { continue };
         let mut found = channel(&session, groups.sides().map(|(_, group)| group).collect());
+        for group in &found.groups {
+            let sessions = on_groups.entry(*group).or_default();
+            if !sessions.contains(&session) {
+                sessions.push(session);
+            }
+        }
 
         // A record has only the groups that had sent by then. In files of first copies, that is now one side and now the other.
         let earlier = of_streams.entry(key).or_default();
-        found.former.extend(earlier.difference(&found.groups).filter(|_| found.groups.len() == 1));
+        if let [own] = Vec::from_iter(&found.groups)[..] {
+            // An earlier release can have put two feeds into one stream.
+            let is_same_feed =
+                |other: &&SocketAddr| feed_of.get(own).zip(feed_of.get(*other)).is_none_or(|(own, other)| own == other);
+            found.former.extend(earlier.difference(&found.groups).filter(is_same_feed));
+        }
         earlier.extend(&found.groups);
         add_beginning(&mut channels, found);
     }
@@ -71,7 +86,7 @@ pub fn known(store: &Path) -> Result<Known, StoreError> {
         let unnamed = streams.iter().filter(|stream| used.insert((session.protocol.name().into(), stream.number)));
         channels.extend(unnamed.map(|stream| channel(&session.in_group(stream.number), GroupSet::new())));
     }
-    let messages = Messages { store: store.into(), readers: Mutex::new(readers), streams };
+    let messages = Messages { store: store.into(), readers: Mutex::new(readers), streams, on_groups };
     Ok(Known { channels, others: Vec::new(), messages: Some(Arc::new(messages)) })
 }
 
@@ -120,6 +135,8 @@ struct Messages {
     readers: Mutex<Vec<Reader>>,
     /// By their session without its number.
     streams: BTreeMap<SessionKey, Vec<Stream>>,
+    /// The sessions that have begun on each group.
+    on_groups: BTreeMap<SocketAddr, Vec<SessionKey>>,
 }
 
 impl fmt::Debug for Messages {
@@ -135,8 +152,16 @@ impl Messages {
 }
 
 impl StoredMessages for Messages {
+    fn is_empty(&self) -> bool {
+        self.streams.is_empty()
+    }
+
     fn has(&self, session: &SessionKey) -> bool {
         self.streams(session).any(|stream| stream.number == session.group())
+    }
+
+    fn sessions_on(&self, group: &SocketAddr) -> &[SessionKey] {
+        self.on_groups.get(group).map_or(&[], Vec::as_slice)
     }
 
     fn copies_of(&self, session: &SessionKey, samples: &[(u64, u64)]) -> BTreeSet<u16> {

@@ -104,7 +104,8 @@ impl Sets<'_> {
             let of_sessions = sessions.first().map(|session| session.protocol);
             let protocol = of_sessions.or(self.named.protocol).unwrap_or(Protocol::MoldUdp64);
             let is_unused = !sessions.is_empty() && !sessions.iter().any(|own| messages.has(&own.in_group(position)));
-            let names_itself = protocol == Protocol::IexTp || (!protocol.by_group() && is_unused);
+            let is_named = protocol == Protocol::IexTp || (!protocol.by_group() && is_unused);
+            let names_itself = is_named && !self.named.is_beside_feed;
             wanted.push(Wanted { protocol, groups: self.groups(&set), position, names_itself });
             sets.push((set, sessions));
         }
@@ -118,6 +119,11 @@ impl Sets<'_> {
         };
         let continued = self.handovers_from_store(&**messages, by_group);
         let proved = |at: usize| {
+            // Another feed can have a copy of the same messages.
+            if self.named.is_beside_feed {
+                return None;
+            }
+
             let members = || sets[at].0.iter().map(|&member| self.heard(member));
             let samples = members().flat_map(|heard| heard.samples());
             let mut numbers =
@@ -128,7 +134,7 @@ impl Sets<'_> {
             }
 
             match numbers.len() {
-                0 => continued.get(&sets[at].0[0]).copied(),
+                0 => continued.get(&sets[at].0[0]).copied().or_else(|| self.named_channel(&sets[at].1, &**messages)),
                 1 => numbers.first().copied(),
                 _ => None,
             }
@@ -141,6 +147,15 @@ impl Sets<'_> {
         }
         self.add_unseen(channels);
         Ok(())
+    }
+
+    /// The only number under which the store has a session of IEX-TP. A vendor's file has other groups than the feed that stored it.
+    fn named_channel(&self, sessions: &BTreeSet<SessionKey>, messages: &dyn StoredMessages) -> Option<u16> {
+        let named = || sessions.iter().filter(|session| session.protocol == Protocol::IexTp);
+        let numbers = self.named.known.of_protocol(Protocol::IexTp).map(|(_, known)| known.number);
+        let stored = numbers.filter(|&number| named().any(|session| messages.has(&session.in_group(number))));
+        let stored = BTreeSet::from_iter(stored);
+        stored.first().copied().filter(|_| stored.len() == 1)
     }
 
     /// The new groups that continue a stored channel of one side, each with that channel's number. In a short file of first copies,

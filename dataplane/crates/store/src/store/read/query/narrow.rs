@@ -62,7 +62,7 @@ pub(in crate::store) fn candidates(segment: &Segment, index: &LoadedIndex, selec
 }
 
 fn by_sequence(segment: &Segment, index: &LoadedIndex, stream: usize, first: u64, last: u64) -> Vec<u32> {
-    // Two feeds can have the same key, and then the segment has two ids for the stream.
+    // An earlier release can have given two feeds the same key, and then the segment has two ids for the stream.
     let of_stream = segment.to_stream.iter().zip(&index.ranges).filter(|(known, _)| **known == stream);
     let mut blocks: Vec<u32> = of_stream.flat_map(|(_, ranges)| blocks_with(index, ranges, first, last)).collect();
     blocks.sort_unstable();

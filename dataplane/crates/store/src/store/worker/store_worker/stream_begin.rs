@@ -54,10 +54,11 @@ impl StoreWorker {
 
     pub(super) fn register_run(&mut self, stream: StreamId, key: &str) {
         let feed = (stream.0 / ids_per_feed(self.parts.streams_max)) as usize;
+        // Only feeds that have kept a common channel number of an earlier release can meet here. The next start separates them.
         if self.parts.feeds.len() > 1 && !self.starts[feed].is_shared && self.is_of_other_feed(feed, key) {
             self.starts[feed].is_shared = true;
             let name = &self.parts.feeds[feed];
-            self.tell(format!("feed \"{name}\" and another feed both write {key}: give each its own store"));
+            self.tell(format!("feed \"{name}\" and another feed both write {key}: restart sluice to separate them"));
         }
         self.register(stream, key);
         self.marks.begin(stream, key);
