@@ -82,11 +82,11 @@ pub(super) fn run(args: Args) -> Outcome {
         return Err(Failure { message, exit: Exit::NothingFound });
     }
     let plan = Plan::new(channels, &host, traffic.peak_rate, store, &mut notes)?;
-    let draft = parse(&text::sections(&plan, &host, &[]))?;
+    let draft = parse(&text::sections(&plan, &host, None))?;
     let rate = text::rate(&rate::limits(&draft));
     let process = user::choose(&draft).as_deref().map(text::process).unwrap_or_default();
     let storing = storing::choose(draft, &plan, &host, traffic.peak_bytes, &mut notes);
-    let text = text::head(&files, &rate, &notes) + &process + &text::sections(&plan, &host, &storing);
+    let text = text::head(&files, &rate, &notes) + &process + &text::sections(&plan, &host, Some(&storing));
     let warnings = check(&text, &plan)?;
 
     match out {
@@ -146,7 +146,8 @@ fn parse(text: &str) -> Result<config::Config, Failure> {
 fn check(text: &str, plan: &Plan) -> Result<Vec<config::Finding>, Failure> {
     let config = parse(text)?;
     // A configuration expands variables in a path.
-    if let Some((path, _)) = plan.stores.iter().zip(&config.stores).find(|(path, read)| read.path != Path::new(path)) {
+    let path = &plan.store;
+    if config.stores.iter().any(|read| read.path != Path::new(path)) {
         return Err(Failure::usage(format!("--store {path}: \"$\" begins a variable in a path: choose another one")));
     }
     let checked = preflight::look_at_file(&config);
@@ -177,7 +178,7 @@ fn summary(plan: &Plan, host: &Host, rate: &str, out: &Path) -> String {
         let channels = counted(feed.channels() as u64, "channel");
         lines.push(format!("  feed   {}: {channels}, {}", feed.name, sides.collect::<Vec<_>>().join(", ")));
     }
-    lines.extend(plan.stores.iter().map(|path| format!("  store  {path}")));
+    lines.push(format!("  store  {}", plan.store));
     lines.push(format!("  CPUs   {}", plan.cpus.iter().map(usize::to_string).collect::<Vec<_>>().join(", ")));
     lines.push(format!("  rate   {rate}"));
     let lines: String = lines.iter().map(|line| clean(line) + "\n").collect();

@@ -1,4 +1,4 @@
-//! Chooses the feeds, stores and cores for some channels on a host.
+//! Chooses the feeds, the store and the cores for some channels on a host.
 //!
 //! All sides of a feed list the same channels, and a side has one interface and one VLAN. Other channels need another feed.
 
@@ -23,11 +23,11 @@ const STORES: &str = "/var/lib/sluice";
 
 pub struct Plan {
     pub feeds: Vec<Feed>,
-    /// The path of each store. The core with the same index writes it.
-    pub stores: Vec<String>,
+    /// The path of the store.
+    pub store: String,
     /// The CPU of each core.
     pub cpus: Vec<usize>,
-    /// The only feed runs on all cores. Otherwise the first core, which has the largest feed, reads all ports.
+    /// The only feed runs on all cores. Otherwise there is one core.
     pub has_parts: bool,
     pub peak_rate: u64,
 }
@@ -36,7 +36,6 @@ pub struct Feed {
     pub name: String,
     pub protocol: Protocol,
     pub sides: Vec<Side>,
-    pub store: usize,
     sessions: BTreeSet<SessionKey>,
 }
 
@@ -78,31 +77,29 @@ impl Plan {
             drop_equal_sides(&mut channels, notes);
         }
         let mut feeds = feeds(channels, host, notes);
-        choose_stores(&mut feeds, host.cpus.count().max(1), notes);
+        name_feeds(&mut feeds);
         feeds.iter().flat_map(|feed| &feed.sides).for_each(|side| side.warn_of_vlans(host, notes));
 
-        let first = store.unwrap_or_else(|| {
+        let store = store.unwrap_or_else(|| {
             let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '-';
             format!("{STORES}/{}", feeds[0].name.replace(|c| !is_plain(c), "_"))
         });
-        let count = feeds.iter().map(|feed| feed.store + 1).max().unwrap_or(1);
-        let stores: Vec<String> = (0..count).map(|at| numbered(&first, at)).collect();
 
         let (wanted, free) = (peak_rate.div_ceil(CORE_RATE) as usize, host.cpus.count().saturating_sub(1));
         let parts = if let [feed] = &feeds[..] { wanted.min(feed.channels()).min(free).min(CORES_MAX) } else { 1 };
-        let cores = if parts > 1 { parts } else { count };
+        let cores = parts.max(1);
         if wanted > cores {
             let what = format!("the capture has up to {peak_rate} packets a second, and the cores can be too slow");
             notes.warn(format!("{what}: \"sluice run FILE --explain\" shows their highest rate"));
         }
-        Ok(Plan { feeds, stores, cpus: host.cpus.choose(cores), has_parts: parts > 1, peak_rate })
+        Ok(Plan { feeds, store, cpus: host.cpus.choose(cores), has_parts: parts > 1, peak_rate })
     }
 
-    /// The share of the capture's packets that the busiest writer of a store keeps: one copy of each of its channels.
-    pub fn busiest_share(&self, store: usize) -> f64 {
+    /// The share of the capture's packets that the busiest writer of the store keeps: one copy of each of its channels.
+    pub fn busiest_share(&self) -> f64 {
         let parts = if self.has_parts { self.cpus.len() } else { 1 };
         let mut kept = vec![0; parts];
-        for feed in self.feeds.iter().filter(|feed| feed.store == store) {
+        for feed in &self.feeds {
             for channel in 0..feed.channels() {
                 kept[channel % parts] += feed.sides.iter().map(|side| side.lines[channel].packets).max().unwrap_or(0);
             }
@@ -161,7 +158,7 @@ fn feeds(channels: Vec<Channel>, host: &Host, notes: &mut Notes) -> Vec<Feed> {
         let at = feeds.iter().position(|feed| feed.takes(&channel, &ports)).unwrap_or_else(|| {
             let sides = ports.into_iter().map(|port| Side { port, lines: Vec::new() }).collect();
             let (name, sessions) = Default::default();
-            feeds.push(Feed { name, protocol: channel.protocol, sides, store: 0, sessions });
+            feeds.push(Feed { name, protocol: channel.protocol, sides, sessions });
             feeds.len() - 1
         });
         feeds[at].sides.iter_mut().zip(channel.sides()).for_each(|(side, line)| side.lines.push(line.clone()));
@@ -181,18 +178,12 @@ fn name_further_copies(channel: &Channel, needs_tags: bool, notes: &mut Notes) {
     }
 }
 
-/// Gives each feed its name, and the first store without its stream keys. Each store needs a core.
-fn choose_stores(feeds: &mut Vec<Feed>, stores_max: usize, notes: &mut Notes) {
-    for mut feed in std::mem::take(feeds) {
-        let is_free = |store: &usize| feeds.iter().all(|other| other.store != *store || !feed.shares_keys(other));
-        let Some(store) = (0..stores_max).find(is_free) else {
-            let why = "another feed with its own store and core is needed, but this host has no more CPUs";
-            feed.sides.iter().flat_map(|side| &side.lines).for_each(|line| notes.leave_out(line.group, why));
-            continue;
-        };
-        let earlier = feeds.iter().filter(|other| other.protocol == feed.protocol).count();
-        (feed.name, feed.store) = (numbered(feed.protocol.name(), earlier), store);
-        feeds.push(feed);
+/// Names each feed after its protocol.
+fn name_feeds(feeds: &mut [Feed]) {
+    for at in 0..feeds.len() {
+        let protocol = feeds[at].protocol;
+        let earlier = feeds[..at].iter().filter(|other| other.protocol == protocol).count();
+        feeds[at].name = numbered(protocol.name(), earlier);
     }
 }
 
@@ -207,10 +198,6 @@ impl Feed {
         self.protocol == channel.protocol
             && self.sides.iter().map(|side| &side.port).eq(ports)
             && (by_position || self.sessions.is_disjoint(&channel.sessions))
-    }
-
-    fn shares_keys(&self, other: &Feed) -> bool {
-        self.protocol == other.protocol && (self.protocol.by_group() || !self.sessions.is_disjoint(&other.sessions))
     }
 }
 

@@ -21,35 +21,33 @@ pub struct Storing {
     pub why_blocks: String,
 }
 
-/// One choice for each store. `config` is the plan with the defaults of both keys. `peak_bytes`: those of records in a second,
+/// `config` is the plan with the defaults of both keys. `peak_bytes`: those of records in a second,
 /// if the copies of all sides were stored.
-pub fn choose(mut config: Config, plan: &Plan, host: &Host, peak_bytes: u64, notes: &mut Notes) -> Vec<Storing> {
+pub fn choose(mut config: Config, plan: &Plan, host: &Host, peak_bytes: u64, notes: &mut Notes) -> Storing {
     let room = Room::new(&config, host);
     config.stores.iter_mut().for_each(|store| store.zstd = 1);
     let refusal = why_no_zstd(&config, host);
     let zstd = i32::from(refusal.is_none());
     let why_zstd = refusal.unwrap_or("a thread on a free CPU compresses; while it is behind, blocks stay plain".into());
     config.stores.iter_mut().for_each(|store| store.zstd = zstd);
-    let mut chosen = Vec::new();
-    for index in 0..config.stores.len() {
-        let record_bytes = (peak_bytes as f64 * plan.busiest_share(index)) as u64;
-        let rate = record_bytes + record_bytes / RECORD_BYTES_PER_ADDED_BYTE;
-        let wanted = blocks_for_a_second(&config.stores[index], rate);
-        let blocks = room.grow(&mut config, index, wanted.min(BLOCKS_MAX) as u32);
-        let peak = format!("the capture's peak of {} MB/s for a core", rate.div_ceil(1_000_000).max(1));
-        let mut why_blocks = format!("the disk can stall for a second at {peak}");
-        if u64::from(blocks) < wanted {
-            let limit = if u64::from(blocks) == BLOCKS_MAX {
-                "raise block"
-            } else {
-                "add memory, or raise the limit of locked memory"
-            };
-            why_blocks = format!("a disk that stalls for a second at {peak} needs {wanted} blocks: {limit}");
-            notes.warn(&why_blocks);
-        }
-        chosen.push(Storing { zstd, why_zstd: why_zstd.clone(), blocks, why_blocks });
+
+    let record_bytes = (peak_bytes as f64 * plan.busiest_share()) as u64;
+    let rate = record_bytes + record_bytes / RECORD_BYTES_PER_ADDED_BYTE;
+    let wanted = blocks_for_a_second(&config.stores[0], rate);
+    let blocks = room.grow(&mut config, wanted.min(BLOCKS_MAX) as u32);
+
+    let peak = format!("the capture's peak of {} MB/s for a core", rate.div_ceil(1_000_000).max(1));
+    let mut why_blocks = format!("the disk can stall for a second at {peak}");
+    if u64::from(blocks) < wanted {
+        let limit = if u64::from(blocks) == BLOCKS_MAX {
+            "raise block"
+        } else {
+            "add memory, or raise the limit of locked memory"
+        };
+        why_blocks = format!("a disk that stalls for a second at {peak} needs {wanted} blocks: {limit}");
+        notes.warn(&why_blocks);
     }
-    chosen
+    Storing { zstd, why_zstd, blocks, why_blocks }
 }
 
 fn why_no_zstd(config: &Config, host: &Host) -> Option<String> {
@@ -91,14 +89,14 @@ impl Room<'_> {
             && self.host.free_bytes.is_none_or(|free| verdict::memory(most, free) == Memory::Fits)
     }
 
-    /// Raises the blocks of a store towards `wanted`, as far as they fit. Returns their number.
-    fn grow(&self, config: &mut Config, store: usize, wanted: u32) -> u32 {
-        let least = config.stores[store].blocks_in_flight;
+    /// Raises the blocks of the store towards `wanted`, as far as they fit. Returns their number.
+    fn grow(&self, config: &mut Config, wanted: u32) -> u32 {
+        let least = config.stores[0].blocks_in_flight;
         let added = Vec::from_iter(least + 1..=wanted).partition_point(|blocks| {
-            config.stores[store].blocks_in_flight = *blocks;
+            config.stores[0].blocks_in_flight = *blocks;
             self.holds(config)
         });
-        config.stores[store].blocks_in_flight = least + added as u32;
-        config.stores[store].blocks_in_flight
+        config.stores[0].blocks_in_flight = least + added as u32;
+        config.stores[0].blocks_in_flight
     }
 }

@@ -12,6 +12,8 @@ use crate::config::capture::protocols::{about_name, to_toml};
 use crate::units::counted;
 use crate::wire::framing::segment::Protocol;
 
+const STORE_NAME: &str = "main";
+
 /// The names of a feed's sides. Counters and stores name them by their position.
 pub const SIDES: [&str; 2] = ["A", "B"];
 /// Columns of a line, and the column of a comment after a key.
@@ -76,10 +78,6 @@ fn core_name(index: usize) -> String {
     numbered("capture", index)
 }
 
-fn store_name(index: usize) -> String {
-    numbered("main", index)
-}
-
 pub fn rate(Limits { clean, late_line }: &Limits) -> String {
     let late_line = late_line.map(|million| format!(", or {million:.1} million with a late, lossy side"));
     format!("at most {clean:.1} million packets/s{} (estimated)", late_line.unwrap_or_default())
@@ -101,8 +99,8 @@ pub fn process(user: &str) -> String {
     text.0
 }
 
-/// `storing` has an entry for each store, or none for the defaults.
-pub fn sections(plan: &Plan, host: &Host, storing: &[Storing]) -> String {
+/// Without `storing`, the store has the defaults.
+pub fn sections(plan: &Plan, host: &Host, storing: Option<&Storing>) -> String {
     let mut text = Text::default();
     for (index, cpu) in plan.cpus.iter().enumerate() {
         text.section("core");
@@ -113,19 +111,18 @@ pub fn sections(plan: &Plan, host: &Host, storing: &[Storing]) -> String {
         interface(&mut text, plan, nic, index);
     }
     plan.feeds.iter().for_each(|own| feed(&mut text, plan, host, own));
-    for (index, path) in plan.stores.iter().enumerate() {
-        text.section("store");
-        let why = if index > 0 { "two feeds have equal stream names, so each needs its own store" } else { "" };
-        text.key("name", &string(&store_name(index)), why);
-        text.key("path", &string(path), "it grows without limit: retain = \"500GB\" deletes the oldest data");
-        if !plan.has_parts {
-            text.key("core", &string(&core_name(index)), "");
-        }
-        if let Some(own) = storing.get(index) {
-            text.key("zstd", &own.zstd.to_string(), &own.why_zstd);
-            text.key("blocks_in_flight", &own.blocks.to_string(), &own.why_blocks);
-        }
+
+    text.section("store");
+    text.key("name", &string(STORE_NAME), "");
+    text.key("path", &string(&plan.store), "it grows without limit: retain = \"500GB\" deletes the oldest data");
+    if !plan.has_parts {
+        text.key("core", &string(&core_name(0)), "");
     }
+    if let Some(own) = storing {
+        text.key("zstd", &own.zstd.to_string(), &own.why_zstd);
+        text.key("blocks_in_flight", &own.blocks.to_string(), &own.why_blocks);
+    }
+
     if let Protocol::Described(described) = plan.feeds[0].protocol
         && about_name(&described.get().form().name).is_none()
     {
@@ -138,9 +135,8 @@ fn why_core(plan: &Plan, index: usize) -> String {
     let rate = format!("the capture has up to {} a second", counted(plan.peak_rate, "packet"));
     match (plan.cpus.len(), index) {
         (1, _) => format!("one core receives, merges and stores; {rate}"),
-        (cores, 0) if plan.has_parts => format!("{cores} cores share the channels, because {rate}"),
-        _ if plan.has_parts => String::new(),
-        _ => format!("merges and writes the store \"{}\"", store_name(index)),
+        (cores, 0) => format!("{cores} cores share the channels, because {rate}"),
+        _ => String::new(),
     }
 }
 
@@ -169,9 +165,9 @@ fn feed(text: &mut Text, plan: &Plan, host: &Host, feed: &Feed) {
     text.key("protocol", &string(feed.protocol.name()), "the packets were read with this protocol");
     match plan.has_parts {
         true => text.key("cores", &list((0..plan.cpus.len()).map(core_name)), ""),
-        false => text.key("core", &string(&core_name(feed.store)), ""),
+        false => text.key("core", &string(&core_name(0)), ""),
     }
-    text.key("store", &string(&store_name(feed.store)), "");
+    text.key("store", &string(STORE_NAME), "");
     text.key("# record", &string("both"), "also stores the original frames, which no export can rebuild later");
     let is_looping = |channel: &usize| feed.sides.iter().any(|side| side.lines[*channel].is_looping);
     let looping = Vec::from_iter((0..feed.channels()).filter(is_looping).map(|index| feed.sides[0].lines[index].group));
@@ -269,9 +265,9 @@ mod tests {
         };
         let mut notes = Notes::default();
         let plan = Plan::new((0..channels).map(channel).collect(), host, peak_rate, None, &mut notes).expect("a plan");
-        let draft = config::parse(&sections(&plan, host, &[])).expect("parses");
+        let draft = config::parse(&sections(&plan, host, None)).expect("parses");
         let storing = storing::choose(draft, &plan, host, peak_rate * PACKET_BYTES, &mut notes);
-        let config = config::parse(&sections(&plan, host, &storing)).expect("parses");
+        let config = config::parse(&sections(&plan, host, Some(&storing))).expect("parses");
         assert_eq!(config::check(&config), []);
         assert_eq!(config::warn_whole(&config, &Vec::from_iter(0..host.cpus.count())), []);
         (config, notes.lines().collect())
@@ -328,10 +324,9 @@ mod tests {
     }
 
     #[test]
-    fn a_channel_without_a_pair_needs_a_second_cpu() {
-        let (config, notes) = written(&host(2, 1), [3, 2], 1);
-        assert!(config.stores.len() == 2 && !notes.contains("left out"), "{notes}");
+    fn a_channel_without_a_pair_is_a_second_feed_of_the_store() {
         let (config, notes) = written(&host(1, 1), [3, 2], 1);
-        assert!(config.stores.len() == 1 && notes.contains("left out 239.1.0.2:1"), "{notes}");
+        assert_eq!((config.feeds.len(), config.stores.len()), (2, 1));
+        assert!(!notes.contains("left out"), "{notes}");
     }
 }

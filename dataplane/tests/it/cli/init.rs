@@ -159,10 +159,8 @@ fn each_group_is_configured_or_named() {
     ] {
         assert!(comments.contains(line) && errors.contains(line), "{line}: {comments}\n{errors}");
     }
-    if sluice::internal::sys::process::cpu::cpuset().len() > 1 {
-        assert_eq!(groups(&config), [&["239.1.0.1", "239.2.0.1"][..], &["239.1.0.2"]]);
-        assert_ne!(config.feeds[0].store, config.feeds[1].store, "both have the key of a first group");
-    }
+    assert_eq!(groups(&config), [&["239.1.0.1", "239.2.0.1"][..], &["239.1.0.2"]]);
+    assert_eq!(config.feeds[0].store, config.feeds[1].store);
 
     let (config, ..) = folder.init("mixed.pcap --protocol cme-mdp3 --pair 239.1.0.2:14310,239.2.0.2:14310");
     assert_eq!(groups(&config), [["239.1.0.1 239.1.0.2", "239.2.0.1 239.2.0.2"]]);
@@ -177,7 +175,7 @@ fn channels_with_one_session_name_stay_apart() {
     folder.capture("one.pcap", |number| [1, 2].map(|channel| moldudp64([239, 1, 0, channel], channel, number)).into());
     let (config, _, errors) = folder.init("one.pcap");
     assert_eq!(groups(&config)[0], ["239.1.0.1"]);
-    assert!(config.stores.len() == 2 || errors.contains("left out 239.1.0.2"), "{errors}");
+    assert_eq!((config.feeds.len(), config.stores.len()), (2, 1), "{errors}");
 }
 
 #[test]
