@@ -11,7 +11,7 @@
 int main(int count, char **words) {
     sluice_history *store;
     sluice_message message;
-    int got, is_damaged = 0;
+    int got, has_gap = 0;
     if (count != 2) {
         fprintf(stderr, "usage: read_store DIR\n");
         return 2;
@@ -21,7 +21,7 @@ int main(int count, char **words) {
     while (got >= 0 && (got = sluice_history_read(store, &message, SLUICE_FOREVER)) == SLUICE_RECORD) {
         if (message.kind == SLUICE_GAP) {
             fprintf(stderr, "missing: %s %" PRIu64 " to %" PRIu64 "\n", message.stream, message.sequence, message.last);
-            is_damaged |= message.flags & SLUICE_NOT_HELD;
+            has_gap = 1;
         }
         if (message.kind == SLUICE_MESSAGE)
             printf("%s %" PRIu64 " %" PRId64 " %zu\n", message.stream, message.sequence, message.capture_ns,
@@ -30,5 +30,5 @@ int main(int count, char **words) {
     if (sluice_history_warning(store)) fprintf(stderr, "%s\n", sluice_history_warning(store));
     if (got < 0) fprintf(stderr, "%s\n", sluice_last_error());
     sluice_history_close(store);
-    return got < 0 || is_damaged;
+    return got < 0 || has_gap;
 }

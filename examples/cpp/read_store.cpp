@@ -1,4 +1,4 @@
-// Prints the messages of a store in sequence order. It ends with 3 at the first damage. CMakeLists.txt builds it.
+// Prints the messages of a store in sequence order. It ends with 3 at the first loss. CMakeLists.txt builds it.
 //
 //     ./read_store /var/lib/sluice/deep
 #include <iostream>
@@ -14,7 +14,10 @@ int main(int count, char **words) try {
     sluice::History store("", words[1]);
     sluice_message message;
     while (store.read(message) == SLUICE_RECORD) {
-        if (message.kind == SLUICE_GAP) std::cerr << "missing: " << message.sequence << " to " << message.last << '\n';
+        if (message.kind == SLUICE_GAP) {
+            std::cerr << "missing: " << message.sequence << " to " << message.last << '\n';
+            return 3;
+        }
         if (message.kind == SLUICE_MESSAGE)
             std::cout << message.stream << ' ' << message.sequence << ' ' << message.bytes << '\n';
     }
