@@ -168,7 +168,9 @@ mod converting {
         let bar = progress_bar(false);
         // One segment does not show where its streams begin and end.
         let losses = match args.path.parent().filter(|_| args.sealed).zip(answer.times()) {
-            Some((store, times)) => coverage::warnings(store, &Question::between_packets(times), None, |_| true).losses,
+            Some((store, times)) => {
+                coverage::warnings(store, &Question::between_packets(times), times, None, |_| true).losses
+            }
             None => answer.losses().to_vec(),
         };
         let conversion = Conversion {

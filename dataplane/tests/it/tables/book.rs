@@ -633,3 +633,26 @@ fn no_symbol_of_cme_vanishes() {
         select::assert_each_symbol_is_accounted_for(folder, selection, ["X", "Y"], "cme.xml");
     }
 }
+
+#[test]
+fn a_book_in_the_time_of_late_messages_is_stale_or_has_them() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let folder = folder.path();
+    // Message 3 was sent between the seconds 2 and 10, and message 4 has waited for it.
+    let messages = [
+        (1, start()),
+        (2, add(1, 1, b'B', 5, 10)),
+        (11, add(1, 2, b'B', 7, 11)),
+        (10, add(1, 3, b'S', 1, 12)),
+        (20, end()),
+    ];
+    let timed = |(sequence, (second, body))| (sequence, MIDNIGHT + second * SECOND, body);
+    add_segment(&folder.join("store"), ITCH, (1..).zip(messages).map(timed));
+    let at = |first: i64, last: i64| {
+        brief(folder, &format!("store --time {}ns..{}ns", MIDNIGHT + first * SECOND, MIDNIGHT + last * SECOND))
+    };
+
+    assert_eq!(at(2, 2), ["2 S1,complete,10,5,1"]);
+    assert_eq!(at(5, 5), ["3 S1,stale,10,5,1"]);
+    assert_eq!(at(4, 6), ["2 S1,complete,10,5,1", "3 S1,complete,11,7,1"]);
+}

@@ -11,11 +11,13 @@ use crate::store::operation::sealed;
 
 mod coverage;
 mod http;
+mod late;
 mod order;
 mod parts;
 mod raw_frames;
 mod rows;
 mod table;
+mod whole;
 
 const SESSION: &[u8; 10] = b"2024031501";
 /// The capture time of message 0: 2024-03-15T13:30:00Z. Each message comes a millisecond later.

@@ -9,6 +9,8 @@ use crate::store::{Answer, RecordKind};
 pub(super) struct Unplayed {
     /// `None` before the stream's first record, unless the selection names it.
     pub first: Option<u64>,
+    /// Lower sequences were sent before the selected time, also if they came within it.
+    pub begin: Option<u64>,
     /// The first sequence that is not selected, if a gap can reach it.
     pub end: Option<u64>,
 }
@@ -45,7 +47,8 @@ impl Player<'_> {
         let end = self.fills.border(filled.stored_key, to_ns.saturating_add(1))?.filter(|end| end.is_among_fills);
         let late_end = answer.last_late_message(filled.stored_key).map_or(0, |last| last.saturating_add(1));
         let end = end.map(|end| end.next.max(late_end));
-        self.unplayed[filled.stream] = Unplayed { first: begin.map(|begin| begin.next), end };
+        let first = begin.map(|begin| begin.next);
+        self.unplayed[filled.stream] = Unplayed { first, begin: first, end };
 
         match begin.filter(|begin| begin.gap_ns < Some(from_ns) && !answer.moves_fill(filled.stream, begin.next)) {
             Some(begin) => self.fill_until(filled, begin.fills_end),

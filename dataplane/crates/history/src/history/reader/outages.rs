@@ -32,7 +32,7 @@ pub(super) struct Outages {
 fn judge(store: &Path, pause: (i64, i64)) -> Vec<String> {
     let is_outage =
         |loss: &Span| matches!(loss.cause, Cause::NotRunning | Cause::EndMissing) && loss.messages.is_none();
-    coverage::warnings(store, &Question::between_packets(pause), None, is_outage)
+    coverage::warnings(store, &Question::between_packets(pause), pause, None, is_outage)
         .lines(&coverage::verdict_command(store))
 }
 

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use super::{Begin, Host, Reader};
 use crate::history::streams::Extent;
 use crate::history::{HistoryError, ring_key};
-use crate::store::coverage::{self, Cause, Question, Span};
+use crate::store::coverage::{self, ALL_TIMES, Cause, Question, Span};
 
 /// The losses that the reader has not reached yet.
 #[derive(Default)]
@@ -35,8 +35,8 @@ impl<H: Host> Reader<H> {
             Begin::Ring(_) => return,
         };
         // A position and a sequence name the next message, so the numbers show exactly what is missing there.
-        let is_by_time = matches!(begin, Begin::Time(_));
-        let question = Question { begins_with_data: !is_by_time, ..Question::of_reader((from_ns, i64::MAX)) };
+        let (is_by_time, times) = (matches!(begin, Begin::Time(_)), (from_ns, i64::MAX));
+        let question = Question::of_reader(if is_by_time { times } else { ALL_TIMES });
 
         let mut selected = self.store.keys().filter(|key| self.settings.stream.is_some() && self.is_ours(key));
         let only = selected.next().filter(|first| selected.all(|key| key == *first));
@@ -48,9 +48,8 @@ impl<H: Host> Reader<H> {
             is_inside && loss.messages.is_some() && (loss.from_ns >= from_ns || !is_by_time)
         };
         let is_ours = |loss: &Span| loss.stream.as_deref().and_then(ring_key).is_none_or(|key| self.is_ours(&key));
-        let is_selected =
-            |loss: &Span| is_ours(loss) && (is_by_time || loss.cause != Cause::Pruned) && !comes_as_gap(loss);
-        let mut verdict = coverage::warnings(&self.store.path, &question, only, is_selected);
+        let is_selected = |loss: &Span| is_ours(loss) && !comes_as_gap(loss);
+        let mut verdict = coverage::warnings(&self.store.path, &question, times, only, is_selected);
 
         for start in &verdict.missing_starts {
             let Some(key) = ring_key(&start.stream) else { continue };

@@ -25,7 +25,7 @@ pub use time_range::ALL_TIMES;
 #[cfg(feature = "cli")]
 pub use verdict::empty_files::remove_refilled;
 pub use verdict::query_warnings::{Shortfall, Warnings, pruned_start, verdict_command, warnings};
-pub(super) use verdict::query_warnings::{losses_among, not_restored, pruned_span, warnings_of};
+pub(super) use verdict::query_warnings::{losses_among, not_restored, pruned_span};
 #[cfg(feature = "cli")]
 pub(super) use verdict::store_facts::is_closed_at;
 pub(super) use verdict::store_facts::scopes;

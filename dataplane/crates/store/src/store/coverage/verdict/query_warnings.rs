@@ -84,6 +84,14 @@ impl Warnings {
         }
     }
 
+    /// Adds the lines about uneven retention, other stores, and the channels that were silent in `times`.
+    pub(crate) fn with_doubts(self, store: &Path, times: (i64, i64), stream: Option<&str>) -> Warnings {
+        let pruned = (times.0 == ALL_TIMES.0).then(|| pruned_after(store, times.0)).flatten();
+        let of_store =
+            pruned.into_iter().chain(self.of_store).chain(crate::store::parts::other_stores(store)).collect();
+        Warnings { silences: silences(store, times, stream), of_store, ..self }
+    }
+
     /// Adds the losses that an earlier verdict for the same selection has had.
     pub(crate) fn keep_losses_of(&mut self, earlier: Warnings) {
         let name = |loss: &Span| (loss.cause, loss.stream.clone(), loss.first);
@@ -133,34 +141,19 @@ pub(crate) fn pruned_span(store: &Path) -> Option<Span> {
     Some(Span::during(Cause::Pruned, (from_ns, from_ns), pruned_text(from_ns)))
 }
 
-/// The verdict for a question, with the losses that `is_selected` accepts. With a stream's key, it names no other stream.
+/// The verdict for a question, with the losses of `times` that `is_selected` accepts. With a stream's key, it names no other stream.
 pub fn warnings(
     store: &Path,
     question: &Question,
+    times: (i64, i64),
     stream: Option<&str>,
     is_selected: impl Fn(&Span) -> bool,
 ) -> Warnings {
     let is_own = |span: &Span| stream.zip(span.stream.as_deref()).is_none_or(|(asked, own)| asked == own);
     let has_channel =
         |channel: &Channel| stream.is_none() || channel.spans.iter().any(|span| span.stream.as_deref() == stream);
-    warnings_of(store, &FileNotes::default(), question, stream, &has_channel, &|span| is_own(span) && is_selected(span))
-}
-
-/// As [`losses_among`], with retention and silent channels. A question for a trading day must also have the times of that day.
-pub(crate) fn warnings_of(
-    store: &Path,
-    notes: &FileNotes,
-    question: &Question,
-    stream: Option<&str>,
-    has_channel: &dyn Fn(&Channel) -> bool,
-    is_selected: &dyn Fn(&Span) -> bool,
-) -> Warnings {
-    let asked = question.asked();
-    let warnings = losses_among(store, notes, question, has_channel, is_selected);
-    let pruned = (!asked.has_start()).then(|| pruned_after(store, asked.from_ns)).flatten();
-    let of_store =
-        pruned.into_iter().chain(warnings.of_store).chain(crate::store::parts::other_stores(store)).collect();
-    Warnings { silences: silences(store, asked.into(), stream), of_store, ..warnings }
+    let is_selected = |span: &Span| is_own(span) && span.times().touches(times.into()) && is_selected(span);
+    losses_among(store, &FileNotes::default(), question, &has_channel, &is_selected).with_doubts(store, times, stream)
 }
 
 /// The spans of a verdict that are not complete, as far as the two functions accept them.
@@ -188,6 +181,7 @@ pub(crate) fn losses_among(
     let missing_starts = starts.filter(is_selected).filter_map(|loss| sequences(&loss)).collect();
 
     let mut losses = report.spans;
+    losses.extend(report.proved_ns.into_iter().flat_map(|proved| cut_edges(asked, proved.into())));
     losses.extend(report.channels.into_iter().flat_map(|channel| channel.spans));
     losses.retain(|span| span.cause.state() != State::Complete && is_selected(span));
     losses.sort_by_key(Span::times);
@@ -202,6 +196,14 @@ pub(crate) fn losses_among(
         is_of_captures,
         late_fills: report.late_fills,
     }
+}
+
+/// The verdict tolerates a file that was cut at an edge of the asked time, but it proves nothing beyond that file's packets.
+fn cut_edges(asked: TimeRange, proved: TimeRange) -> impl Iterator<Item = Span> {
+    let start = asked.start().map(|from_ns| TimeRange::new(from_ns, proved.from_ns));
+    let end = asked.end().map(|to_ns| TimeRange::new(proved.to_ns, to_ns));
+    let span = |edge: TimeRange| Span::during(Cause::NotProved, edge.into(), "the capture is cut at this edge".into());
+    start.into_iter().chain(end).filter(|edge| edge.has_length()).map(span)
 }
 
 /// The late starts of a channel, the gap in which the asked time begins, and the numbers that retention has taken from that time.

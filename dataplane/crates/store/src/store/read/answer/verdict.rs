@@ -123,13 +123,15 @@ impl Answer {
                     Some(day) => Question { day: Some(day), times: selection.time, ..Question::default() },
                     None => Question::of_reader(selection.time.unwrap_or(ALL_TIMES)),
                 };
-                Some(self.judge_time(&Question { hours: selection.hours.clone(), ..question }, has_messages))
+                let question = Question { hours: selection.hours.clone(), ..question };
+                Some(self.judge_time(&question, selection.time.unwrap_or(ALL_TIMES), has_messages))
             }
         };
         judged.unwrap_or_default()
     }
 
-    fn judge_time(&self, question: &Question, has_messages: bool) -> Warnings {
+    /// The losses of `times` in the verdict for a question.
+    fn judge_time(&self, question: &Question, times: (i64, i64), has_messages: bool) -> Warnings {
         let key = self.stream().map(|stream| self.streams[stream].key.as_str());
         let has_key = |key: &str| {
             let has_time = self.stream_times.as_ref().is_none_or(|times| times.of(key) != NO_TIMES);
@@ -152,17 +154,21 @@ impl Answer {
         };
         let only_run = key.filter(|_| question.day.is_none() && question.asked() == ALL_TIMES.into());
         let has_ended = only_run.is_some_and(|key| self.has_end_mark(key));
-        let is_selected = |loss: &Span| concerns(loss) && !(has_ended && is_between_sessions(loss));
-        coverage::warnings_of(&self.path, &self.notes, question, key, &has_channel, &is_selected)
+        let is_selected = |loss: &Span| {
+            let is_read = question.day.is_some() || meet((loss.from_ns, loss.to_ns), times);
+            is_read && concerns(loss) && !(has_ended && is_between_sessions(loss))
+        };
+        let losses = coverage::losses_among(&self.path, &self.notes, question, &has_channel, &is_selected);
+        losses.with_doubts(&self.path, times, key)
     }
 
-    /// The records begin and end where the indexes say, unless retention has deleted the first ones.
+    /// Arrival indexes continue an answer without a selection. So they have its losses, and those of retention since then.
     fn judge_arrivals(&self, selection: &Selection, (first, last): (u64, u64), has_messages: bool) -> Option<Warnings> {
         let from = |first| self.first_record(&Selection { arrival: Some((first, u64::MAX)), ..selection.clone() });
         let (arrival, from_ns) = from(first)?;
         let to_ns = from(last).map_or(ALL_TIMES.1, |(_, to_ns)| to_ns);
 
-        let mut warnings = self.judge_time(&Question::between_packets((from_ns, to_ns)), has_messages);
+        let mut warnings = self.judge_time(&Question::of_reader(ALL_TIMES), (from_ns, to_ns), has_messages);
         let is_before_store = first > 0 && first < arrival && self.first_record(&Selection::default()) == from(first);
         warnings.losses.extend(is_before_store.then(|| coverage::pruned_span(&self.path)).flatten());
         Some(warnings)
@@ -208,7 +214,7 @@ impl Answer {
         };
 
         // Only a time with a beginning asks for the numbers before a store's first packet.
-        let times = if asks_start { (self.times()?.0, ALL_TIMES.1) } else { ALL_TIMES };
+        let times = if asks_start { (ALL_TIMES.0 + 1, ALL_TIMES.1) } else { ALL_TIMES };
         let question = Question { ends_with_data: !asks_end, ..Question::between_packets(times) };
         let mut warnings = coverage::losses_among(&self.path, &self.notes, &question, &|_| true, &is_selected);
 

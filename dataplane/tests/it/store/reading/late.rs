@@ -1,0 +1,172 @@
+//! A selected time has each message that was sent in it, also if `recover` or a slow side has brought it later.
+
+use std::collections::BTreeSet;
+
+use rand::{RngExt, SeedableRng};
+use rand_pcg::Pcg64;
+use sluice::internal::store::read::catalog::Catalog;
+use sluice::internal::store::{Answer, Codec, FLAG_LATE_FILL, QueryResult, RecordKind, Selection, StampSource};
+
+use super::*;
+use crate::support::command::{sluice_line, text};
+
+const MILLISECOND: i64 = 1_000_000;
+const CHANNELS: u16 = 3;
+const MESSAGES: u64 = 400;
+
+/// A message with the times between which it can have been sent, as far as the store shows.
+struct Sent {
+    channel: u16,
+    sequence: u64,
+    capture_ns: i64,
+    /// `None` unless it came late.
+    gap_ns: Option<(i64, i64)>,
+}
+
+/// Writes what the arbiter stores for channels with outages, and returns their messages. `recover` has side B in one channel.
+fn write_outages(path: &Path, random: &mut Pcg64) -> Vec<Sent> {
+    let (mut records, mut sent) = (Vec::new(), Vec::new());
+    for channel in 0..CHANNELS {
+        let time_of = |sequence: u64| BEGIN_NS + sequence as i64 * 100 * MILLISECOND + i64::from(channel);
+        let message =
+            |side, sequence, capture_ns| RecordMeta::message(StreamId(channel.into()), side, sequence, capture_ns);
+        let (groups, recover) = match channel {
+            0 => ("A=239.1.0.1:5000".to_string(), Side::B),
+            _ => (format!("A=239.1.{channel}.1:5000 B=239.2.{channel}.1:5000"), Side(2)),
+        };
+        let begin = RecordMeta { kind: RecordKind::StreamBegin, ..message(Side::A, 1, time_of(1)) };
+        records.push((time_of(1), begin, groups.into_bytes()));
+
+        let mut next = 1;
+        while next <= MESSAGES {
+            let lost = if (2..MESSAGES - 30).contains(&next) && random.random_ratio(1, 25) {
+                random.random_range(1..25)
+            } else {
+                0
+            };
+            let (after, after_ns) = (next + lost, time_of(next + lost));
+            // Within `hold`, before the next message because a heartbeat has shown the gap, or as late fills.
+            let (side, flags, came_ns) = match random.random_range(0..4) {
+                0 if channel > 0 => (Side::B, 0, after_ns + 10 * MILLISECOND),
+                0 | 1 => (recover, 0, after_ns + 10 * MILLISECOND),
+                2 => (recover, 0, after_ns - 10 * MILLISECOND),
+                _ => (recover, FLAG_LATE_FILL, after_ns + random.random_range(30..9_000) * MILLISECOND),
+            };
+            for sequence in next..after {
+                records.push((came_ns, RecordMeta { flags, ..message(side, sequence, came_ns) }, vec![0; 200]));
+                let gap_ns = Some((time_of(next - 1), after_ns));
+                sent.push(Sent { channel, sequence, capture_ns: came_ns, gap_ns });
+            }
+
+            let held_until_ns = after_ns + if lost > 0 { 20 * MILLISECOND } else { 0 };
+            if lost > 0 && flags == FLAG_LATE_FILL {
+                let gap = RecordMeta { kind: RecordKind::Gap, ..message(Side::A, next, held_until_ns) };
+                records.push((held_until_ns, gap, (after - 1).to_le_bytes().into()));
+            }
+            records.push((held_until_ns, message(Side::A, after, after_ns), vec![0; 200]));
+            sent.push(Sent { channel, sequence: after, capture_ns: after_ns, gap_ns: None });
+            next = after + 1;
+        }
+    }
+
+    let codec = if random.random() { Codec::Zstd } else { Codec::None };
+    let settings = SyncSettings { block_bytes: 8192, segment_bytes: 64 << 10, codec, ..SyncSettings::default() };
+    let mut store = SyncStore::create(path, SyncSettings { stamp_source: StampSource::Software, ..settings }).unwrap();
+    (0..CHANNELS).for_each(|id| store.stream_begin_key(StreamId(id.into()), &format!("moldudp64/CHANNEL-0{id}/r0")));
+    records.sort_by_key(|(stored_ns, ..)| *stored_ns);
+    records.iter().for_each(|(_, meta, body)| store.append(meta, body).unwrap());
+    store.close().unwrap();
+    sent
+}
+
+fn messages_of(answer: &mut Answer) -> Vec<(u16, u64)> {
+    let keys = Vec::from_iter(answer.streams().iter().map(|stream| stream.key.clone()));
+    let channel = |stream: usize| u16::from(keys[stream].as_bytes()["moldudp64/CHANNEL-0".len()] - b'0');
+    let mut messages = Vec::new();
+    while let Some(result) = answer.step().unwrap() {
+        match result {
+            QueryResult::Record(found) if found.header.kind.is_data() => {
+                messages.push((channel(found.stream), found.header.sequence))
+            }
+            QueryResult::Record(_) => {}
+            QueryResult::Damage(damage) => panic!("{damage}"),
+        }
+    }
+    messages.sort_unstable();
+    messages
+}
+
+#[test]
+fn a_time_has_the_late_messages_of_each_gap_that_it_overlaps_and_no_others() {
+    for seed in 0..6 {
+        let (folder, mut random) = (tempfile::tempdir().unwrap(), Pcg64::seed_from_u64(seed));
+        let store = folder.path().join("s");
+        let sent = write_outages(&store, &mut random);
+        let (catalog, mut kept) = (Catalog::new(&store), Answer::open(&store, &Selection::default()).unwrap());
+
+        for nth in 0..60 {
+            // The edges lie between the times of the packets.
+            let from_ns = BEGIN_NS + random.random_range(2..340) * 100 * MILLISECOND + 50 * MILLISECOND;
+            let to_ns = from_ns + random.random_range(0..50) * 100 * MILLISECOND + 1;
+            let is_selected = |sent: &&Sent| {
+                let overlaps = sent.gap_ns.is_some_and(|gap_ns| gap_ns.0 <= to_ns && from_ns <= gap_ns.1);
+                overlaps || (from_ns..=to_ns).contains(&sent.capture_ns)
+            };
+            let expected =
+                BTreeSet::from_iter(sent.iter().filter(is_selected).map(|sent| (sent.channel, sent.sequence)));
+            let (expected, selection) = (Vec::from_iter(expected), Selection::between(from_ns, to_ns));
+            let case = format!("seed {seed}, --time {from_ns}ns..{to_ns}ns");
+
+            kept.select(&selection).unwrap();
+            assert_eq!(messages_of(&mut kept), expected, "{case}");
+            assert_eq!(messages_of(&mut Answer::open(&store, &selection).unwrap()), expected, "{case}");
+            let mut ordered = Answer::open_in(&catalog, &selection, true).unwrap();
+            ordered.order_by_numbers().unwrap();
+            assert_eq!(messages_of(&mut ordered), expected, "{case}");
+
+            if nth % 6 == 0 {
+                let play = format!(
+                    "ring play s ring --flat-out --readers=0 --capacity=4096 --arena=1MiB --time {from_ns}ns..{to_ns}ns"
+                );
+                let played = sluice_line(folder.path(), &play);
+                let is_sent_within =
+                    |sent: &&Sent| is_selected(sent) && sent.gap_ns.is_none_or(|gap_ns| from_ns <= gap_ns.1);
+                let count = text(&played.stdout).split(' ').nth(1).and_then(|count| count.parse().ok()).unwrap_or(0);
+                assert!(
+                    count >= sent.iter().filter(is_sent_within).count(),
+                    "{case}: {count}: {}",
+                    text(&played.stderr)
+                );
+                assert!(played.status.success() || expected.is_empty(), "{case}: {}", text(&played.stderr));
+            }
+        }
+    }
+}
+
+#[test]
+fn a_slow_side_and_a_repair_leave_no_hole_in_a_time() {
+    let folder = tempfile::tempdir().unwrap();
+    let run = |line: &str| {
+        let output = sluice_line(folder.path(), line);
+        assert!(output.status.success(), "{line}: {}", text(&output.stderr));
+        text(&output.stdout)
+    };
+    let sequences = |store: &str, time: &str| {
+        let rows = run(&format!("store query {store} --time 2024-03-15T{time}"));
+        let messages = rows.lines().filter(|row| row.contains(",message,"));
+        BTreeSet::from_iter(messages.map(|row| row.split(',').nth(5).unwrap().parse::<u64>().unwrap()))
+    };
+    run("feed generate --protocol tops --messages 20k --out day.pcapng");
+    run("feed split day.pcapng --out . --silence-a 12s..18s --delay-b 7s");
+    run("feed arbitrate a.pcap b.pcap --out held");
+    run("feed arbitrate a.pcap b.pcap --hold 50ms --out filled");
+    run("feed arbitrate a.pcap --out repaired");
+    run("store repair repaired day.pcapng");
+
+    for time in ["13:29:59..13:30:05", "13:30:03..13:30:07", "13:29:59..13:30:09"] {
+        let sent = sequences("day.pcapng", time);
+        assert!(sequences("held", time).is_superset(&sent), "{time}");
+        assert!(sequences("filled", time).is_superset(&sent), "{time}");
+        assert_eq!(sequences("repaired", time), sent, "{time}");
+    }
+}
