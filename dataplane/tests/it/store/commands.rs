@@ -63,7 +63,7 @@ fn query_prints_the_same_records_in_each_format() {
     store(directory.path());
     let path = directory.path().to_str().unwrap();
     let output = sluice(&["store", "query", path, "--stream", "mold", "--sequence", "3..9", "--stats"]);
-    assert_eq!(output.status.code(), Some(0));
+    assert_eq!(output.status.code(), Some(3), "the stream skips numbers");
     let rows = text(&output.stdout);
     let lines: Vec<&str> = rows.lines().collect();
     assert_eq!(
@@ -128,7 +128,7 @@ fn exports_are_read_back_and_a_foreign_reader_counts_the_same() {
     for (format, records) in [("pcapng", 299), ("pcap", 299), ("csv", 300)] {
         let out = directory.path().join(format!("out.{format}"));
         let out = out.to_str().unwrap();
-        let output = sluice(&["store", "export", path, "--format", format, "--out", out, "--json"]);
+        let output = sluice(&["store", "export", path, "--format", format, "--out", out, "--json", "--partial"]);
         assert_eq!(output.status.code(), Some(0), "{output:?}");
         let told = json(&output);
         assert_eq!((&told["records"], &told["read_back"]), (&records.into(), &records.into()), "{format}");
@@ -243,8 +243,8 @@ fn a_query_beyond_the_end_reports_the_stored_range() {
     let query = |range: &str| sluice(&["store", "query", path, "--stream", "mold", "--sequence", range]);
     let output = query("100000..100002");
     assert_eq!(output.status.code(), Some(6));
-    let wanted = "sluice: no record of moldudp64/000000000A/r0 has a sequence number in 100000..100002: the stream has 3 to 300\n";
-    assert_eq!(text(&output.stderr), wanted);
+    let wanted = "sluice: no record of moldudp64/000000000A/r0 has a sequence number in 100000..100002: the stream has 3 to 300; not proved";
+    assert!(text(&output.stderr).starts_with(wanted), "{output:?}");
     assert_eq!(text(&query("3..3").stderr), "");
     assert!(text(&query("3..6").stderr).contains("messages 4 to 5"));
     assert!(text(&query("3..9").stderr).contains("4 messages in 2 ranges"));

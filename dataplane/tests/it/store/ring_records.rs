@@ -45,8 +45,18 @@ fn stored(store: &Path) -> Vec<(RecordKind, u64, u64)> {
 /// Plays the store as fast as `read` takes it, and returns what `read` did.
 fn played<T>(store: &Path, ring: &Shm, read: impl FnOnce() -> T) -> T {
     let store = store.to_str().expect("text");
-    let mut player =
-        Process::sluice(&["ring", "play", store, ring.text(), "--flat-out", "--arena", "4KiB", "--capacity", "64"]);
+    let mut player = Process::sluice(&[
+        "ring",
+        "play",
+        store,
+        ring.text(),
+        "--flat-out",
+        "--arena",
+        "4KiB",
+        "--capacity",
+        "64",
+        "--partial",
+    ]);
     let records = read();
     assert!(player.wait().success());
     records

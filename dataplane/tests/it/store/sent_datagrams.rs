@@ -87,7 +87,7 @@ fn import(folder: &Path, sent: &[Sent], store: &str) {
 
 /// The payloads of an export, and the records that it reports.
 fn export(folder: &Path, selection: &str) -> (Vec<Vec<u8>>, u64) {
-    let report = run(folder, &format!("store export {selection} --out out.pcap --force --json"));
+    let report = run(folder, &format!("store export {selection} --out out.pcap --force --json --partial"));
     let report: Value = serde_json::from_slice(&report).expect("JSON");
     (payloads_in(&folder.join("out.pcap")), report["records"].as_u64().expect("a number"))
 }

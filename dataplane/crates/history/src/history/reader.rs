@@ -163,8 +163,8 @@ pub struct Reader<H: Host> {
     ready: VecDeque<(Head, Vec<u8>)>,
     /// Errors after which the reader continues. They come next.
     faults: VecDeque<HistoryError>,
-    /// A stream that began at a sequence, and its lowest stored one. The store need not have the messages before that.
-    before_store: Option<(usize, u64)>,
+    /// The stream in which [`Begin::Sequence`] has found its message.
+    begun_stream: Option<usize>,
     /// Returned records. Each check of a part adds [`EDITION_RECORDS`].
     progress: u64,
     /// The edition of [`Part::saved`], and `from_ns` at that time.

@@ -206,8 +206,7 @@ impl HistoryReader {
         self.0.is_behind(clock::monotonic_ns())
     }
 
-    /// Messages in the returned gaps with [`FeedMeta::FLAG_NOT_HELD`](crate::wire::feed_record::FeedMeta::FLAG_NOT_HELD). Messages
-    /// before the store's first one do not count if [`Begin::Sequence`] asked for them.
+    /// Messages in the returned gaps with [`FeedMeta::FLAG_NOT_HELD`](crate::wire::feed_record::FeedMeta::FLAG_NOT_HELD).
     pub fn not_held(&self) -> u64 {
         self.0.not_held
     }

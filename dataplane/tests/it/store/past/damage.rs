@@ -86,12 +86,12 @@ fn a_continued_run_keeps_its_beginning_after_damage() {
 }
 
 #[test]
-fn history_that_was_pruned_before_the_request_is_no_loss() {
+fn pruned_history_is_a_loss_only_if_the_reader_asks_for_it() {
     let site = Site::with_segments(3);
     site.delete(0..1);
     site.expect(NO_RING, &OLDEST, 0, "101..300");
-    site.expect(NO_RING, &["--from", "2024-03-15"], 0, "101..300");
-    site.expect(NO_RING, &["--from", "5"], 0, "lost 5..100 101..300");
+    site.expect(NO_RING, &["--from", "2024-03-15"], 3, "lost 1..100 101..300");
+    site.expect(NO_RING, &["--from", "5"], 3, "lost 5..100 101..300");
     assert_eq!(played(&site, &[]), (0, 0, "101..300".into()));
 }
 

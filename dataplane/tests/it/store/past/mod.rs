@@ -37,6 +37,19 @@ const NO_RING: &str = "/dev/shm/sluice-test-no-ring";
 const START_NS: i64 = 1_710_509_400_000_000_000;
 const DAY_NS: i64 = 86_400_000_000_000;
 
+/// The later days of these tests continue the numbers of the first one, so that a range shows the order of all days.
+/// That makes each of them a late start. The helpers leave it out, and `reading::whole` tests it.
+fn is_start_of_later_day(key: Option<&str>, first: u64, flags: u16) -> bool {
+    let is_later_day = key.is_some_and(|key| key.contains("SESSION002") || key.contains("SESSION003"));
+    is_later_day && first == 1 && flags & FeedMeta::FLAG_NOT_HELD != 0
+}
+
+/// The exit code of a reader without these late starts. `others` has the words of each other cause of its code 3.
+fn code_without_late_starts(code: Option<i32>, said: &str, ranges: &str, others: &[&str]) -> Option<i32> {
+    let has_other_loss = ranges.contains(['l', 'g', '?']) || others.iter().any(|words| said.contains(words));
+    code.map(|code| if code == 3 && said.contains("late start") && !has_other_loss { 0 } else { code })
+}
+
 /// A stream whose messages have a time and a body for each sequence.
 #[derive(Clone, Copy)]
 struct Stream {
@@ -175,7 +188,9 @@ impl Site {
     fn tail(&self, ring: &str, more: &[&str]) -> (i32, String, String) {
         let output =
             sluice(&[&["ring", "tail", ring, "--json", "--idle", "100ms", "--store", self.path()], more].concat());
-        (output.status.code().expect("a code"), Ranges::of_lines(&text(&output.stdout)), text(&output.stderr))
+        let (ranges, said) = (Ranges::of_lines(&text(&output.stdout)), text(&output.stderr));
+        let others = ["repaired messages may be missing", "of the store missing", "late fill", "ring missed"];
+        (code_without_late_starts(output.status.code(), &said, &ranges, &others).expect("a code"), ranges, said)
     }
 
     #[track_caller]
@@ -221,7 +236,10 @@ impl Ranges {
                 let sequence = row["sequence"].as_u64().expect("a number");
                 let body = row["body"].as_str().expect("text");
                 assert!(row["kind"] == "gap" || body.starts_with(&format!("{sequence:016x}")), "{row}");
-                ranges.add(sequence, row["last"].as_u64(), row["flags"].as_u64().expect("a number") as u16);
+                let flags = row["flags"].as_u64().expect("a number") as u16;
+                if !is_start_of_later_day(row["stream"].as_str(), sequence, flags) {
+                    ranges.add(sequence, row["last"].as_u64(), flags);
+                }
             }
         }
         ranges.text()
@@ -233,7 +251,9 @@ impl Ranges {
         loop {
             match reader.recv(Wait::default(), BOUND) {
                 Ok(Received::Record { record, .. }) => {
-                    if matches!(record.record, Some(FeedRecord::Message | FeedRecord::Gap)) {
+                    if matches!(record.record, Some(FeedRecord::Message | FeedRecord::Gap))
+                        && !is_start_of_later_day(record.stream, record.meta.sequence, record.meta.flags)
+                    {
                         ranges.add(record.meta.sequence, record.gap_last, record.meta.flags);
                     }
                     if record.record == Some(FeedRecord::Message) && record.meta.sequence == until {

@@ -15,9 +15,13 @@ fn exported(site: &Site, selection: &Selection) -> (String, String) {
     answer.order_by_numbers().expect("readable");
 
     let mut ranges = Ranges::default();
-    while let Some(QueryResult::Record(found)) = answer.step().expect("readable") {
-        if found.header.kind == RecordKind::Message {
-            ranges.add(found.header.sequence, None, 0);
+    while let Some(result) = answer.step().expect("readable") {
+        match result {
+            QueryResult::Record(found) if found.header.kind == RecordKind::Message => {
+                ranges.add(found.header.sequence, None, 0)
+            }
+            QueryResult::Record(_) => {}
+            QueryResult::Damage(damage) => assert!(damage.is_of_verdict(), "{damage}"),
         }
     }
     (ranges.text(), answer.warnings().concat())

@@ -2,7 +2,7 @@
 
 use sluice::internal::store::StampSource;
 
-use super::repaired::{add, replay};
+use super::repaired::{THIRD_DAY, add, replay};
 use super::*;
 
 const ADVICE: &str = "A query gives all records";
@@ -10,12 +10,17 @@ const ADVICE: &str = "A query gives all records";
 /// The exit code and the error output of an export as pcap.
 fn export(site: &Site) -> (Option<i32>, String) {
     let output = sluice(&["store", "export", site.path(), "--format", "pcap", "--out", "-"]);
-    (output.status.code(), text(&output.stderr))
+    let said = text(&output.stderr);
+    (code_without_late_starts(output.status.code(), &said, "", &["damage", "lost on"]), said)
 }
 
 /// A repair stores these messages of the first day as late fills, without a gap record. It does so for a lost segment.
 fn refill(site: &Site, sequences: RangeInclusive<u64>) {
-    let mut segment = site.segment(FIRST_DAY);
+    refill_of(site, FIRST_DAY, sequences);
+}
+
+fn refill_of(site: &Site, stream: Stream, sequences: RangeInclusive<u64>) {
+    let mut segment = site.segment(stream);
     segment.store.set_clock(StampSource::File, 0);
     sequences.fold(segment, |segment, sequence| segment.late(sequence, sequence)).close();
 }
@@ -94,11 +99,10 @@ fn a_cursor_gets_a_refilled_beginning_that_looks_like_pruned_time() {
     assert_eq!(replay(&site, &[]), (Some(0), "1..9".into()));
 }
 
-/// Three days of five records, each in its own segment. A cursor reads `read` records. Then the second day is lost and repaired.
+/// Three days of five records, each in its own segment, and two late starts. A cursor reads `read` records. Then the second day is lost and repaired.
 fn cursor_before_a_loss(read: &str, names_ended: bool) -> Site {
     let site = Site::new();
-    let day_before = Stream { key: "moldudp64/SESSION000/r0", start_ns: START_NS - DAY_NS, content: 0 };
-    for piece in [(day_before, 1..=3), (FIRST_DAY, 4..=6), (SECOND_DAY, 7..=9)] {
+    for piece in [(FIRST_DAY, 1..=3), (SECOND_DAY, 4..=6), (THIRD_DAY, 7..=9)] {
         add(site.segment(piece.0), &[piece], StampSource::Software).close();
     }
     site.tail(NO_RING, &["--from", "oldest", "--cursor", &site.cursor, "--limit", read]);
@@ -109,7 +113,7 @@ fn cursor_before_a_loss(read: &str, names_ended: bool) -> Site {
         std::fs::write(&site.cursor, cursor.to_string()).expect("written");
     }
     site.delete(1..2);
-    refill(&site, 4..=6);
+    refill_of(&site, SECOND_DAY, 4..=6);
     site
 }
 
@@ -117,7 +121,7 @@ fn cursor_before_a_loss(read: &str, names_ended: bool) -> Site {
 fn a_cursor_neither_repeats_nor_misses_a_run_that_was_lost_and_repaired() {
     // A cursor of 0.7.0 names no ended streams.
     for names_ended in [true, false] {
-        for (read, rest) in [("2", "2..9"), ("7", "5..9"), ("12", "8..9"), ("15", "")] {
+        for (read, rest) in [("2", "2..9"), ("8", "5..9"), ("14", "8..9"), ("17", "")] {
             let site = cursor_before_a_loss(read, names_ended);
             let errors = site.expect(NO_RING, &["--cursor", &site.cursor], 0, rest);
             assert!(!errors.contains("missed"), "{read}, {names_ended}: {errors}");

@@ -7,7 +7,8 @@ use crate::support::Process;
 use crate::support::command::tied_in;
 
 pub(super) const SECOND_RUN: Stream = Stream { key: "moldudp64/SESSION001/r1", ..FIRST_DAY };
-const THIRD_DAY: Stream = Stream { key: "moldudp64/SESSION003/r0", start_ns: START_NS + 2 * DAY_NS, content: 0 };
+pub(super) const THIRD_DAY: Stream =
+    Stream { key: "moldudp64/SESSION003/r0", start_ns: START_NS + 2 * DAY_NS, content: 0 };
 
 /// A whole run that a running store takes.
 const FILLED_DAY: Stream = Stream { key: "moldudp64/SESSION001/r3", ..SECOND_DAY };
@@ -86,7 +87,8 @@ pub(super) fn replay(site: &Site, selection: &[&str]) -> (Option<i32>, String) {
     crate::support::wait::wait("the ring is there", || sluice::internal::ring::inspect::inspect(ring.path()).is_ok());
 
     let printed = sluice(&["ring", "tail", ring.text(), "--json", "--from", "oldest"]);
-    (player.wait().code(), Ranges::of_lines(&text(&printed.stdout)))
+    let (code, ranges) = (player.wait().code(), Ranges::of_lines(&text(&printed.stdout)));
+    (code_without_late_starts(code, &player.log(), &ranges, &["damage", "left out"]), ranges)
 }
 
 #[test]

@@ -65,16 +65,16 @@ fn late_fills_take_the_place_of_their_gap() {
         .late(13, 30)
         .close();
     let all = "1..10 gap 11..11 12..13 gap 14..19 20..30";
-    site.expect(NO_RING, &["--from", "oldest"], 0, all);
-    site.expect(NO_RING, &["--from", "13"], 0, "13..13 gap 14..19 20..30");
+    site.expect(NO_RING, &["--from", "oldest"], 3, all);
+    site.expect(NO_RING, &["--from", "13"], 3, "13..13 gap 14..19 20..30");
     // A cursor can stand inside the gap.
     site.expect(
         NO_RING,
         &["--from", "oldest", "--count", "12", "--cursor", &site.cursor],
-        0,
+        3,
         "1..10 gap 11..11 12..12",
     );
-    site.expect(NO_RING, &["--cursor", &site.cursor], 0, "13..13 gap 14..19 20..30");
+    site.expect(NO_RING, &["--cursor", &site.cursor], 3, "13..13 gap 14..19 20..30");
     let errors = site.expect(NO_RING, &["--from", "2024-03-15T13:30:00.025Z"], 3, "25..30");
     assert!(errors.contains("3 late fills left out"), "{errors}");
     // The ring has only the gap.

@@ -120,7 +120,7 @@ fn a_time_that_only_some_parts_still_have_is_incomplete() {
     }
     for (from, code, is_named) in [("oldest", 0, true), (early, 3, true), (late, 0, false)] {
         let said = ended(folder, &format!("ring tail none --store s --from {from}"), code);
-        assert_eq!(said.contains("some parts"), is_named, "{from}");
+        assert_eq!(said.contains("pruned"), is_named, "{from}");
     }
     assert!(ended(folder, &format!("store coverage s --time {early}.."), 1).contains("pruned"));
     ended(folder, "store verify s", 0);

@@ -98,7 +98,7 @@ fn an_empty_range_is_an_empty_table_and_a_plus_is_an_offset() {
     assert!(field(&all, "Sluice-Note").unwrap().ends_with("the stream has 1 to 100"), "{all}");
     #[cfg(feature = "parquet")]
     {
-        let body = server.curl("?time=2030&format=arrow", &[]).2;
+        let body = server.curl("?time=2030&format=arrow&partial=1", &[]).2;
         let table = arrow_ipc::reader::StreamReader::try_new(&body[..], None).unwrap();
         assert_eq!((table.schema().fields().len(), table.count()), (12, 0));
     }
@@ -178,7 +178,7 @@ fn a_segment_that_begins_inside_a_packet_says_so_in_each_selection() {
     for (segment, warns) in [(&segments[0], false), (cut, true)] {
         let server = Server::start(segment, &[]);
         for selection in ["", "&time=2024-03-15", "&stream=opra", "&sequence=1.."] {
-            let head = text(&server.curl(&format!("?format=pcap{selection}"), &["--head"]).2);
+            let head = text(&server.curl(&format!("?format=pcap&partial=1{selection}"), &["--head"]).2);
             assert_eq!(head.contains("begins inside a packet"), warns, "{selection}: {head}");
         }
     }

@@ -43,7 +43,7 @@ fn read(answer: &mut Answer) -> (Vec<RecordMeta>, usize) {
     let mut damage = 0;
     while let Some(result) = answer.step().unwrap() {
         let QueryResult::Record(found) = result else {
-            damage += 1;
+            damage += usize::from(matches!(result, QueryResult::Damage(damage) if !damage.is_of_verdict()));
             continue;
         };
         let header = found.header;

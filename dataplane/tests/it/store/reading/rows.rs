@@ -37,7 +37,7 @@ fn lines(args: &[&str]) -> Vec<String> {
     KEYS.iter().zip(0..).for_each(|(key, stream)| store.stream_begin_key(StreamId(stream), key));
     records().iter().for_each(|(meta, body)| store.append(meta, body).unwrap());
     store.close().unwrap();
-    let output = sluice_in(folder.path(), &[&["store", "query", "s"], args].concat());
+    let output = sluice_in(folder.path(), &[&["store", "query", "s", "--partial"], args].concat());
     assert!(output.status.success(), "{output:?}");
     text(&output.stdout).lines().map(String::from).collect()
 }

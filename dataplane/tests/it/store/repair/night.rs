@@ -172,7 +172,10 @@ fn a_further_gap_reads_no_list_of_older_segments() {
         std::thread::sleep(Duration::from_millis(50));
         let repair = format!("store repair own http://{} {MONDAY} --no-verify", server.address());
         let command = bytes_read_by(folder, &repair, 1);
-        assert!(exported(folder, &format!("own {MONDAY}")) == exported(folder, &format!("other {MONDAY}")));
+        assert!(
+            exported(folder, &format!("own {MONDAY} --partial"))
+                == exported(folder, &format!("other {MONDAY} --partial"))
+        );
         let served = bytes_read(&std::fs::read_to_string(format!("/proc/{}/io", server.process.id())).unwrap());
         [command, served, size(&folder.join("other/segments.index"))]
     };

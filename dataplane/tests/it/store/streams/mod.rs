@@ -152,7 +152,7 @@ impl Folder {
     }
 
     fn gaps(&self) -> Vec<(u64, u64)> {
-        gaps_in(&rows(&self.printed("store query s --format jsonl")))
+        gaps_in(&rows(&self.printed("store query s --format jsonl --partial")))
     }
 
     fn segments(&self) -> Vec<PathBuf> {

@@ -202,7 +202,7 @@ fn a_repair_of_an_earlier_day_names_its_description_and_keeps_the_newest() {
     // The old description would store each packet in its first message, and leave the others empty.
     folder.capture("third.pcap", day(2));
     folder.printed("feed arbitrate third.pcap --out s");
-    let third = rows(&folder.printed("store query s --time 2026-01-07 --format jsonl"));
+    let third = rows(&folder.printed("store query s --time 2026-01-07 --partial --format jsonl"));
     let is_whole = |row: &&Value| row["kind"] == "message" && row["body"].as_str().is_some_and(|hex| hex.len() == 12);
     assert_eq!(third.iter().filter(is_whole).count() as u64, MESSAGES);
 }

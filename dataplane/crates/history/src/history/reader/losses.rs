@@ -12,14 +12,8 @@ use crate::wire::feed_record::{FeedMeta, FeedRecord};
 
 /// The part of a gap that begins at `first`: the late `fill`, or the messages before it. The body of a fill goes into `body`.
 ///
-/// Also returns the number of its messages that count as not held. Those of the stream in `before_store` below its sequence do not.
-fn gap_part(
-    gap: &Head,
-    first: u64,
-    fill: Option<&Fill>,
-    before_store: Option<(usize, u64)>,
-    body: &mut Vec<u8>,
-) -> (Head, u64) {
+/// Also returns the number of its messages that count as not held.
+fn gap_part(gap: &Head, first: u64, fill: Option<&Fill>, body: &mut Vec<u8>) -> (Head, u64) {
     let stream_index = gap.meta.stream_index;
     if let Some(fill) = fill.filter(|fill| fill.header.sequence == first)
         && let Some((meta, record)) = published(&fill.header, fill.stamp_source, fill.clock_epoch)
@@ -29,8 +23,7 @@ fn gap_part(
         return (Head { ring_sequence: 0, meta, record: Some(record), gap_last: None }, 0);
     }
     let last = fill.map_or(gap.gap_last.unwrap_or(gap.meta.sequence), |fill| fill.header.sequence.saturating_sub(1));
-    let is_before = before_store.is_some_and(|(stream, lowest)| stream == stream_index as usize && last < lowest);
-    let counts = gap.meta.flags & FeedMeta::FLAG_NOT_HELD != 0 && !is_before;
+    let counts = gap.meta.flags & FeedMeta::FLAG_NOT_HELD != 0;
     let head = Head { meta: FeedMeta { sequence: first, ..gap.meta }, gap_last: Some(last), ..*gap };
     (head, if counts { last.saturating_sub(first).saturating_add(1) } else { 0 })
 }
@@ -55,7 +48,7 @@ impl<H: Host> Reader<H> {
             lowest = lowest.into_iter().chain(fill).min_by_key(|fill| fill.header.sequence);
         }
         let not_held;
-        (self.head, not_held) = gap_part(gap, first, lowest, self.before_store, &mut self.body);
+        (self.head, not_held) = gap_part(gap, first, lowest, &mut self.body);
         self.not_held = self.not_held.saturating_add(not_held);
         let given = self.head.extent().unwrap_or(extent);
 
@@ -68,7 +61,7 @@ impl<H: Host> Reader<H> {
 
     /// The capture time at which a reader begins with this sequence, if the store has it.
     pub(super) fn time_of(&mut self, sequence: u64) -> Option<i64> {
-        let key = self.streams.key(self.before_store?.0)?;
+        let key = self.streams.key(self.begun_stream?)?;
         let times = self.store.parts.iter_mut().filter_map(|part| {
             let records = part.records.as_mut()?;
             let (stream, _) = records.stream(key)?;
@@ -102,7 +95,7 @@ impl<H: Host> Reader<H> {
         let (mut is_placed, mut is_named) = (part.is_in_damage && !Cause::ImportNotEnded.explains(damage), false);
         for lost in &damage.lost {
             if let Some(key) = ring_key(&lost.stream).filter(|key| self.is_ours(key)) {
-                (self.before_store, is_named) = (None, true);
+                is_named = true;
                 is_placed &= self.note_lost(&key, lost, now_ns)?;
             }
         }
@@ -214,7 +207,6 @@ impl<H: Host> Reader<H> {
     /// `was_unread`: the reader knows that the part had more records.
     #[cold]
     pub(super) fn note_deleted(&mut self, index: usize, was_unread: bool) {
-        self.before_store = None;
         self.has_lost_records = true;
         let part = &self.store.parts[index];
         let is_empty = part.segments().next().is_none();

@@ -66,19 +66,17 @@ impl Answer {
 
     /// The causes that make the answer partial and were not returned yet, the earliest last.
     pub(super) fn shortfalls(&self) -> Vec<Shortfall> {
-        let judge = || {
-            let mut all = self.judged().shortfalls(self.notes.capture().unwrap_or(&self.path), &self.next_step());
-            all.retain(|shortfall| !(shortfall.is_seen_by_reader && self.meets_damage));
-            all
-        };
-        self.shortfalls.clone().unwrap_or_else(judge)
+        let judge = || self.judged().shortfalls(self.notes.capture().unwrap_or(&self.path), &self.next_step());
+        let mut all = self.shortfalls.clone().unwrap_or_else(judge);
+        all.retain(|shortfall| !(shortfall.is_seen_by_reader && self.meets_damage));
+        all
     }
 
     /// The next cause that makes the answer partial, if it can concern a record of this capture time or an earlier one.
     #[cold]
     #[doc(hidden)]
     pub fn take_shortfall(&mut self, capture_ns: i64) -> Option<Box<Damage>> {
-        let mut left = self.shortfalls.take().unwrap_or_else(|| self.shortfalls());
+        let mut left = self.shortfalls();
         let due = left.pop_if(|shortfall| shortfall.due_ns <= capture_ns);
         self.due_ns = left.last().map_or(i64::MAX, |shortfall| shortfall.due_ns);
         self.shortfalls = Some(left);
