@@ -230,9 +230,9 @@ fn a_replay_keeps_the_rest_of_a_gap_and_counts_late_fills_without_a_place() {
     let all = [("message", 1, 10), ("gap", 11, 11), ("message", 12, 13), ("gap", 14, 69_999)];
     let rest = [("message", 70_000, 70_000), ("gap", 70_001, far - 1), ("message", far, far + 5)];
     let (code, log, got) = played(folder.path(), &[]);
-    assert_eq!((code, got), (Some(0), ranges(&[&all[..], &rest].concat())), "{log}");
+    assert_eq!((code, got), (Some(3), ranges(&[&all[..], &rest].concat())), "{log}");
     let (code, log, got) = played(folder.path(), &["--sequence", "13..20"]);
-    assert_eq!((code, got), (Some(0), ranges(&[("message", 13, 13), ("gap", 14, 20)])), "{log}");
+    assert_eq!((code, got), (Some(3), ranges(&[("message", 13, 13), ("gap", 14, 20)])), "{log}");
     // The gap has arrival index 10.
     let (code, log, got) = played(folder.path(), &["--arrival", "11.."]);
     assert_eq!((code, got), (Some(3), ranges(&[("message", far + 1, far + 5)])), "{log}");

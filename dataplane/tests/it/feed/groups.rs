@@ -123,7 +123,7 @@ fn run_takes_the_groups_of_one_capture_apart() {
     assert_eq!((rows.lines().count(), rows.contains("A")), (3, true), "{rows}");
     // A frame of the exchange's own form, which foreign tools read.
     let export = sluice_in(folder.path(), &["store", "export", "store", "--format", "pcapng", "--out", "out.pcapng"]);
-    assert!(export.status.success(), "{export:?}");
+    assert_eq!(export.status.code(), Some(3), "one message is lost: {export:?}");
     let again = report(folder.path(), &["feed", "gaps", "--json", "--protocol", "cme-mdp3", "out.pcapng"]);
     assert!(again["frames"]["matched"].as_u64() >= Some(199), "{again}");
 }

@@ -30,14 +30,26 @@ fn cells(csv: &str) -> Vec<Row> {
 
 #[track_caller]
 fn book(folder: &Path, arguments: &str) -> Vec<Row> {
-    cells(&run(folder, 0, &format!("store query --table book {arguments}")).0)
+    book_ends(folder, 0, arguments)
+}
+
+/// The same for a query that must end with `code`.
+#[track_caller]
+fn book_ends(folder: &Path, code: i32, arguments: &str) -> Vec<Row> {
+    cells(&run(folder, code, &format!("store query --table book {arguments}")).0)
 }
 
 /// The sequence, the symbol, the state and the levels of each row.
 #[track_caller]
 fn brief(folder: &Path, arguments: &str) -> Vec<String> {
+    brief_ends(folder, 0, arguments)
+}
+
+/// The same for a query that must end with `code`.
+#[track_caller]
+fn brief_ends(folder: &Path, code: i32, arguments: &str) -> Vec<String> {
     let line = |row: &Row| format!("{} {}", row[SEQUENCE], row[SYMBOL..].join(",").trim_end_matches(','));
-    book(folder, arguments).iter().map(line).collect()
+    book_ends(folder, code, arguments).iter().map(line).collect()
 }
 
 fn sequence(row: &Row) -> u64 {
@@ -99,7 +111,7 @@ fn assert_right_or_stale(whole: &[Row], lossy: &[Row]) {
 fn lose_and_repair(folder: &Path, capture: &str, flags: &str, whole: &[Row]) -> Vec<Row> {
     run(folder, 0, &format!("feed split {capture} --out . --loss-a 1% --seed 3"));
     run(folder, 0, "feed arbitrate a.pcap --out lossy");
-    let lossy = book(folder, &format!("lossy {flags}"));
+    let lossy = book_ends(folder, 3, &format!("lossy {flags}"));
     assert_right_or_stale(whole, &lossy);
     run(folder, 0, "feed arbitrate b.pcap --out lossy");
     assert!(book(folder, &format!("lossy {flags}")) == whole, "the repaired store has other rows");
@@ -159,7 +171,7 @@ fn a_real_book_of_deep_is_stale_throughout_an_outage() {
     for first_lost in [2_362, 2_360] {
         let kept = [&capture[..starts[first_lost]], &capture[starts[4_844]..]];
         fs::write(folder.join("outage.pcap"), kept.concat()).expect("written");
-        let mut rows = book(folder, "outage.pcap");
+        let mut rows = book_ends(folder, 3, "outage.pcap");
         assert_right_or_stale(&whole, &rows);
         let lost = sequence(rows.iter().find(|row| row[STATE] == "stale").expect("a loss"));
         rows.retain(|row| sequence(row) <= lost);
@@ -189,7 +201,7 @@ fn a_symbol_of_deep_is_stale_from_its_own_last_row() {
             for &(first, last) in parts {
                 write(folder.path(), "iex-tp/0x8004/1/0x50000000/r0", 0, first as u64, &messages[first - 1..last]);
             }
-            book(folder.path(), "store")
+            book_ends(folder.path(), if parts.len() > 1 { 3 } else { 0 }, "store")
         };
         let whole = rows(&[(1, 5)]);
         assert!(whole.iter().all(|row| row[STATE] == "complete"));
@@ -369,16 +381,17 @@ fn a_book_continues_in_the_next_run_and_is_stale_from_a_loss_until_a_new_start()
         "3 S1,stale,7,1,1",
         "2 S1,stale,6,1,1",
     ];
-    assert_eq!(brief(folder, "store"), want);
+    assert_eq!(brief_ends(folder, 3, "store"), want);
     assert_eq!(brief(folder, "store --stream r1 --sequence 3"), want[1..2]);
     assert_eq!(brief(folder, "store --time 2024-03-15T00:00:30"), want[..1]);
-    assert_eq!(brief(folder, "store --time 2024-03-15T00:01"), want[..3]);
+    assert_eq!(brief_ends(folder, 3, "store --time 2024-03-15T00:01"), want[..3]);
     // No record has this time.
-    assert_eq!(brief(folder, "store --time 2024-03-15T00:02"), want[2..3]);
-    let (_, told) = run(folder, 0, "store export store --table book --levels 2 --time 2024-03-15T00:02 --out x.csv");
+    assert_eq!(brief_ends(folder, 3, "store --time 2024-03-15T00:02"), want[2..3]);
+    let (_, told) = run(folder, 3, "store export store --table book --levels 2 --time 2024-03-15T00:02 --out x.csv");
     assert!(told.contains("first cause: sluice was not running: messages 4 to 8"), "{told}");
     let server = Server::start(&folder.join("store"), &[]);
-    let served = server.curl("?table=book&levels=2&time=2024-03-15T00:02", &[]);
+    assert_eq!(server.curl("?table=book&levels=2&time=2024-03-15T00:02", &[]).1, 500);
+    let served = server.curl("?table=book&levels=2&time=2024-03-15T00:02&partial=1", &[]);
     assert!(served == (Some(0), 200, fs::read(folder.join("x.csv")).expect("written")));
     assert_eq!(server.curl("?table=book&levels=51", &[]).1, 400);
 }
@@ -440,7 +453,9 @@ fn a_book_stands_as_long_as_heartbeats_come() {
     assert_eq!(brief(folder, "day.pcap --protocol moldudp64 --time 2024-03-15T00:09"), ["2 S1,complete,10,1,1"]);
     let beyond = brief(folder, "day.pcap --protocol moldudp64 --time 2024-03-15T00:09..");
     assert_eq!(beyond, ["2 S1,complete,10,1,1", "3 S1,stale,10,1,1"]);
-    run(folder, 6, "store query day.pcap --protocol moldudp64 --table book --time 2024-03-15T00:10:01");
+    let later = "store query day.pcap --protocol moldudp64 --table book --time 2024-03-15T00:10:01";
+    run(folder, 3, later);
+    run(folder, 6, &format!("{later} --partial"));
 }
 
 #[test]
@@ -572,7 +587,7 @@ fn a_book_of_cme_stands_only_if_its_counter_follows() {
     ];
     write(folder, key, 0, 5, &after_gap);
     let line = |row: &Row| [SEQUENCE, INSTRUMENT, STATE, LEVELS, LEVELS + 6].map(|column| &row[column][..]).join(",");
-    let rows: Vec<String> = book(folder, "store --schema cme.xml --levels 2").iter().map(line).collect();
+    let rows: Vec<String> = book_ends(folder, 3, "store --schema cme.xml --levels 2").iter().map(line).collect();
     assert_eq!(rows[3..6], ["4,1,stale,10,", "4,2,stale,20,", "4,3,stale,30,"]);
     assert_eq!(rows[6..9], ["5,1,partial,10,9", "6,2,partial,,19", "7,3,partial,,29"]);
     assert_eq!(rows[9..11], ["8,1,partial,11,10", "9,1,partial,10,"]);

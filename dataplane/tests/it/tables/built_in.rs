@@ -109,8 +109,8 @@ fn other_exchanges_on_moldudp64_are_not_read_as_itch() {
     let Some(data) = support::data() else { return };
     for exchange in ["asx-itch", "japannext-itch"] {
         let capture = format!("framings/{exchange}/made-ab.pcap");
-        let all = rows(&data, 0, &capture).iter().filter(|row| row["kind"] == "message").count();
-        let other = rows(&data, 0, &format!("{capture} --table other"));
+        let all = rows(&data, 3, &capture).iter().filter(|row| row["kind"] == "message").count();
+        let other = rows(&data, 3, &format!("{capture} --table other"));
         assert!(all > 100 && other.len() == all && other.iter().all(|row| row["reason"] == "no_schema"), "{exchange}");
     }
 }

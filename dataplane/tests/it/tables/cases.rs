@@ -78,8 +78,9 @@ fn a_symbol_has_its_class_and_its_moment() {
         assert!(out.lines().count() == 2 && out.contains(&format!(",{price}")), "{out}");
     }
     let executions = "itch-days.pcap --protocol moldudp64 --table order_executed --symbol AAPL";
-    assert_eq!(numbers(&rows(folder, 0, executions), "size"), [11, 11]);
-    assert_eq!(numbers(&rows(folder, 0, &format!("{executions} --time 2023-11-15")), "size"), [11]);
+    // Both days lack their end marks.
+    assert_eq!(numbers(&rows(folder, 3, executions), "size"), [11, 11]);
+    assert_eq!(numbers(&rows(folder, 3, &format!("{executions} --time 2023-11-15")), "size"), [11]);
     let (_, told) = run(
         folder,
         3,

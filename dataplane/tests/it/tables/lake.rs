@@ -108,7 +108,7 @@ fn days_ranges_and_unplaced_packets_have_their_files() {
     let frame = RecordMeta { kind: RecordKind::Raw, ..RecordMeta::message(StreamId(1), Side::B, 1, MIDNIGHT) };
     store.append(&frame, b"a frame").expect("stored");
     store.close().expect("closed");
-    convert(folder, 0, "");
+    convert(folder, 3, "");
     let folders: Vec<String> =
         files(&lake).into_keys().map(|name| name.split("/0000000001-").next().expect("a name").into()).collect();
     let want = [

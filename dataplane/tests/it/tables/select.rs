@@ -164,7 +164,8 @@ fn a_wrong_selection_says_what_helps() {
         (6, "--table quote", "the selected records have no message in the table quote"),
         (6, "--symbol awp", "the selected records have no message of awp"),
         (6, "--symbol awp", "capital letters matter in awp: did you mean AWP?"),
-        (6, "--table trade --time 2020", "no record was captured"),
+        (3, "--table trade --time 2020", "no record was captured"),
+        (6, "--table trade --time 2020 --partial", "no record was captured"),
     ] {
         for command in ["query store", "export store --out x.csv"] {
             let (_, told) = run(folder.path(), code, &format!("store {command} {arguments}"));
@@ -200,9 +201,9 @@ fn a_capture_with_one_side_is_read_and_its_gaps_and_its_damage_are_told() {
     run(folder, 0, "feed split all.pcapng --out-dir . --loss-a 5% --seed 1");
     let (report, _) = run(folder, 0, "feed arbitrate a.pcap --out store --json");
     let stored = serde_json::from_str::<serde_json::Value>(&report).expect("JSON")["stored"].as_u64().expect("a count");
-    let (of_store, told) = run(folder, 0, "store query store --table price_level");
+    let (of_store, told) = run(folder, 3, "store query store --table price_level");
     assert!(told.contains(&format!("lost on every side: {} messages in ", 3_000 - stored)), "{told}");
-    assert_eq!(run(folder, 0, "store query a.pcap --table price_level").0, of_store);
+    assert_eq!(run(folder, 3, "store query a.pcap --table price_level").0, of_store);
 
     let bytes = fs::read(folder.join("a.pcap")).expect("written");
     fs::write(folder.join("cut.pcap"), &bytes[..bytes.len() - 5]).expect("written");

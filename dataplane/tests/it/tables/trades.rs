@@ -95,7 +95,7 @@ fn a_store_has_each_message_of_a_day_file_once() {
     assert_eq!(numbers(&rows(folder, 0, "day --table trade"), "_sequence"), Vec::from_iter(2..302));
     fs::rename(folder.join("2025-07-17.extract"), folder.join("2025-07-16.itch")).expect("renamed");
     run(folder, 0, "feed arbitrate 2025-07-16.itch --out day --zstd 1");
-    assert_eq!(rows(folder, 0, "day --table trade --time 2025-07-16").len(), 2);
+    assert_eq!(rows(folder, 0, "day --table trade --day 2025-07-16").len(), 2);
     run(folder, 0, "store coverage day");
     run(folder, 0, "store verify day");
 }

@@ -23,15 +23,15 @@ fn a_released_ring_is_recorded_from_its_first_message() {
     assert_eq!(recorded, "recorded: 4094 messages recorded\n");
 }
 
-/// The first `count` records that a reader gets with the release's cursor.
-fn after_cursor(released: &Released, store: &str, count: &str) -> Vec<serde_json::Value> {
+/// The first `count` records that a reader gets with the release's cursor. The reader must end with `code`.
+fn after_cursor(released: &Released, code: i32, store: &str, count: &str) -> Vec<serde_json::Value> {
     let (ring, store) = (Shm::new(&format!("released-{store}")), released.path(store));
     let store = store.to_str().expect("text");
     // The ring stays empty, because the player waits for more readers. So all messages come from the store.
     let mut player = Process::sluice(&["ring", "play", store, ring.text(), "--readers", "2"]);
     player.until("the ring exists", |_| sluice(&["ring", "stat", ring.text()]).status.success().then_some(()));
     let tail = ["ring", "tail", ring.text(), "--store", store, "--cursor", "cursor.json", "--json", "--count", count];
-    let lines = released.output(&tail);
+    let lines = released.ends(code, &tail);
     player.terminate();
     lines.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
 }
@@ -39,7 +39,7 @@ fn after_cursor(released: &Released, store: &str, count: &str) -> Vec<serde_json
 #[test]
 fn a_released_cursor_continues_at_its_message() {
     let Some(released) = Released::copy(SECOND) else { return };
-    let records = after_cursor(&released, "store-zstd", "500");
+    let records = after_cursor(&released, 0, "store-zstd", "500");
     let sequences: Vec<u64> = records.iter().filter_map(|record| record["sequence"].as_u64()).collect();
     assert_eq!(sequences, (100..600).collect::<Vec<u64>>());
 }
@@ -77,7 +77,8 @@ fn cursor_gives_the_messages(commit: &str, store: &str, expected: std::ops::Rang
 fn cursor_gives_the_rows(commit: &str, store: &str, rows: std::ops::Range<usize>) {
     let Some(released) = Released::copy(commit) else { return };
     let printed = released.printed(&format!("{store}.csv.gz"));
-    let records = after_cursor(&released, store, &rows.len().to_string());
+    let has_gap = rows.clone().any(|row| printed.field(row, "kind") == "gap");
+    let records = after_cursor(&released, if has_gap { 3 } else { 0 }, store, &rows.len().to_string());
     assert_eq!((records.len(), printed.rows.len()), (rows.len(), rows.end));
     for (row, record) in rows.zip(&records) {
         // A reader gets no body for the beginning of a stream.

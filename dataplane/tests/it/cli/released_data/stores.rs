@@ -15,10 +15,10 @@ fn a_released_store_is_read_record_by_record() {
     let printed = released.printed("store.csv.gz");
     assert_eq!(printed.rows.len(), 19_973);
     // The released version printed the stream's sequences: all but the record of its end, which has none.
-    let rows = Rows::read(&released.output(&["store", "query", "store", "--sequence", "1.."]));
+    let rows = Rows::read(&released.ends(3, &["store", "query", "store", "--sequence", "1.."]));
     rows.begin_with(&printed);
     assert_eq!(rows.rows.len(), printed.rows.len());
-    let all = Rows::read(&released.output(&["store", "query", "store"]));
+    let all = Rows::read(&released.ends(3, &["store", "query", "store"]));
     all.begin_with(&printed);
     assert_eq!((all.rows.len(), all.field(19_973, "kind")), (19_974, "stream_end"));
     released.output(&["store", "verify", "store"]);
@@ -26,7 +26,7 @@ fn a_released_store_is_read_record_by_record() {
     let stream = &info["streams"][0];
     assert_eq!((&stream["data_records"], &stream["mark_records"]), (&19_940.into(), &34.into()));
     assert_eq!((&stream["first_sequence"], &stream["last_sequence"]), (&1.into(), &20_000.into()));
-    let exported = released.output(&["store", "export", "store", "--out", "store.pcap"]);
+    let exported = released.ends(3, &["store", "export", "store", "--out", "store.pcap"]);
     assert!(exported.contains("messages are rebuilt: the store does not have them"), "{exported}");
 }
 
@@ -75,13 +75,27 @@ fn restore_time(released: &Released, store: &str) -> PathBuf {
     segment
 }
 
+/// The rows of a store in the order of their arrival, with its raw frames if the release has `printed` some.
+/// The query must end with 3 exactly if the printed rows have a gap.
+fn rows_like(released: &Released, store: &str, printed: &Rows) -> Rows {
+    let has = |kind: &str| (0..printed.rows.len()).any(|row| printed.field(row, "kind") == kind);
+    let code = if has("gap") { 3 } else { 0 };
+    let mut all = Rows::read(&released.ends(code, &["store", "query", store]));
+    if has("raw") {
+        all.rows.extend(Rows::read(&released.ends(code, &["store", "query", store, "--raw"])).rows);
+        let arrival = all.columns["arrival"];
+        all.rows.sort_by_key(|row| row[arrival].parse::<u64>().expect("a number"));
+    }
+    all
+}
+
 #[test]
 #[ignore = "slow"]
 fn released_stores_are_read_with_and_without_their_index() {
     for (commit, store, records) in STORES {
         let Some(released) = Released::copy(commit) else { return };
         let printed = released.printed(&format!("{store}.csv.gz"));
-        let has_all_rows = || Rows::read(&released.output(&["store", "query", store])).equal(&printed, records);
+        let has_all_rows = || rows_like(&released, store, &printed).equal(&printed, records);
         let totals = || {
             let reader = sluice::internal::store::Reader::open(&released.path(store)).expect("a store");
             format!("{:?} {:?} {:?}", reader.segments()[0].summary, reader.streams(), reader.damage())
@@ -126,7 +140,8 @@ fn a_segment_that_a_release_has_handed_over_is_not_uploaded_again() {
     assert_eq!(released.names("uploaded", ".tri"), new);
     let list = std::fs::read_to_string(released.path("store-zstd/segments.handed-over")).expect("the list");
     assert_eq!(list.lines().collect::<Vec<_>>(), [&old[0], &new[0]]);
-    Rows::read(&released.output(&["store", "query", "store-zstd"])).begin_with(&released.printed("store-zstd.csv.gz"));
+    let printed = released.printed("store-zstd.csv.gz");
+    rows_like(&released, "store-zstd", &printed).begin_with(&printed);
     released.output(&["store", "verify", "store-zstd"]);
 }
 
@@ -207,14 +222,14 @@ fn a_new_run_continues_a_released_upload() {
 #[test]
 fn released_header_records_give_the_same_udp_payloads() {
     let Some(released) = Released::copy(FOURTH) else { return };
-    exports_the_payloads(&released, "headers");
+    exports_the_payloads(&released, 3, "headers");
 }
 
 #[test]
 fn released_stores_of_busy_feeds_keep_their_rows_and_packets() {
     let Some(released) = Released::copy(SIXTH) else { return };
     for feed in ["opra", "miax"] {
-        exports_the_payloads(&released, feed);
+        exports_the_payloads(&released, 0, feed);
         let repaired = released.ends(1, &["store", "repair", &format!("store-{feed}"), &format!("{feed}.pcap.gz")]);
         assert!(repaired.contains("\n0 messages stored"), "{feed}: {repaired}");
     }
@@ -229,11 +244,11 @@ fn released_stores_of_busy_feeds_keep_their_rows_and_packets() {
 fn released_stores_of_format_2_keep_their_rows_and_packets() {
     let Some(released) = Released::copy(EIGHTH) else { return };
     for (store, count) in [("store-datagrams", 788), ("store-columns", 3_275)] {
-        let rows = Rows::read(&released.output(&["store", "query", store]));
-        rows.equal(&released.printed(&format!("{store}.csv.gz")), count);
+        let printed = released.printed(&format!("{store}.csv.gz"));
+        rows_like(&released, store, &printed).equal(&printed, count);
     }
 
-    exports_the_payloads(&released, "columns");
+    exports_the_payloads(&released, 0, "columns");
 }
 
 #[test]
@@ -242,7 +257,7 @@ fn a_released_store_with_a_description_is_read_and_exported_without_a_flag() {
     let rows = Rows::read(&released.output(&["store", "query", "store-described"]));
     rows.equal(&released.printed("store-described.csv.gz"), 202);
 
-    exports_the_payloads(&released, "described");
+    exports_the_payloads(&released, 0, "described");
 }
 
 /// The first packet of the first channel has the messages 1 to 4.
@@ -279,10 +294,10 @@ fn a_selection_inside_a_packet_of_opra_exports_that_packet_and_names_its_record(
     assert!(succeeded && said.contains("left out 2 empty records") && said.contains("1 record written"), "{said}");
 }
 
-/// Fails unless an export of `store-NAME` has the UDP payloads of `NAME.pcap.gz`.
-fn exports_the_payloads(released: &Released, name: &str) {
+/// Fails unless an export of `store-NAME` ends with `code` and has the UDP payloads of `NAME.pcap.gz`.
+fn exports_the_payloads(released: &Released, code: i32, name: &str) {
     let exported = format!("exported-{name}.pcap");
-    released.output(&["store", "export", &format!("store-{name}"), "--out", &exported]);
+    released.ends(code, &["store", "export", &format!("store-{name}"), "--out", &exported]);
     let read = |name: &str| -> Vec<Vec<u8>> {
         payloads(&released.path(name)).into_iter().map(|(_, _, payload)| payload).collect()
     };

@@ -36,14 +36,15 @@ fn has_the_verdicts_of_the_upload(released: &Released, subject: &str) {
     assert_eq!(verdict(released, subject, &["--time", WITH_THE_LOSS]), only_loss_of_the_repaired_store(), "{subject}");
 }
 
-fn rows(released: &Released, store: &str) -> Rows {
-    Rows::read(&released.output(&["store", "query", store]))
+/// The rows of a query that must end with `code`.
+fn rows(released: &Released, code: i32, store: &str) -> Rows {
+    Rows::read(&released.ends(code, &["store", "query", store]))
 }
 
 #[test]
 fn released_marks_give_each_day_its_verdict() {
     let Some(released) = Released::copy(FIFTH) else { return };
-    rows(&released, "store-days").equal(&released.printed("store-days.csv.gz"), 1_764);
+    rows(&released, 3, "store-days").equal(&released.printed("store-days.csv.gz"), 1_764);
     let day = |date| verdict(&released, "store-days", &["--time", date]);
     assert_eq!(day("2026-03-02"), complete());
     assert_eq!(day("2026-03-03"), (Some(1), json!([["moldudp64/0002051502/r0", 50, 59]])));
@@ -53,7 +54,7 @@ fn released_marks_give_each_day_its_verdict() {
 #[test]
 fn a_released_store_that_was_repaired_lacks_only_its_lost_messages() {
     let Some(released) = Released::copy(FIFTH) else { return };
-    rows(&released, "store-repaired").equal(&released.printed("store-repaired.csv.gz"), 237);
+    rows(&released, 3, "store-repaired").equal(&released.printed("store-repaired.csv.gz"), 237);
     assert_eq!(verdict(&released, "store-repaired", &["--time", UNTIL_THE_NIGHT]), only_loss_of_the_repaired_store());
     released.output(&["store", "verify", "store-repaired"]);
 }
@@ -103,21 +104,21 @@ fn a_released_upload_is_judged_and_restored() {
     let url = format!("file://{}", released.path("upload").display());
     has_the_verdicts_of_the_upload(&released, &url);
     released.output(&["store", "restore", &url, "--out", "restored"]);
-    rows(&released, "restored").equal(&released.printed("store-restored.csv.gz"), 237);
+    rows(&released, 3, "restored").equal(&released.printed("store-restored.csv.gz"), 237);
     has_the_verdicts_of_the_upload(&released, "restored");
 }
 
 #[test]
 fn a_released_restore_has_the_rows_and_verdicts_of_its_upload() {
     let Some(released) = Released::copy(FIFTH) else { return };
-    rows(&released, "store-restored").equal(&released.printed("store-restored.csv.gz"), 237);
+    rows(&released, 3, "store-restored").equal(&released.printed("store-restored.csv.gz"), 237);
     has_the_verdicts_of_the_upload(&released, "store-restored");
 }
 
 #[test]
 fn a_released_heartbeat_proves_the_time_before_its_gap() {
     let Some(released) = Released::copy(SIXTH) else { return };
-    rows(&released, "store-heartbeats").equal(&released.printed("store-heartbeats.csv.gz"), 43);
+    rows(&released, 3, "store-heartbeats").equal(&released.printed("store-heartbeats.csv.gz"), 43);
     let until = |end| verdict(&released, "store-heartbeats", &["--time", &format!("2026-03-02T14:00:00..{end}")]);
     assert_eq!(until("14:00:58"), complete());
     assert_eq!(until("14:01:05"), (Some(1), json!([["moldudp64/0000000301/r0", 21, 25]])));
@@ -127,7 +128,7 @@ fn a_released_heartbeat_proves_the_time_before_its_gap() {
 fn a_released_repair_of_a_morning_or_a_lap_is_complete() {
     let Some(released) = Released::copy(SEVENTH) else { return };
     for (store, count) in [("store-morning", 604), ("store-lapped-repaired", 606)] {
-        rows(&released, store).equal(&released.printed(&format!("{store}.csv.gz")), count);
+        rows(&released, 0, store).equal(&released.printed(&format!("{store}.csv.gz")), count);
         assert_eq!(verdict(&released, store, &[]), complete(), "{store}");
     }
 }
@@ -153,7 +154,7 @@ fn a_released_salvage_is_complete_and_has_each_message_once() {
     let original = released.path("store-salvaged/0000000001-c8ee2943.tri.damaged");
     let damaged = std::fs::read(&original).expect("the original segment");
 
-    let rows = rows(&released, "store-salvaged");
+    let rows = rows(&released, 0, "store-salvaged");
     rows.equal(&released.printed("store-salvaged.csv.gz"), 3_004);
     let mut sequences = rows.message_sequences();
     sequences.sort_unstable();
@@ -167,7 +168,7 @@ fn a_released_salvage_is_complete_and_has_each_message_once() {
 #[test]
 fn released_late_fills_in_their_own_segment_are_complete_and_exported_in_order() {
     let Some(released) = Released::copy(NINTH) else { return };
-    let (mut rows, mut printed) = (rows(&released, "store-repaired"), released.printed("store-repaired.csv.gz"));
+    let (mut rows, mut printed) = (rows(&released, 0, "store-repaired"), released.printed("store-repaired.csv.gz"));
     for table in [&mut rows, &mut printed] {
         let arrival = table.columns["arrival"];
         table.rows.sort_by(|one, other| one[arrival].cmp(&other[arrival]));

@@ -171,7 +171,7 @@ fn the_name_in_a_report_selects_a_padded_session_in_the_store() {
     assert_eq!(folder.ends(0, "feed arbitrate a --out s --json").each("stream")[0], name);
 
     for flags in ["--format csv", "--sequence 1..4", "--day 2026-09-21"] {
-        let rows = folder.ends(0, &format!("store query s --stream {name} {flags}")).out;
+        let rows = folder.ends(3, &format!("store query s --stream {name} {flags}")).out;
         assert_eq!(rows.matches(",message,").count(), 3, "{flags}: {rows}");
     }
     let check = "s --time 2026-09-21T14:13:20.002..14:13:20.004";

@@ -115,13 +115,17 @@ impl Folder {
         std::fs::write(self.path("run.toml"), config).expect("written");
     }
 
-    /// The key, the header and the body of each record of a store.
+    /// The key, the header and the body of each record of a store, which can have gaps.
     fn records(&self, store: &str) -> Vec<(String, RecordHeader, Vec<u8>)> {
         let mut answer = Answer::open(&self.path(store), &Selection::default()).expect("a store");
         let keys: Vec<String> = answer.streams().iter().map(|stream| stream.key.to_string()).collect();
         let mut records = Vec::new();
         while let Some(result) = answer.step().expect("readable") {
-            let QueryResult::Record(found) = result else { panic!("{store} is damaged") };
+            let found = match result {
+                QueryResult::Record(found) => found,
+                QueryResult::Damage(damage) if damage.is_of_verdict() => continue,
+                QueryResult::Damage(damage) => panic!("{store} is damaged: {damage}"),
+            };
             // The clock decides where a block ends, and so the numbers of its streams.
             records.push((keys[found.stream].clone(), RecordHeader { local: 0, ..found.header }, found.body.to_vec()));
         }

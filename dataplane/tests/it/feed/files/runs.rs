@@ -178,7 +178,7 @@ fn a_side_that_is_an_hour_late_fills_the_gaps_and_keeps_its_times() {
     let merged = folder.ends(0, "feed arbitrate a b --protocol cboe-pitch --out s --json");
     assert_eq!(merged.each("unique"), json!(vec![20; 30]));
     assert!(merged.err.contains("the times of side B are 3600.000001 s later"), "{merged:?}");
-    let late = folder.ends(0, "store query s --time 2026-09-21T15:00:00Z..2026-09-21T16:00:00Z");
+    let late = folder.ends(0, "store query s --time 2026-09-21T15:00:00Z..");
     assert_eq!(late.out.matches(",message,").count(), 30);
     pipe_ends(&folder, 3, "b", "feed arbitrate a - --protocol cboe-pitch", "a run may be counted twice");
     folder.capture("b", [side(2, 0..16, 9), later(side(2, 16..30, 9), HOUR_US)].concat());

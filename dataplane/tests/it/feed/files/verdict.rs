@@ -210,14 +210,14 @@ fn a_query_names_a_channel_that_has_died() {
 }
 
 #[test]
-fn a_query_names_a_date_between_two_imports() {
+fn a_query_names_a_date_before_between_and_after_two_imports() {
     let folder = Folder::new();
     for day in [0, 2] {
         folder.capture("day", (1..40).map(|nth| cme_packet(1, nth, 1_000_000 * (86_400 * day + i64::from(nth)))));
         folder.ends(0, "feed arbitrate day --protocol cme-mdp3 --out store");
     }
-    let is_named = |date| folder.ends(6, &format!("store query store --time {date}")).err.contains("no capture has");
-    assert_eq!(["2026-09-20", "2026-09-22", "2026-09-24"].map(is_named), [false, true, false]);
+    let is_named = |date| folder.ends(3, &format!("store query store --time {date}")).err.contains("no capture has");
+    assert_eq!(["2026-09-20", "2026-09-22", "2026-09-24"].map(is_named), [true; 3]);
 }
 
 /// MoldUDP64 1.00 gives the session ten bytes. Detection expects only letters and digits there.

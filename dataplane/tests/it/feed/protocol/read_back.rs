@@ -96,19 +96,24 @@ impl Site {
 
     /// The packets, and the number of messages with a rebuilt header.
     fn export(&self, args: &[&str]) -> (Vec<Packet>, u64) {
+        self.export_ends(0, args)
+    }
+
+    /// The same for an export that must end with `code`.
+    fn export_ends(&self, code: i32, args: &[&str]) -> (Vec<Packet>, u64) {
         let out = self.path("export.pcap");
         let output = sluice(&[&["store", "export", "--json", "--force", "--out", &out], args].concat());
-        assert!(output.status.success(), "{}: {output:?}", self.protocol);
+        assert_eq!(output.status.code(), Some(code), "{}: {output:?}", self.protocol);
         (read(&out), json(&output)["rebuilt_headers"].as_u64().unwrap_or(0))
     }
 }
 
-/// Asserts that each stored message comes back in a datagram of the capture.
-pub fn assert_only_sent(protocol: &str, capture: &Path, store: &Path) {
+/// Asserts that each stored message comes back in a datagram of the capture, and that the export ends with `code`.
+pub fn assert_only_sent(protocol: &str, capture: &Path, store: &Path, code: i32) {
     let (site, capture) = (Site::new(protocol), capture.to_str().unwrap());
     // These have several streams in a datagram. With two sides, one stream can wait while the others continue.
     let one_side = ["tmx-xmt", "twse"].contains(&protocol).then(|| site.arbitrate("store", &[capture]));
-    let (packets, rebuilt) = site.export(&[one_side.as_deref().or(store.to_str()).unwrap()]);
+    let (packets, rebuilt) = site.export_ends(code, &[one_side.as_deref().or(store.to_str()).unwrap()]);
     let sent: BTreeSet<Vec<u8>> = read(capture).into_iter().map(|(_, payload)| payload).collect();
     assert_eq!((packets.iter().find(|packet| !sent.contains(&packet.1)), rebuilt), (None, 0), "{protocol}");
 }

@@ -31,6 +31,8 @@ pub struct Day {
     now_ns: i64,
     /// Capture time and UDP payload.
     packets: Vec<(i64, Vec<u8>)>,
+    /// A reset skips numbers. The verdict cannot tell them from lost ones.
+    skips_numbers: bool,
 }
 
 /// One run of a stream.
@@ -72,7 +74,7 @@ pub struct Outcome {
 
 impl Day {
     pub fn new(protocol: &'static str) -> Day {
-        Day { protocol, now_ns: START_NS, packets: Vec::new() }
+        Day { protocol, now_ns: START_NS, packets: Vec::new(), skips_numbers: false }
     }
 
     /// The send time of the next packet, in ns since 1970.
@@ -111,8 +113,13 @@ impl Day {
         self.write(&b, LAG_NS);
         let store = folder.path().join("store");
         let outcome = play_into(self.protocol, &a, &b, &store);
-        super::read_back::assert_only_sent(self.protocol, &a, &store);
+        super::read_back::assert_only_sent(self.protocol, &a, &store, self.reader_code(&outcome));
         outcome
+    }
+
+    /// The exit code of a reader of the day's whole store.
+    fn reader_code(&self, outcome: &Outcome) -> i32 {
+        if self.skips_numbers || outcome.runs.iter().any(|run| !run.gaps.is_empty()) { 3 } else { 0 }
     }
 
     /// As [`Day::play`], for the capture that `store export` makes of the day's store.
@@ -121,10 +128,10 @@ impl Day {
         let paths = ["a.pcap", "b.pcap", "store", "export.pcap"].map(|name| folder.path().join(name));
         self.write(&paths[0], 0);
         self.write(&paths[1], LAG_NS);
-        let [a, b, store, export] = paths.each_ref().map(|path| path.to_str().expect("UTF-8"));
-        sluice(&["feed", "arbitrate", "--protocol", self.protocol, "--out", store, a, b]);
+        let stored = play_into(self.protocol, &paths[0], &paths[1], &paths[2]);
+        let [_, _, store, export] = paths.each_ref().map(|path| path.to_str().expect("UTF-8"));
         let exported = sluice(&["store", "export", store, "--out", export]);
-        assert!(exported.status.success(), "{exported:?}");
+        assert_eq!(exported.status.code(), Some(self.reader_code(&stored)), "{exported:?}");
         play_files(self.protocol, &paths[3], &paths[3])
     }
 }

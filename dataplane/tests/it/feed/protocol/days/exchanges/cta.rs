@@ -75,6 +75,7 @@ fn a_rollover_and_the_next_day_begin_one_run_each() {
     let mut day = Day::new("cta");
     quotes(&mut day, u32::MAX - 2, 3);
     control(&mut day, RESET, 1);
+    day.skips_numbers = true;
     quotes(&mut day, 2, 200);
     quotes(&mut day, 202, 200);
     control(&mut day, END_OF_DAY, 402);

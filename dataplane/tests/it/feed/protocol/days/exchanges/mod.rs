@@ -103,7 +103,7 @@ impl Day {
         let stored = sluice(&["feed", "arbitrate", "--protocol", self.protocol, "--out", store, file, file]);
         assert!(stored.status.success(), "{stored:?}");
         let written = sluice(&["store", "export", store, "--format", "pcap", "--out", export]);
-        assert!(written.status.success(), "{written:?}");
+        assert_eq!(written.status.code(), Some(if self.skips_numbers { 3 } else { 0 }), "{written:?}");
         decode(self.protocol, &paths[2])
     }
 }

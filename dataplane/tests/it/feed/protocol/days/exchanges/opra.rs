@@ -73,6 +73,7 @@ fn a_reset_to_a_higher_number_a_rollover_and_the_next_day_lose_nothing() {
     quotes(&mut day, 1, 2);
     // 3.05.6: a reset can name any higher number. After the highest number it names 1, without a pause.
     control(&mut day, RESET, u32::MAX - 4);
+    day.skips_numbers = true;
     quotes(&mut day, u32::MAX - 3, 4);
     control(&mut day, RESET, 1);
     quotes(&mut day, 2, 2);
@@ -90,6 +91,7 @@ fn an_export_has_the_start_and_the_reset() {
     control(&mut day, START_OF_DAY, 0);
     quotes(&mut day, 1, 1);
     control(&mut day, RESET, 500);
+    day.skips_numbers = true;
     quotes(&mut day, 501, 1);
     assert_eq!(day.exported().rows, rows(&[(0, "HC"), (1, "q "), (500, "HK"), (501, "q ")]));
 }
