@@ -208,6 +208,10 @@ fn a_capture_with_one_side_is_read_and_its_gaps_and_its_damage_are_told() {
     let bytes = fs::read(folder.join("a.pcap")).expect("written");
     fs::write(folder.join("cut.pcap"), &bytes[..bytes.len() - 5]).expect("written");
     let (_, told) = run(folder, 3, "store export cut.pcap --table price_level --out cut.csv");
+    assert!(told.contains("the file ends inside a record") && told.contains("lost on every side"), "{told}");
+    let whole = fs::read(folder.join("b.pcap")).expect("written");
+    fs::write(folder.join("cut.pcap"), &whole[..whole.len() - 5]).expect("written");
+    let (_, told) = run(folder, 3, "store export cut.pcap --table price_level --out only-cut.csv");
     assert!(told.contains("a part of the capture was not read"), "{told}");
     let names = fs::read_dir(folder).expect("a folder").map(|entry| entry.expect("an entry").file_name());
     assert_eq!(names.filter(|name| name.to_string_lossy().starts_with('.')).count(), 0, "a temporary store is left");

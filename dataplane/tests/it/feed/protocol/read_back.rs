@@ -139,7 +139,9 @@ fn real_packets_come_back_byte_for_byte() {
             continue;
         }
         let (site, path) = (Site::new(expected["protocol"].as_str().unwrap()), path.to_str().unwrap());
-        let (packets, rebuilt) = site.export(&[&site.arbitrate("store", &[path])]);
+        let store = site.arbitrate("store", &[path]);
+        let has_gap = rows(&[&store, "--partial"]).iter().any(|row| row["kind"] == "gap");
+        let (packets, rebuilt) = site.export_ends(if has_gap { 3 } else { 0 }, &[&store]);
         let sent: BTreeSet<Packet> = read(path).into_iter().collect();
         assert!(rebuilt == 0 && packets.iter().all(|packet| sent.contains(packet)), "{path}");
         assert_eq!(packets.len(), times.len(), "{path}");
