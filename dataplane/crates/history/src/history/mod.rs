@@ -85,7 +85,7 @@ pub enum HistoryError {
         /// The loss.
         what: String,
     },
-    /// The verdict lacks a time, but no sequence number shows what the feed has sent then. The reader can continue.
+    /// The verdict lacks a time before, between or after the runs, so no gap shows the loss. The reader can continue.
     #[error("{}: {what}", store.display())]
     Outage {
         /// The store.

@@ -16,9 +16,10 @@ pub(super) struct Ahead {
     outages: Vec<(i64, String)>,
 }
 
-/// Whether a loss has no numbers, and is no damage that the reader meets in the files.
+/// Whether a loss has no numbers or lies between two runs, so that no gap shows it. The reader meets damage in the files.
 fn is_outage(loss: &Span) -> bool {
-    matches!(loss.cause, Cause::NotRunning | Cause::EndMissing) && loss.messages.is_none()
+    let is_outside_runs = loss.messages.is_none() || loss.detail == coverage::NO_CAPTURE;
+    matches!(loss.cause, Cause::NotRunning | Cause::EndMissing) && is_outside_runs
 }
 
 impl<H: Host> Reader<H> {
