@@ -140,8 +140,8 @@ fn exports_are_read_back_and_a_foreign_reader_counts_the_same() {
     }
     let out = directory.path().join("out.parquet");
     let output = sluice(&["store", "export", path, "--format", "parquet", "--out", out.to_str().unwrap()]);
-    let expected = if cfg!(feature = "parquet") { 0 } else { 2 };
-    assert_eq!((output.status.code(), out.exists()), (Some(expected), expected == 0), "{output:?}");
+    let expected = if cfg!(feature = "parquet") { 3 } else { 2 };
+    assert_eq!((output.status.code(), out.exists()), (Some(expected), expected == 3), "{output:?}");
 }
 
 #[test]
@@ -163,7 +163,7 @@ fn an_export_with_gaps_has_the_gaps_of_its_store() {
     let again = done(&["feed", "arbitrate", &at("a.pcap"), &at("b.pcap"), "--out", &at("twice")]);
     let text = text(&again.stderr);
     assert!(text.contains("the store already had "), "{text}");
-    let told = json(&done(&["store", "export", &store, "--format", "pcapng", "--out", &merged, "--json"]));
+    let told = json(&done(&["store", "export", &store, "--format", "pcapng", "--out", &merged, "--json", "--partial"]));
     let gaps = json(&sluice(&["feed", "gaps", &merged, "--json"]));
     let stream = &gaps["streams"][0];
     let number = |name: &str| stream[name].as_u64().unwrap();

@@ -78,7 +78,7 @@ fn a_day_has_one_verdict_in_the_store_the_archive_and_the_copy() {
     site.run(0, "URL --time 2024-03-01");
     assert!(site.run(0, "store restore URL --time 2024-03-01 --out copy6").contains("had 1 already\nComplete"));
     site.run(0, "store verify copy6");
-    assert_eq!(site.run(0, "store query copy6").matches(",message,").count(), 400);
+    assert_eq!(site.run(3, "store query copy6").matches(",message,").count(), 400);
     fs::remove_file(&site.segments("up")[6]).expect("there");
     assert!(site.run(1, "URL --time 2024-03-01").contains("segment 7 is missing"));
     site.run(0, "URL --time 2024-03-02");

@@ -407,6 +407,12 @@ impl<H: Host> Reader<H> {
         self.later_repairs.has_missed
     }
 
+    /// Whether it has warned of an outage that began after its opening.
+    #[cfg(feature = "cli")]
+    pub(super) fn has_met_outage(&self) -> bool {
+        self.outages.has_warned
+    }
+
     /// Whether the next record is in memory.
     pub(super) fn is_at_hand(&self, now_ns: impl FnOnce() -> i64) -> bool {
         let is_there = match self.in_store {

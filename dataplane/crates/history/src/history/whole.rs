@@ -229,6 +229,13 @@ impl HistoryReader {
         &self.0.store_warnings
     }
 
+    /// Whether it has warned of an outage that began after its opening.
+    #[cfg(feature = "cli")]
+    #[doc(hidden)]
+    pub fn has_met_outage(&self) -> bool {
+        self.0.has_met_outage()
+    }
+
     /// Whether it has warned of repaired messages that it does not return.
     #[cfg(feature = "cli")]
     #[doc(hidden)]

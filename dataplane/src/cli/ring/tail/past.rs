@@ -122,7 +122,8 @@ pub(super) fn feed(args: &Args, store: &Path, out: &mut Out<'_>) -> Result<(), E
     let has_ring = reader.reader().has_ring();
     let interrupt = Interrupt::watch().map_err(Ended::Ring)?;
     let (mut records, mut idle_since, mut saved_at) = (0, clock::monotonic_ns(), clock::monotonic_ns());
-    let (mut gaps, mut in_gaps, mut losses) = (ReturnedGaps::default(), 0_u64, 0);
+    let (mut gaps, mut in_gaps) = (ReturnedGaps::default(), 0_u64);
+    let (mut losses, mut outages) = (0, 0);
     // A cursor has no place before the first message, so each start would print the same beginnings.
     let lacks_place =
         |reader: &HistoryReader| args.cursor.is_some() && reader.position().is_none() && reader.is_behind();
@@ -171,7 +172,7 @@ pub(super) fn feed(args: &Args, store: &Path, out: &mut Out<'_>) -> Result<(), E
             Err(error) if error.is_loss() => {
                 eprintln!("sluice: ring tail: {error}");
                 out.marker("records are missing", json!({"cause": error.to_string()}))?;
-                losses += 1;
+                *(if matches!(error, HistoryError::Outage { .. }) { &mut outages } else { &mut losses }) += 1;
             }
             Err(error) => {
                 // The next start need not repeat what was printed.
@@ -185,6 +186,9 @@ pub(super) fn feed(args: &Args, store: &Path, out: &mut Out<'_>) -> Result<(), E
     let reader = reader.reader();
     if reader.has_missed_repair() {
         out.missing.push("repaired messages may be missing, as the warning says".into());
+    }
+    if outages > 0 || reader.has_met_outage() {
+        out.missing.push("messages can be missing in an outage, which is named above".into());
     }
     let fills = gaps.late_fills(store, &|| interrupt.came()).map_err(|error| failed(error.into()))?;
     for (count, unit, what) in [

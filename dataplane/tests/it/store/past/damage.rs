@@ -198,3 +198,17 @@ fn the_request_server_reports_damage_that_a_request_meets() {
         assert_eq!(server.terminate(), Some(code));
     }
 }
+
+#[test]
+fn a_replay_has_a_gap_for_a_loss_at_each_edge_of_its_time() {
+    let site = Site::new();
+    site.segment(FIRST_DAY).messages(1..=10).gap(11, 20).messages(21..=30).close();
+    let between = |first, last| {
+        let time = format!("{}ns..{}ns", FIRST_DAY.time(first), FIRST_DAY.time(last));
+        super::repaired::replay(&site, &["--time", &time])
+    };
+
+    assert_eq!(between(5, 15), (Some(3), "5..10 lost 11..20".into()));
+    assert_eq!(between(15, 25), (Some(3), "gap 11..20 21..25".into()));
+    assert_eq!(between(22, 25), (Some(0), "22..25".into()));
+}

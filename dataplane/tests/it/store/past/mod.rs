@@ -39,9 +39,9 @@ const DAY_NS: i64 = 86_400_000_000_000;
 
 /// The later days of these tests continue the numbers of the first one, so that a range shows the order of all days.
 /// That makes each of them a late start. The helpers leave it out, and `reading::whole` tests it.
-fn is_start_of_later_day(key: Option<&str>, first: u64, flags: u16) -> bool {
+fn is_start_of_later_day(key: Option<&str>, (first, last): (u64, Option<u64>), flags: u16) -> bool {
     let is_later_day = key.is_some_and(|key| key.contains("SESSION002") || key.contains("SESSION003"));
-    is_later_day && first == 1 && flags & FeedMeta::FLAG_NOT_HELD != 0
+    is_later_day && first == 1 && last < Some(10) && flags & FeedMeta::FLAG_NOT_HELD != 0
 }
 
 /// The exit code of a reader without these late starts. `others` has the words of each other cause of its code 3.
@@ -189,7 +189,8 @@ impl Site {
         let output =
             sluice(&[&["ring", "tail", ring, "--json", "--idle", "100ms", "--store", self.path()], more].concat());
         let (ranges, said) = (Ranges::of_lines(&text(&output.stdout)), text(&output.stderr));
-        let others = ["repaired messages may be missing", "of the store missing", "late fill", "ring missed"];
+        let others =
+            ["repaired messages may be missing", "of the store missing", "in an outage", "late fill", "ring missed"];
         (code_without_late_starts(output.status.code(), &said, &ranges, &others).expect("a code"), ranges, said)
     }
 
@@ -237,7 +238,7 @@ impl Ranges {
                 let body = row["body"].as_str().expect("text");
                 assert!(row["kind"] == "gap" || body.starts_with(&format!("{sequence:016x}")), "{row}");
                 let flags = row["flags"].as_u64().expect("a number") as u16;
-                if !is_start_of_later_day(row["stream"].as_str(), sequence, flags) {
+                if !is_start_of_later_day(row["stream"].as_str(), (sequence, row["last"].as_u64()), flags) {
                     ranges.add(sequence, row["last"].as_u64(), flags);
                 }
             }
@@ -252,7 +253,11 @@ impl Ranges {
             match reader.recv(Wait::default(), BOUND) {
                 Ok(Received::Record { record, .. }) => {
                     if matches!(record.record, Some(FeedRecord::Message | FeedRecord::Gap))
-                        && !is_start_of_later_day(record.stream, record.meta.sequence, record.meta.flags)
+                        && !is_start_of_later_day(
+                            record.stream,
+                            (record.meta.sequence, record.gap_last),
+                            record.meta.flags,
+                        )
                     {
                         ranges.add(record.meta.sequence, record.gap_last, record.meta.flags);
                     }

@@ -40,7 +40,8 @@ fn a_clock_that_was_set_back_reorders_no_live_runs() {
     let site = repaired(&[(FIRST_DAY, 50..=59), (set_back, 1..=9)], &[], true, "");
 
     assert_eq!(exported(&site, &Selection::default()).0, "50..59 1..9");
-    site.expect(NO_RING, &["--from", "oldest"], 0, "50..59 1..9");
+    // The verdict goes by the times, so it misses the numbers between the two runs.
+    site.expect(NO_RING, &["--from", "oldest"], 3, "? 50..59 1..9");
     assert!(Answer::open(&site.store, &numbers(None, 1, 59)).is_err());
 }
 

@@ -81,7 +81,7 @@ fn late_fills_take_the_place_of_their_gap() {
     let mut publisher = FIRST_DAY.publish(&ring, 1..=10);
     publisher.gap(StreamId(0), 11, 20, FIRST_DAY.time(20));
     FIRST_DAY.publish_more(&mut publisher, 21..=30);
-    site.expect(ring.text(), &["--from", "oldest"], 0, all);
+    site.expect(ring.text(), &["--from", "oldest"], 3, all);
 }
 
 #[test]

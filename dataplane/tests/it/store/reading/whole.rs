@@ -71,7 +71,7 @@ fn a_gap_fails_each_selection_that_overlaps_it_and_no_other() {
     let folder = day("12s..18s");
     let folder = folder.path();
     for selection in
-        ["", "--day 2024-03-15", "--time 2024-03-15T13:29:59..13:30:04", "--stream 239.192.0.1:10378", "--sequence 1.."]
+        ["", "--day 2024-03-15", "--time 2024-03-15T13:29:58..13:30:04", "--stream 239.192.0.1:10378", "--sequence 1.."]
     {
         assert_readers(folder, selection, Some("lost on every side"));
     }

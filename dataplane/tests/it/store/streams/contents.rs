@@ -95,7 +95,7 @@ fn unplaced_packets_are_left_out_unless_they_are_selected() {
             let found = rows(&folder.printed(&format!("store query s --format jsonl{selection}")));
             ["message", "raw"].map(|kind| found.iter().filter(|row| row["kind"] == kind).count())
         };
-        for selection in ["", " --time 2020..", " --arrival 0..", " --sequence 1..", " --stream moldudp64"] {
+        for selection in ["", " --time 2020.. --partial", " --arrival 0..", " --sequence 1..", " --stream moldudp64"] {
             assert_eq!(raw(selection), [20, 0], "{writer}{selection}");
         }
         for selection in ["", " --time 2020..", " --arrival 0..", " --sequence 1..", " --stream misfit"] {

@@ -83,7 +83,7 @@ fn a_silent_session_that_lost_its_place_continues_its_run() {
         .unwrap();
     folder.printed("run run.toml");
     assert_eq!((folder.runs(), folder.gaps()), (vec![(0, 10), (0, 5), (0, 5)], vec![(6, 8)]));
-    let first = rows(&folder.printed("store query s --stream FIRST --format jsonl"));
+    let first = rows(&folder.printed("store query s --stream FIRST --format jsonl --partial"));
     assert_eq!(first.iter().filter(|row| row["kind"] == "stream_begin").count(), 2);
 }
 
@@ -98,7 +98,7 @@ fn readers_of_ring_and_store_get_the_gap_of_a_restart() {
     let mut player = folder.spawn(&format!("ring play s {path} --capacity 64 --sequence 341.. --rate 30"));
 
     folder.wait_for_ring(&ring);
-    let lines = rows(&folder.printed(&format!("ring tail {path} --store s --from oldest --json")));
+    let lines = rows(&folder.printed(&format!("ring tail {path} --store s --from oldest --json --partial")));
     player.wait();
     let sequences = lines.iter().filter(|row| row["kind"] == "message").map(|row| row["sequence"].as_u64().unwrap());
     assert_eq!(sequences.collect::<Vec<_>>(), (1..101).chain(301..401).collect::<Vec<_>>());
@@ -110,7 +110,7 @@ fn readers_of_ring_and_store_get_the_gap_of_a_restart() {
     wait("a recording", || folder.output(&format!("ring record {path} --out recorded")).status.success());
     player.wait();
     let kinds = |store: &str| {
-        let all = rows(&folder.printed(&format!("store query {store} --format jsonl")));
+        let all = rows(&folder.printed(&format!("store query {store} --format jsonl --partial")));
         all.iter().map(|row| [&row["stream"], &row["kind"], &row["sequence"]].map(Value::clone)).collect::<Vec<_>>()
     };
     assert_eq!(kinds("recorded"), kinds("s"));

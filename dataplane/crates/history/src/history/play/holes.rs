@@ -10,8 +10,10 @@ use crate::wire::tri::{RecordHeader, RecordKind};
 pub(super) struct Edges {
     /// A stream, with the first and the last missing number.
     pub starts: Vec<(usize, u64, u64)>,
-    /// For each stream, its last loss. A missing end counts as one number.
-    pub ends: Vec<Option<(u64, u64)>>,
+    /// For each stream, its last gap.
+    pub last_gaps: Vec<Option<(u64, u64)>>,
+    /// For each stream that lacks its end mark, the number after its last message.
+    pub missing_ends: Vec<Option<u64>>,
 }
 
 impl Edges {
@@ -19,18 +21,21 @@ impl Edges {
         let starts = answer.missing_starts().iter();
         let starts = starts.filter_map(|lost| Some((*by_key.get(lost.stream.as_str())?, lost.first, lost.last?)));
 
-        let mut ends = vec![None; answer.streams().len()];
+        let mut last_gaps = vec![None; answer.streams().len()];
+        let mut missing_ends = vec![None; answer.streams().len()];
         for loss in answer.losses() {
             let Some(&stream) = loss.stream.as_deref().and_then(|key| by_key.get(key)) else { continue };
-            let next = answer.streams()[stream].sequences.map(|(_, highest)| highest.saturating_add(1));
-            let numbers = match loss.cause {
-                Cause::EndMissing => next.zip(next),
-                Cause::LostOnAllSides | Cause::NotRunning => loss.first.zip(loss.last),
-                _ => None,
-            };
-            ends[stream] = ends[stream].max(numbers);
+            match loss.cause {
+                Cause::EndMissing => {
+                    missing_ends[stream] = answer.streams()[stream].sequences.and_then(|(_, last)| last.checked_add(1));
+                }
+                Cause::LostOnAllSides | Cause::NotRunning => {
+                    last_gaps[stream] = last_gaps[stream].max(loss.first.zip(loss.last));
+                }
+                _ => {}
+            }
         }
-        Edges { starts: starts.collect(), ends }
+        Edges { starts: starts.collect(), last_gaps, missing_ends }
     }
 }
 
@@ -69,16 +74,21 @@ impl Holes {
         progress.lost_to = progress.lost_to.max(Some(last.unwrap_or(next.max(first))));
     }
 
-    /// Notes the last loss of a stream, if the replay stands directly before it. At the very end, it may stand anywhere before it.
-    pub(super) fn lose_end(&mut self, stream: usize, loss: Option<(u64, u64)>, is_last: bool) {
-        let Some((first, last)) = loss else { return };
+    /// The stream ends here. If its end mark is `missing` at this number, that becomes a gap of one message.
+    pub(super) fn lose_end(&mut self, stream: usize, missing: Option<u64>) {
+        if let Some(next) = missing.filter(|&next| self.streams[stream].next == Some(next)) {
+            self.lose(stream, next, Some(next));
+        }
+    }
+
+    /// After the last record: notes a loss that no record has shown.
+    pub(super) fn lose_last(&mut self, stream: usize, loss: Option<(u64, u64)>) {
         let Progress { next, lost_to, .. } = &mut self.streams[stream];
-        if is_last && lost_to.is_none() {
+        let Some((first, last)) = loss.filter(|&(_, last)| *next <= Some(last)) else { return };
+        if lost_to.is_none() {
             *next = (*next).max(Some(first));
         }
-        if next.is_some_and(|next| (first..=last).contains(&next)) {
-            self.lose(stream, first, Some(last));
-        }
+        self.lose(stream, first, Some(last));
     }
 
     /// Notes damage that may concern every stream.

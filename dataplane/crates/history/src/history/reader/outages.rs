@@ -21,19 +21,28 @@ const WRITTEN_AFTER_NS: i64 = 3 * NANOS_PER_SECOND;
 pub(super) struct Outages {
     /// The warnings at the reader's opening cover the store up to this capture time.
     pub judged_until_ns: Option<i64>,
+    /// The reader has warned of an outage since then.
+    pub has_warned: bool,
     /// The capture times of the pauses that wait for a verdict, and when it is due.
     pause: Option<(i64, i64)>,
     due_ns: Option<i64>,
     /// A reader of the ring must not wait for the disk.
-    thread: Option<DiskThread<Vec<String>>>,
+    thread: Option<DiskThread<Judged>>,
+}
+
+#[derive(Default)]
+struct Judged {
+    lines: Vec<String>,
+    /// The lines name a loss, and not only doubts.
+    is_loss: bool,
 }
 
 /// The lines for the losses in a pause that have no sequence numbers. The others come as gaps.
-fn judge(store: &Path, pause: (i64, i64)) -> Vec<String> {
+fn judge(store: &Path, pause: (i64, i64)) -> Judged {
     let is_outage =
         |loss: &Span| matches!(loss.cause, Cause::NotRunning | Cause::EndMissing) && loss.messages.is_none();
-    coverage::warnings(store, &Question::between_packets(pause), pause, None, is_outage)
-        .lines(&coverage::verdict_command(store))
+    let verdict = coverage::warnings(store, &Question::between_packets(pause), pause, None, is_outage);
+    Judged { lines: verdict.lines(&coverage::verdict_command(store)), is_loss: !verdict.losses.is_empty() }
 }
 
 impl<H: Host> Reader<H> {
@@ -52,6 +61,7 @@ impl<H: Host> Reader<H> {
                 "messages can be missing: {key} begins with message {first}, and {earlier} has stopped before message {next}; \
                  next: {command}"
             ));
+            self.outages.has_warned = true;
             return;
         }
 
@@ -65,9 +75,11 @@ impl<H: Host> Reader<H> {
 
     /// The periodic check.
     pub(super) fn check_outages(&mut self, now_ns: i64) {
-        for line in self.outages.verdict(&self.store.path, !H::IS_REAL, now_ns).unwrap_or_default() {
+        let Judged { lines, is_loss } = self.outages.verdict(&self.store.path, !H::IS_REAL, now_ns).unwrap_or_default();
+        for line in lines {
             if !self.store_warnings.contains(&line) {
                 self.store_warnings.push(line);
+                self.outages.has_warned |= is_loss;
             }
         }
     }
@@ -75,7 +87,7 @@ impl<H: Host> Reader<H> {
 
 impl Outages {
     /// Asks for the verdict when it is due, and returns its lines when they are there.
-    fn verdict(&mut self, store: &Path, may_wait: bool, now_ns: i64) -> Option<Vec<String>> {
+    fn verdict(&mut self, store: &Path, may_wait: bool, now_ns: i64) -> Option<Judged> {
         self.thread.take_if(|thread| !thread.is_alive() || !thread.is_busy());
         if let Some(thread) = &mut self.thread {
             return thread.result(false);

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use super::{Begin, Host, Reader};
 use crate::history::streams::Extent;
 use crate::history::{HistoryError, ring_key};
-use crate::store::coverage::{self, ALL_TIMES, Cause, Question, Span};
+use crate::store::coverage::{self, ALL_TIMES, Cause, Question, Reason, Span};
 
 /// The losses that the reader has not reached yet.
 #[derive(Default)]
@@ -18,7 +18,7 @@ pub(super) struct Ahead {
 
 /// Whether a loss has no numbers or lies between two runs, so that no gap shows it. The reader meets damage in the files.
 fn is_outage(loss: &Span) -> bool {
-    let is_outside_runs = loss.messages.is_none() || loss.detail == coverage::NO_CAPTURE;
+    let is_outside_runs = loss.messages.is_none() || loss.is(Reason::BetweenRuns);
     matches!(loss.cause, Cause::NotRunning | Cause::EndMissing) && is_outside_runs
 }
 
@@ -63,12 +63,14 @@ impl<H: Host> Reader<H> {
         // Retention can have taken whole sessions, which leave no gap.
         let has_start_gap = !self.ahead.starts.is_empty();
         let is_due = |loss: &mut Span| is_outage(loss) || (loss.cause == Cause::Pruned && !has_start_gap);
-        let mut outages = Vec::from_iter(verdict.losses.extract_if(.., is_due));
-        // The channels share most outages.
-        outages.dedup_by(|later, earlier| later.cause == earlier.cause && later.from_ns <= earlier.to_ns);
+        let outages = Vec::from_iter(verdict.losses.extract_if(.., is_due));
         let command = coverage::verdict_command(&self.store.path);
-        let shortfalls = outages.iter().rev().map(|loss| verdict.shortfall(&[loss], &self.store.path, &command));
-        self.ahead.outages = shortfalls.map(|shortfall| (shortfall.due_ns, shortfall.damage.what)).collect();
+        // The channels share most outages.
+        for shared in outages.chunk_by(|a, b| a.cause == b.cause && b.from_ns <= a.to_ns) {
+            let shortfall = verdict.shortfall(&Vec::from_iter(shared), &self.store.path, &command);
+            self.ahead.outages.push((shortfall.due_ns, shortfall.damage.what));
+        }
+        self.ahead.outages.reverse();
         self.report_outages(from_ns.saturating_add(1));
 
         self.outages.judged_until_ns = self.stored_times().map(|(_, latest)| latest);

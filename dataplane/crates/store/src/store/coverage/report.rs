@@ -134,6 +134,8 @@ pub enum Reason {
     Lap,
     /// The sequence numbers restart within a session.
     NumbersRestart,
+    /// The missing numbers lie between two runs, so no gap record has them.
+    BetweenRuns,
     /// The channel has neither trading hours nor an end mark.
     NeedsHours,
     /// The day can still get its proof.

@@ -200,7 +200,8 @@ impl<'a> Boundaries<'a> {
             }
             _ if self.is_cut_by_retention(boundary) => return None,
             Some(before) if before.is_resumed_by(after) => {
-                let span = Span::during(Cause::NotRunning, boundary.times().into(), NO_CAPTURE.into());
+                let span = Span::during(Cause::NotRunning, boundary.times().into(), NO_CAPTURE.into())
+                    .because(Reason::BetweenRuns);
                 (span.with_numbers(&before.key, (before.next, after.first - 1)), TimeSet::one(boundary.times()))
             }
             _ if !after.is_late() || self.is_test_data(after) || self.ends_asked_day(boundary) => return None,

@@ -15,6 +15,8 @@ use crate::store::segments::scan::{Damage, DamageKind, LostSequences, whole_file
 use crate::units::{counted, message_range, quoted};
 use crate::values::day::instant;
 
+const HOW_TO_RESTORE: &str = ": `sluice store restore` fetches the rest";
+
 /// The verdict for the selection of a reader.
 #[derive(Clone, Debug, Default)]
 pub struct Warnings {
@@ -132,7 +134,7 @@ pub fn pruned_start(store: &Path, start_ns: i64) -> Option<Damage> {
 /// The damage of a selected time that a restored copy does not have.
 pub(crate) fn not_restored(store: &Path, times: (i64, i64)) -> Option<Damage> {
     let absent = RestoredTimes::read(store)?.absent(times.into()).pop()?;
-    Some(whole_file(store, 0, format!("{}: `sluice store restore` fetches the rest", absent.detail)))
+    Some(whole_file(store, 0, absent.detail + HOW_TO_RESTORE))
 }
 
 /// The loss of all that retention has deleted, for a selection by numbers.
@@ -165,7 +167,9 @@ pub(crate) fn losses_among(
     is_selected: &dyn Fn(&Span) -> bool,
 ) -> Warnings {
     let asked = question.asked();
-    let restored = RestoredTimes::read(store).filter(|restored| asked.is_open() && restored.times != [ALL_TIMES]);
+    let restored = RestoredTimes::read(store);
+    let is_copy = restored.is_some();
+    let restored = restored.filter(|restored| asked.is_open() && restored.times != [ALL_TIMES]);
     let mut of_store = Vec::from_iter(restored.map(|restored| restored.text()));
     let mut report = answer_with_notes(store, notes, question).unwrap_or_else(|error| {
         // A reader can wait for its store.
@@ -174,6 +178,9 @@ pub(crate) fn losses_among(
         Report::default()
     });
     of_store.append(&mut report.protocol_warnings);
+
+    let not_restored = report.spans.iter_mut().filter(|span| is_copy && span.cause == Cause::Pruned);
+    not_restored.for_each(|span| span.detail += HOW_TO_RESTORE);
 
     report.channels.retain(has_channel);
     let is_pruned = report.spans.iter().any(|span| span.cause == Cause::Pruned && is_selected(span));
