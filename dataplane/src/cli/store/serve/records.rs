@@ -93,8 +93,8 @@ impl Selected {
         let mut selection = asked.records.selection();
         selection.runs.extend(asked.run.iter().cloned());
         // A repair asks in this way. It has the verdict already, and counts the messages of each time.
-        let is_judged = !(asked.partial && asked.is_minimal) && !asked.gaps;
-        let mut answer = Answer::open_in(catalog, &selection, is_judged)?;
+        let is_for_repair = asked.partial && asked.is_minimal;
+        let mut answer = Answer::open_in(catalog, &selection, !is_for_repair && !asked.gaps)?;
         if format.is_none() {
             answer.select_whole_packets()?;
         }
