@@ -34,6 +34,7 @@ from planted import PLANTS
 from repaired import Story, all_stories, default_stories, play_story
 from seeded import Observed, observe
 from trial import NAMES, THEMES, Event, Faults, choose, describe, play, shrink
+from troubles import DEFAULT_CASES, all_cases, play_selections
 from twins import DEFAULT_TWINS, all_twins, play_twin
 from two_hosts import default_pairs, pairs, play_pair
 from venue_plays import DEFAULT_PLAYS, PLAYS, Play, Result, play_venue
@@ -156,6 +157,8 @@ PARTS = (
          play_venue, lambda: DEFAULT_PLAYS, lambda words: _matching(PLAYS, words or ["*"]), _judge_venues),
     Part("--two-hosts", "PATTERN", "let two live captures repair each other: the default cases, or like '*:crash'",
          play_pair, default_pairs, lambda words: _matching(pairs(), words)),
+    Part("--selections", "PATTERN", "ask for random selections: the default cases, or those like '*:retention:*'",
+         play_selections, lambda: DEFAULT_CASES, lambda words: _matching(all_cases(), words)),
     Part("--mornings", "FEED", "watch the verdict of the last trading day", play_mornings, lambda: MORNING_FEEDS),
     Part("--table", "PROTOCOL", "print the verdicts of two days", table.line, table.protocols, judge=_judge_table),
     Part("--nightly", "FEED", "play the nightly job from files", play_nightly, lambda: [*table.protocols(), *VARIANTS]),

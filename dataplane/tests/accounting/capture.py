@@ -20,6 +20,8 @@ STORE, UPLOAD = "disk/store", "upload"
 # Frames that can wait for the capture on each side.
 RING_FRAMES = 256
 RETAIN_SECONDS = 86_400
+# The request server of the first channel, and how long a feed waits for its answer.
+REQUEST_PORT, HOLD_SECONDS = 17_100, 5
 SMALL_SIZES = {"window": 1024, "link": 1024, "fingerprints": 65536, "copy_frames": 64}
 
 
@@ -48,6 +50,9 @@ class Settings:
     record: str = "merged"
     # The section [[protocol]] of a protocol that is not built in.
     description: str = ""
+    # All feeds share the store.
+    has_feed_per_channel: bool = False
+    recovers: bool = False
 
     def toml(self) -> str:
         """Write the configuration. Its memory is small, and its time limits suit a busy host."""
@@ -73,26 +78,36 @@ class Settings:
             **({} if self.retains_all else {"retain_age": f"{self.retain_seconds}s"}),
             **({"upload": UPLOAD, "upload_manifest": True} if self.uploads else {}),
         )
-        text += section(
+        if self.has_feed_per_channel:
+            text += "".join(self._feed(f"feed{channel}", (channel,), list(cores)) for channel in self.channels)
+        else:
+            text += self._feed("feed", self.channels, list(cores))
+        if self.day_begins:
+            text += section("[report]", dir="reports", day_begins=self.day_begins)
+        return text + self.description
+
+    def _feed(self, name: str, channels: tuple[int, ...], cores: list[str]) -> str:
+        text = section(
             "[[feed]]",
-            name="feed",
+            name=name,
             protocol=self.protocol,
             store="main",
             record=self.record,
             **({} if self.has_default_sizes else SMALL_SIZES),
-            streams_max=max(16, 4 * len(self.channels)),
+            streams_max=max(16, 4 * len(channels)),
             side_timeout=self.side_timeout,
             **({"group_timeout": self.group_timeout} if self.group_timeout else {}),
-            **(one_core or {"cores": list(cores)}),
+            **({"hold": f"{HOLD_SECONDS}s"} if self.recovers else {}),
+            **({"core": cores[0]} if len(cores) == 1 else {"cores": cores}),
         )
         for side in self.sides:
-            groups = [group(channel, side) for channel in self.channels]
+            groups = [group(channel, side) for channel in channels]
             text += section("[[feed.side]]", name=side, interface=f"rx{side}", groups=groups, join_from=[SENDER])
         if self.hours:
             text += section("[feed.hours]", **self.hours._asdict())
-        if self.day_begins:
-            text += section("[report]", dir="reports", day_begins=self.day_begins)
-        return text + self.description
+        if self.recovers:
+            text += section("[feed.recover]", server=f"127.0.0.1:{REQUEST_PORT + channels[0]}")
+        return text
 
 
 def section(title: str, **keys: object) -> str:
@@ -153,7 +168,8 @@ class Capture:
         if not self.has_read_all():
             return False
         capture = self.status["capture"]
-        waiting = any(stream["held"] or stream["pending"] for stream in capture["feeds"][0]["report"]["streams"])
+        streams = (stream for feed in capture["feeds"] for stream in feed["report"]["streams"])
+        waiting = any(stream["held"] or stream["pending"] for stream in streams)
         return not waiting and not any(sum_["residue"] for sum_ in capture["conservation"])
 
     def has_written_all(self) -> bool:

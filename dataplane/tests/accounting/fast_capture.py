@@ -87,6 +87,12 @@ class FastCapture:
             for _ in range(MANIFEST_SAVES):
                 self._let_manifest_save()
 
+    def let_pass(self, seconds: int) -> None:
+        """Jump within a minute, and let the core take what waits for it."""
+        if seconds:
+            self._clock.jump(seconds)
+        self._let_core_turn()
+
     def _let_manifest_save(self) -> None:
         """Wait for the next save. A thread of its own does that once in a second, and it lags behind the jumps."""
         manifest = self._host.folder / self.settings.store / "segments.manifest"
@@ -105,9 +111,9 @@ class FastCapture:
         if not self._capture:
             return
         host = self._host
-        expected = {side: host.arrived(side) + len(packets) for side in SIDES}
+        expected = {side: host.arrived(side) + sum(side in packet.sides for packet in packets) for side in SIDES}
         for packet in packets:
-            for side in SIDES:
+            for side in packet.sides:
                 self._capture.send(side, packet.frame(side))
         wait(
             "the frames have arrived", lambda: all(host.arrived(side) >= expected[side] for side in SIDES), NAP_SECONDS

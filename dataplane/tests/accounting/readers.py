@@ -21,8 +21,8 @@ from sandbox import ProgramError
 from wire import frame, read_pcap, write_pcap
 
 LATER_NS = 3_000
-# Exit codes: complete, incomplete, no records.
-CODES = (0, 3, 6)
+# The exit codes of a reader.
+CODES = WHOLE, PARTIAL, NO_RECORDS = 0, 3, 6
 # Flags of a record.
 LATE_FILL, NOT_HELD = 1, 4
 # A line about damage that has none of these words is about a damaged or deleted file.

@@ -20,6 +20,7 @@ from http.client import IncompleteRead
 from itertools import pairwise
 from pathlib import Path
 from select import select
+from subprocess import CompletedProcess
 from typing import NamedTuple
 
 import notes
@@ -99,7 +100,43 @@ class EarlyReader(NamedTuple):
     moment: Moment
 
 
-def _labels(text: str) -> list[int]:
+class Played(NamedTuple):
+    """The exit code and the errors of `ring play`, and the reader of its ring."""
+
+    code: int
+    errors: str
+    reader: CompletedProcess[bytes]
+
+    @property
+    def lines(self) -> str:
+        """The records of the ring."""
+        return self.reader.stdout.decode()
+
+
+def play_ring(host: Host, store: str, flags: Sequence[str]) -> Played:
+    """Replay a store to one reader."""
+    ring = Path(f"/dev/shm/sluice-same-answers-{os.getpid()}")
+    host.cleanup.callback(ring.unlink, missing_ok=True)
+    sizes = "--capacity", 4096, "--arena", "1MiB"
+    log = host.folder / "log"
+    logged_bytes = log.stat().st_size if log.exists() else 0
+    player = host.start("ring", "play", store, ring, "--flat-out", *sizes, *flags)
+
+    def is_there() -> bool:
+        return ring.exists() and host.run("ring", "stat", ring, codes=(*CODES, 1, 2, 4)).returncode == 0
+
+    wait("the ring is there", lambda: player.poll() is not None or is_there())
+    reader = CompletedProcess("no reader", 0, b"", b"")
+    try:
+        if player.poll() is None:
+            reader = host.run("ring", "tail", ring, "--from", "oldest", "--json", codes=CODES)
+    finally:
+        code = exit_code(player)
+    return Played(code, log.read_bytes()[logged_bytes:].decode(), reader)
+
+
+def labels_in(text: str) -> list[int]:
+    """Give the labels in a text that has the messages in hexadecimal."""
     return [int(bytes.fromhex(digits)) for digits in LABEL.findall(text)]
 
 
@@ -225,7 +262,7 @@ class Asker:
     def export(self, question: Question, store: str | None = None) -> list[int]:
         """Read `store export`."""
         words = "store", "export", store or self._store, "--format", "pcap", "--out", "-"
-        return _labels(self._run(*words, *question.flags).hex())
+        return labels_in(self._run(*words, *question.flags).hex())
 
     def merge(self, question: Question) -> list[int]:
         """Merge two stores with `feed arbitrate`, and export the result."""
@@ -237,7 +274,7 @@ class Asker:
 
     def query(self, question: Question) -> list[int]:
         """Read `store query`."""
-        return _labels(self._run("store", "query", self._store, *question.flags).decode())
+        return labels_in(self._run("store", "query", self._store, *question.flags).decode())
 
     def records(self, question: Question) -> list[int]:
         """Read `/records` of `store serve`."""
@@ -251,7 +288,7 @@ class Asker:
                 return []
         if status != 200:
             self._judge_ending(INCOMPLETE if status == 500 else status, body.decode())
-        return _labels(body.decode())
+        return labels_in(body.decode())
 
     def tail(self, question: Question, *flags: object) -> list[int]:
         """Read the history with `ring tail --store`."""
@@ -264,7 +301,7 @@ class Asker:
         gaps = [line for line in lines.splitlines() if json.loads(line).get("kind") == "gap"]
         if gaps and not self._is_excused:
             raise ProgramError(f"a false gap: {gaps[0]}")
-        return _labels(lines)
+        return labels_in(lines)
 
     def _new_cursor(self, name: str) -> tuple[str, str]:
         cursor = f"{self._store}-{name}.cursor"
@@ -284,23 +321,10 @@ class Asker:
 
     def play(self, question: Question) -> list[int]:
         """Read the ring of `ring play`."""
-        ring = Path(f"/dev/shm/sluice-same-answers-{os.getpid()}")
-        self._host.cleanup.callback(ring.unlink, missing_ok=True)
-        sizes = "--capacity", 4096, "--arena", "1MiB"
-        log = self._host.folder / "log"
-        logged_bytes = log.stat().st_size if log.exists() else 0
-        player = self._host.start("ring", "play", self._store, ring, "--flat-out", *sizes, *question.flags)
-
-        def is_there() -> bool:
-            return ring.exists() and self._host.run("ring", "stat", ring, codes=(*CODES, 1, 2, 4)).returncode == 0
-
-        wait("the ring is there", lambda: player.poll() is not None or is_there())
-        try:
-            lines = self._run("ring", "tail", ring, "--from", "oldest", "--json") if player.poll() is None else b""
-        finally:
-            code = exit_code(player)
-        self._judge_ending(code, log.read_bytes()[logged_bytes:].decode())
-        return self._without_gaps(lines.decode())
+        played = play_ring(self._host, self._store, question.flags)
+        self._judge_ending(played.reader.returncode, played.reader.stderr.decode())
+        self._judge_ending(played.code, played.errors)
+        return self._without_gaps(played.lines)
 
     def request(self, question: Question) -> list[int]:
         """Request each packet from `feed answer`."""
@@ -313,7 +337,7 @@ class Asker:
             for packet in question.packets:
                 numbers = struct.pack(">QH", packet.numbers.start, len(packet.numbers))
                 client.sendto(packet.payload[:MOLD_SESSION_BYTES] + numbers, ANSWER_SERVER)
-                labels += _labels(client.recv(1 << 16).hex())
+                labels += labels_in(client.recv(1 << 16).hex())
 
         server.kill()
         server.wait()
@@ -340,7 +364,7 @@ class Asker:
             return None
 
         # Its repair can store lost messages as another run. The reader then gives them again, but not silently.
-        labels = _labels(lines)
+        labels = labels_in(lines)
         may_repeat = self.excuse and (code == INCOMPLETE or "come after newer ones" in errors)
         if (doubled := _doubled(labels)) and not may_repeat:
             return f"it repeats {len(doubled)} messages: {doubled[:9]}"
@@ -386,7 +410,7 @@ class Asker:
             printed = bytearray()
             while select([pipe], [], [], WAIT_SECONDS_MAX)[0] and (piece := os.read(output, 1 << 16)):
                 printed += piece
-            labels, code = _labels(printed.decode()), exit_code(process)
+            labels, code = labels_in(printed.decode()), exit_code(process)
             missing = sorted(self._packets.keys() - labels - {*self.never_stored})
 
             if doubled := _doubled(labels):

@@ -32,6 +32,7 @@ class Packet:
     labels: tuple[int, ...]
     payload: bytes
     is_test: bool
+    sides: str = SIDES
 
     def frame(self, side: str) -> bytes:
         """Make the frame of one side."""
@@ -44,6 +45,7 @@ def capture_file(packets: Sequence[Packet]) -> bytes:
         (packet.minute_ns + DELAY_NS + packet.channel * CHANNEL_NS + at * SIDE_NS, packet.frame(side))
         for packet in packets
         for at, side in enumerate(SIDES)
+        if side in packet.sides
     )
 
 
