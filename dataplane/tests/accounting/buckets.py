@@ -86,7 +86,7 @@ class Site:
 
     def check(self, day: int, code: int = 0, folder: str = "") -> str:
         """Ask the archive for the verdict of a day."""
-        return self.says(self.upload + folder, "--day", f"2024-03-{day:02}", "--check", code=code)
+        return self.says(self.upload + folder, "--day", f"2024-03-{day:02}", code=code)
 
     def restore(self, day: int, code: int = 0, folder: str = "") -> str:
         """Restore a day into a new copy."""
@@ -388,7 +388,7 @@ def _write_only_check(host: Host) -> None:
         site.load(day, LONG)
     bucket.rule = lambda _: None
 
-    site.says(f"./{STORE}", "--day=2024-03-03", "--check")
+    site.says(f"./{STORE}", "--day=2024-03-03")
     site.check(3)
     _require_in(site.restore(3), "Complete")
 

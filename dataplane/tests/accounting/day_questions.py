@@ -49,7 +49,7 @@ class Score:
 
 
 class DayVerdict(NamedTuple):
-    """The answer of `--check --json` for a day."""
+    """The answer of `sluice PATH --json` for a day."""
 
     code: int
     date: str
@@ -72,7 +72,7 @@ class DayQuestions:
 
     def verdict(self, subject: Sequence[str], day: object) -> DayVerdict:
         """Ask for all channels with one command."""
-        done = self._sandbox.run(*subject, "--check", "--json", "--day", day, *self._flags, codes=tuple(STATES))
+        done = self._sandbox.run(*subject, "--json", "--day", day, *self._flags, codes=tuple(STATES))
         answer = json.loads(done.stdout)
         coverage = answer.get("coverage", answer)
         objections = {}
@@ -119,7 +119,7 @@ class DayQuestions:
         failing = verdict.failing()
         if failing and failing != set(self._week.channels):
             without = (word for channel in failing for word in ("--without", group(channel, "A")))
-            words = *subject, "--check", "--day", verdict.date, *self._flags, *without
+            words = *subject, "--day", verdict.date, *self._flags, *without
             done = self._sandbox.run(*words, codes=(COMPLETE, INCOMPLETE, NOT_PROVED))
             if done.returncode != COMPLETE:
                 where = f"{subject[0]} --day {verdict.date} --without"

@@ -92,7 +92,7 @@ class Vendor:
         (self.sandbox.folder / "site.toml").write_text(section("[[feed]]", quiet=list(quiet)) + hours + "".join(sides))
 
         day = "--day", self.feed.date(TUESDAY), "--hours", "site.toml"
-        done = self.sandbox.run(*subject, "--check", *day, codes=ANY_VERDICT)
+        done = self.sandbox.run(*subject, *day, codes=ANY_VERDICT)
         return done.returncode, (done.stdout + done.stderr).decode()
 
     def check_messages(self, *source: str) -> Iterator[Breach]:

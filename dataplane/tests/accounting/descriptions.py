@@ -24,7 +24,7 @@ from wire import frame, write_pcap
 
 # 2026-10-20T10:00 UTC.
 TEN_NS = 1_792_490_400 * SECOND
-FIRST_MINUTE = "--time", "2026-10-20T10:00:05..10:00:50", "--check"
+FIRST_MINUTE = "--time", "2026-10-20T10:00:05..10:00:50"
 UNKNOWN = "no valid description"
 
 
@@ -53,16 +53,16 @@ def _correction(host: Host, protocol: str, mistake: Callable[[str], str], old_na
     days.finish(MONDAY)
     days.change(TWIN, days.description)
     days.finish(TUESDAY)
-    host.run(STORE, "--day", "last", "--check", codes=(1, 3))
-    host.run(STORE, "--day", "last", "--check", "--without", group(1, "A"))
+    host.run(STORE, "--day", "last", codes=(1, 3))
+    host.run(STORE, "--day", "last", "--without", group(1, "A"))
 
     days.finish(WEDNESDAY)
     days.require_verdicts(STORE, failing=(MONDAY, TUESDAY, WEDNESDAY))
     if old_name != TWIN:
         # The workaround of earlier releases must not hide the new channel.
-        host.run(STORE, "--day", "last", "--check", "--without", f"{old_name}/1", codes=(1,))
+        host.run(STORE, "--day", "last", "--without", f"{old_name}/1", codes=(1,))
 
-    host.run("store", "repair", STORE, "./other", "--day", "last", "--check")
+    host.run("store", "repair", STORE, "./other", "--day", "last")
     days.require_verdicts(STORE)
     days.require_messages(STORE, days.sent)
 
@@ -195,7 +195,7 @@ def _send_times(host: Host) -> None:
     _says(host, "read as coinbase", file, code=6, does=False)
 
     (host.folder / "hours.toml").write_text(section("[feed.hours]", zone="UTC", open=["Mon-Fri 10:01-12:00"]))
-    day = "--day=2026-10-20", "--hours=hours.toml", "--check"
+    day = "--day=2026-10-20", "--hours=hours.toml"
     keys = {"header": 24, "sequence": "u64@8", "count": "u16@22", "daily": True}
     _says(host, 'time = "u64@0 ns"', file, _own(host, **keys, time="u64@0 us"), *day, code=3)
     _says(host, "wrong unit", file, _own(host, **keys, time="u64@0 ns"), *day, does=False)

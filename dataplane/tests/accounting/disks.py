@@ -104,20 +104,19 @@ class Site:
 
     def job(self, code: int = 0, source: str = WHOLE) -> str:
         """Run the nightly job, and give what it has printed."""
-        done = self.host.run("store", "repair", STORE, source, *self.day, "--check", codes=(0, 1, 3, 4))
+        done = self.host.run("store", "repair", STORE, source, *self.day, codes=(0, 1, 3, 4))
         printed = (done.stderr + done.stdout).decode()
         require(done.returncode == code, f"the job gives {done.returncode}, not {code}: {printed}")
         return printed
 
     def labels(self, store: str = STORE, codes: tuple[int, ...] = (0,)) -> Counter[int]:
-        """Give the messages of a query, without those in raw frames."""
-        lines = self.host.run("store", "query", store, "--format", "jsonl", codes=codes).stdout.decode().splitlines()
-        bodies = BODY.findall("".join(line for line in lines if '"message"' in line))
+        """Give the messages of a query."""
+        bodies = BODY.findall(self.host.run("store", "query", store, "--format", "jsonl", codes=codes).stdout.decode())
         return Counter(map(int, LABEL.findall(bytes.fromhex("".join(bodies)))))
 
-    def require_whole(self, store: str = STORE, codes: tuple[int, ...] = (0,)) -> None:
+    def require_whole(self, store: str = STORE) -> None:
         """Hold a query and `store verify` against the sent messages."""
-        stored, sent = self.labels(store, codes), Counter(label for own in self.sent for label in own.labels)
+        stored, sent = self.labels(store), Counter(label for own in self.sent for label in own.labels)
         require(stored == sent, f"{store} lacks {[*sent - stored]}, and has {[*stored - sent]} twice")
         self.host.run("store", "verify", store)
 
@@ -126,9 +125,9 @@ class Site:
         self.restart()
         self.capture.stop()
         url = (self.host.folder / UPLOAD).as_uri()
-        self.host.run(url, *self.day, "--check")
+        self.host.run(url, *self.day)
         self.host.run("store", "restore", url, *self.day, "--out", "disk/restored")
-        self.host.run("disk/restored", *self.day, "--check")
+        self.host.run("disk/restored", *self.day)
         self.host.run("store", "verify", "disk/restored")
         require(self.labels("disk/restored") == self.labels(), "the restore has other messages")
 
@@ -205,7 +204,7 @@ def _upload(host: Host, *, is_unreadable: bool) -> None:
     archive = host.folder / UPLOAD
     wait("the upload", lambda: all((archive / path.name).exists() for path in site.store.glob("*.tri")))
     require(b"store_failing" in get(PORT, "/status")[1], "damage raises no alert")
-    host.run(STORE, *site.day, "--check", codes=(1,))
+    host.run(STORE, *site.day, codes=(1,))
 
     uploaded = {path: path.read_bytes() for path in archive.glob("*.tri")}
     for block in *site.blocks("07:00", "07:02"), *site.blocks("16:59", "17:01"):
@@ -302,7 +301,9 @@ def _lost_frames(host: Host, record: str, code: int, reason: str = "misfit") -> 
     printed = site.job(code)
     if code == 0:
         require("no repair brings back" in printed, f"no warning: {printed}")
-        site.require_whole(codes=(3,) if record == "both" else (0,))
+        site.require_whole()
+        if record == "both":
+            host.run("store", "query", STORE, "--raw", codes=(3,))
         host.run("store", "query", STORE, "--unplaced", codes=(3,))
         host.run("ring", "tail", "no-ring", "--store", STORE, "--from", "oldest")
 
@@ -321,7 +322,7 @@ def _doubt(host: Host) -> None:
         odd = replace(packet, payload=packet.payload.replace(b"<", b"["))
         site.make_store(f"disk/{name}", [*site.sent[: at + 1], odd, *site.sent[at + 1 :]])
 
-    host.run("store", "repair", "disk/stopped", "disk/elsewhere", *site.day, "--check")
+    host.run("store", "repair", "disk/stopped", "disk/elsewhere", *site.day)
     site.job(3, "disk/inside")
     host.run("feed", "arbitrate", STORE, *SMALL_MEMORY, "--out", "disk/merged")
     require(b"kept packet" in host.run("disk/merged", "--json").stdout, "a merge drops the doubt")
@@ -357,7 +358,7 @@ def _lost_marks(host: Host) -> None:
 
     (host.folder / "hours.toml").write_text(section("[feed.hours]", **days.scenario.hours()._asdict()))
     host.clock.set(days.feed.at(TUESDAY + 1, "23:00"))
-    host.run("store", "repair", STORE, WHOLE, "--hours=hours.toml", "--day=last", "--check")
+    host.run("store", "repair", STORE, WHOLE, "--hours=hours.toml", "--day=last")
     days.require_verdicts(STORE, flags=["--hours=hours.toml"])
 
 

@@ -37,8 +37,10 @@ class Cause(Flag):
 GAP = Cause.LOST_ON_ALL_SIDES | Cause.NOT_RUNNING
 # These say only that packets did not arrive, or may not have arrived.
 UNSEEN = Cause.LATE_START | Cause.END_MISSING | Cause.NOT_PROVED
-# These causes make an answer incomplete.
-INCOMPLETE = Cause.LOST_ON_THIS_HOST | Cause.DAMAGED | Cause.IMPORT_NOT_ENDED
+# The store itself is at fault.
+DAMAGE = Cause.LOST_ON_THIS_HOST | Cause.DAMAGED | Cause.IMPORT_NOT_ENDED
+# These causes make an answer partial. Retention does so only if the question names a time.
+INCOMPLETE = DAMAGE | GAP | Cause.LATE_START | Cause.END_MISSING
 
 
 def group(channel: int, side: str) -> str:

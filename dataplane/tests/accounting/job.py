@@ -80,6 +80,7 @@ class Store:
         """Run the nightly command, or the same for one date."""
         date = "last" if day is None else self.scenario.feed.date(day)
         token = ("--token-file", "token") if source.startswith("http") else ()
+        # The other host can be 0.8.0, which needs `--check` to exit with the verdict.
         flags = *token, *self.hours_flags, "--day", date, "--check"
         done = self.host.run("store", "repair", self.path, source, *flags, codes=(*STATES, SOURCE_FAILED))
         return Outcome(done.returncode, (done.stderr + done.stdout).decode())
@@ -122,7 +123,7 @@ class Store:
     def check_channels(self, day: int) -> Iterator[Breach]:
         """Hold each channel's verdict against rules 2 and 3. In an exit code, one failed channel hides all others."""
         flags = *self.hours_flags, "--day", self.scenario.feed.date(day), "--json"
-        verdict = json.loads(self.host.run(self.path, *flags).stdout)
+        verdict = json.loads(self.host.run(self.path, *flags, codes=tuple(STATES)).stdout)
         for channel in self.channels:
             entries = (entry for entry in verdict["channels"] if group(channel, "A") in entry["groups"])
             spans = [*verdict["spans"], *(span for entry in entries for span in entry["spans"])]

@@ -43,12 +43,12 @@ def printed_times(text: str) -> list[range]:
 
 
 class Judgement:
-    """The answer of `--check --json` to one question."""
+    """The answer of `sluice PATH --json` to one question."""
 
     def __init__(self, sandbox: Sandbox, subject: Sequence[str], times: range | None) -> None:
         self.times = times
         self._sandbox = sandbox
-        self._words = (*subject, "--check", *time_flag(times))
+        self._words = (*subject, *time_flag(times))
         done = sandbox.run(*self._words, "--json", codes=tuple(STATES))
         self.code = done.returncode
         self.json: dict[str, Any] = json.loads(done.stdout)

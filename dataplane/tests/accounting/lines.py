@@ -122,7 +122,7 @@ def _dead_side(host: Host) -> None:
         timed = ((OPEN_NS + number * MILLISECOND, number) for number in numbers)
         (host.folder / f"{side}.pcap").write_bytes(write_pcap((ns, _frame(0, side, at, ns)) for ns, at in timed))
     covered = "--time=2024-03-15T13:30:00.002..13:30:00.999"
-    rows = _printed(host, "feed", "gaps", "A.pcap", "B.pcap", "--protocol", PROTOCOL, "--csv", "--check", covered)
+    rows = _printed(host, "feed", "gaps", "A.pcap", "B.pcap", "--protocol", PROTOCOL, "--csv", covered)
     _require_in(rows, f"{group(0, 'A')},.,1,10,10,", f"{group(0, 'B')},.,201,1000,800,")
 
     (host.folder / "hours.toml").write_text(section("[feed.hours]", zone="UTC", open=["Mon-Fri 13:30-20:00"]))
@@ -141,6 +141,8 @@ def _frames(host: Host) -> None:
     export = "store", "export", STORE, "--raw", "--format=pcap", "--out=-"
     frames = [*read_pcap(host.run(*export).stdout)]
     require(len(frames) == 2 * 16 * 11, f"the export has {len(frames)} frames")
+    merged = [*read_pcap(host.run("store", "export", STORE, "--format=pcap", "--out=-").stdout)]
+    require(len(merged) == 16 * 11, f"the export without --raw has {len(merged)} packets")
     of_a = {group(channel, "A") for channel in range(16)}
     peak = _peak((ns for ns, to, _ in frames if to in of_a), MILLISECOND)
     require(peak <= bound <= 2 * peak, f"the burst had {peak} packets, and its bound is {bound}")

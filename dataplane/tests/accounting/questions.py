@@ -12,7 +12,7 @@ from capture import Settings
 from exchange import SIDES
 from host import Host
 from hours import Hours
-from judgement import COMPLETE, INCOMPLETE, Judgement
+from judgement import COMPLETE, INCOMPLETE, STATES, Judgement
 from ranges import Ranges
 from recording import capture_live_day, import_files, run_over_file, write_files
 from truth import Truth
@@ -173,7 +173,10 @@ class Questions:
 
     def _csv(self) -> Iterator[Breach]:
         if self._week.is_plain():
-            yield from figures.of_csv(self._truth, self._host.run(*self._files, *self._flags, "--csv").stdout.decode())
+            done = self._host.run(*self._files, *self._flags, "--csv", codes=tuple(STATES))
+            yield from figures.of_csv(self._truth, done.stdout.decode())
+            if any(self._truth.gaps()) and done.returncode != INCOMPLETE:
+                yield "a gap does not give 1", f"--csv gives {done.returncode}"
 
     def _live_day(self) -> Iterator[Breach]:
         venue = self._week.venue

@@ -14,12 +14,10 @@ from answer import ALL, Breach, Check, Span
 from exchange import LABEL
 from figures import WRONG_COUNT, WRONG_SIDE
 from host import Host
-from judgement import time_flag
+from judgement import INCOMPLETE, Judgement, time_flag
+from readers import CODES, PARTIAL
 from truth import Truth
 from week import HOUR, MINUTE, Sent
-
-# Exit codes: records, no records.
-CODES = (0, 6)
 
 
 class Ranges:
@@ -76,12 +74,23 @@ class Ranges:
 
     def _command(self, times: range, verb: str, *flags: str) -> Iterator[Breach]:
         done = self._host.run("store", verb, self._store, *flags, *time_flag(times), codes=CODES)
-        return self._names_each(times, done.stderr.decode())
+        yield from self._names_each(times, done.stderr.decode())
+        yield from self._fits_verdict(times, is_partial=done.returncode == PARTIAL)
 
     def _http(self, times: range) -> Iterator[Breach]:
         with notes.served(self._host, self._store):
-            _, note, _ = notes.records(f"&time={time_flag(times)[1]}")
-        return self._names_each(times, note)
+            status, _, _ = notes.records(f"&time={time_flag(times)[1]}")
+            _, note, _ = notes.records(f"&time={time_flag(times)[1]}&partial=1")
+        yield from self._names_each(times, note)
+        yield from self._fits_verdict(times, is_partial=status == 500)
+
+    def _fits_verdict(self, times: range, *, is_partial: bool) -> Iterator[Breach]:
+        judgement = Judgement(self._host, [self._store], times)
+        if is_partial != (judgement.code == INCOMPLETE):
+            yield (
+                "a reader and the verdict differ",
+                f"{judgement}, and the answer is {'not ' * (not is_partial)}partial",
+            )
 
     def _names_each(self, times: range, text: str) -> Iterator[Breach]:
         spans = list(notes.named(text))
@@ -103,7 +112,8 @@ class Ranges:
 
     def _sql(self) -> Iterator[Breach]:
         lake = f"{self._store}.lake"
-        self._host.run("store", "tables", self._store, "--out", lake, "--feed", "feed", "--box", "box", "--threads", 1)
+        flags = "--out", lake, "--feed", "feed", "--box", "box", "--threads", 1
+        self._host.run("store", "tables", self._store, *flags, "--partial")
         views = self._host.run("store", "sql", lake, "--feed", "feed", "--engine", "duckdb").stdout.decode()
         with duckdb.connect(config={"threads": 1, "autoinstall_known_extensions": False}) as engine:
             engine.execute(views)

@@ -14,10 +14,10 @@ import duckdb
 
 import notes
 from answer import ALL, Answer, Row, Span
-from exchange import CHANNEL_OF_GROUP, GAP, INCOMPLETE, UNSEEN, Cause, Exchange, group
+from exchange import CHANNEL_OF_GROUP, DAMAGE, GAP, INCOMPLETE, UNSEEN, Cause, Exchange, group
 from host import Host
-from judgement import time_flag
-from sandbox import ProgramError
+from judgement import STATES, time_flag
+from sandbox import ProgramError, require
 from wire import frame, read_pcap, write_pcap
 
 LATER_NS = 3_000
@@ -81,7 +81,7 @@ def _coverage_span(span: dict[str, Any], channel: int | None) -> Span:
 
 def _reopened(span: Span, end_ns: int) -> Span:
     """`coverage` prints an unknown end as the end of the store."""
-    is_open = span.cause in INCOMPLETE and span.times_ns.stop == end_ns
+    is_open = span.cause in DAMAGE and span.times_ns.stop == end_ns
     return span._replace(times_ns=range(span.times_ns.start, ALL.stop)) if is_open else span
 
 
@@ -126,7 +126,7 @@ class Readers:
                     # Retention can have taken the record of the beginning.
                     first_numbers.setdefault(stream, number)
             elif kind == "gap" and record["flags"] & NOT_HELD:
-                answer.spans.append(Span(INCOMPLETE | Cause.PRUNED, stream, range(number, record["last"] + 1)))
+                answer.spans.append(Span(DAMAGE | Cause.PRUNED, stream, range(number, record["last"] + 1)))
             elif kind == "gap":
                 gaps.append(Span(GAP, stream, range(number, record["last"] + 1)))
             elif kind == "lost":
@@ -188,7 +188,7 @@ class Readers:
                 status = 500
             answer = Answer(status == 500, mute=Cause.PRUNED)
             if answer.incomplete:
-                answer.spans.append(Span(INCOMPLETE))
+                answer.spans.append(Span(DAMAGE))
                 status, note, body = notes.records("&partial=1")
         if status != 200:
             raise ProgramError(f"status {status}: {body[:600]!r}")
@@ -243,11 +243,14 @@ class Readers:
 
     def _verify(self) -> Answer:
         incomplete = self._command("verify").returncode == 3
-        return Answer(incomplete, self.query.rows, [Span(INCOMPLETE)] if incomplete else [], mute=GAP | WARNINGS)
+        spans = [Span(DAMAGE)] if incomplete else []
+        return Answer(incomplete, self.query.rows, spans, alarming=DAMAGE, mute=GAP | WARNINGS)
 
     def coverage(self, times: range = ALL) -> Answer:
         """Ask `store coverage`."""
-        report = json.loads(self._command("coverage", "--json", *time_flag(times)).stdout)
+        done = self._host.run("store", "coverage", self._store, "--json", *time_flag(times), codes=tuple(STATES))
+        report = json.loads(done.stdout)
+        require(report["state"] == STATES[done.returncode], f"{report['state']} has exit code {done.returncode}")
         spans = [_coverage_span(span, None) for span in report["spans"]]
         for channel in report["channels"]:
             named = {CHANNEL_OF_GROUP.get(side[2:], -1) for side in channel["groups"].split()}

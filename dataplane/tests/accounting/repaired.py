@@ -237,7 +237,7 @@ class SiteWithLoss(Site):
 
         for block in blocks_within(self._host.folder / STORE, self._outage):
             block.erase()
-        self._host.run("store", "repair", STORE, WHOLE, *self._tuesday, "--check")
+        self._host.run("store", "repair", STORE, WHOLE, *self._tuesday)
 
     def _is_lost(self, packet: Packet) -> bool:
         is_hit = packet.channel != HEALTHY or self._story.loss == "crash"
@@ -503,7 +503,7 @@ class SiteWithPlot(Site):
         return map(int, exchange.LABEL.findall(decompressed(segment.read_bytes())))
 
     def _job(self, store: str) -> tuple[str, ...]:
-        return "store", "repair", store, WHOLE, *self._tuesday, "--check"
+        return "store", "repair", store, WHOLE, *self._tuesday
 
     def _kill_job(self) -> None:
         require(shutil.which("strace"), "this story needs strace")

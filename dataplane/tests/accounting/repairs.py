@@ -152,7 +152,7 @@ def damaged_block(day: Day, random: Random) -> None:
 
     if day.settings.uploads or random.random() < 0.5:
         day.running()
-    flags = "--protocol", day.exchange.protocol.name, "--time", f"{first_ns}..", "--check"
+    flags = "--protocol", day.exchange.protocol.name, "--time", f"{first_ns}.."
     if b"salvaged" not in day.host.run("store", "repair", STORE, repair.source, *flags, codes=(0, 1, 3)).stdout:
         raise ProgramError("the job does not find a damaged block")
 

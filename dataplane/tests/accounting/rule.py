@@ -12,7 +12,7 @@ from itertools import combinations
 from typing import Any, NamedTuple
 
 from answer import ALL, Answer, Breach, Row, Span
-from exchange import GAP, INCOMPLETE, UNSEEN, Cause, Exchange, Message, Run
+from exchange import DAMAGE, GAP, UNSEEN, Cause, Exchange, Message, Run
 
 
 class Account:
@@ -61,7 +61,7 @@ class Account:
 
     def is_good(self, times: range | None) -> bool:
         """Tell whether each channel has all messages of one run, from before this time until after it."""
-        if times is None or self._exchange.harm & (INCOMPLETE | Cause.PRUNED):
+        if times is None or self._exchange.harm & (DAMAGE | Cause.PRUNED):
             return False
         for channel in {message.packet.run.channel for message in self._exchange.messages}:
             own = [message for message in self._exchange.messages if message.packet.run.channel == channel]
@@ -194,10 +194,11 @@ class Account:
             if message not in self._back:
                 happened |= message.excuse
         # These days stop without an end mark, and some begin late. `is_good` says which times need a proof.
-        has_edges = any(run.index for run in self._exchange.runs) or happened or self._answer.proved is not None
-        happened |= UNSEEN if has_edges else Cause.LATE_START | Cause.END_MISSING
+        if any(run.index for run in self._exchange.runs) or happened or self._answer.proved is not None:
+            happened |= UNSEEN
+        mentioned = happened | Cause.LATE_START | Cause.END_MISSING
         for span in self._answer.spans:
-            if not span.cause & happened and span.cause != GAP and not self._is_silent_start(span):
+            if not span.cause & mentioned and span.cause != GAP and not self._is_silent_start(span):
                 yield "a false alarm", str(span)
         has_passed = any(message.body in self._answer.passed for message in self.missing)
         if self._answer.incomplete and not happened & self._answer.alarming and not has_passed:
@@ -211,7 +212,7 @@ def _denies(span: Span, message: Message, row: Row) -> bool:
         return False
     if span.numbers.stop != ALL.stop:
         return span.stream == row.stream and row.sequence in span.numbers
-    if span.times_ns == ALL or span.is_total or span.cause & (INCOMPLETE | Cause.PRUNED):
+    if span.times_ns == ALL or span.is_total or span.cause & (DAMAGE | Cause.PRUNED):
         return False
     is_named = span.channel in (None, message.packet.run.channel) and span.stream in (None, row.stream)
     return is_named and row.capture_ns in span.times_ns[1:-1]

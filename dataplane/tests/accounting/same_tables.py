@@ -18,9 +18,12 @@ LOSSES = {"morning": range(20), "noon": range(20, 30), "evening": range(30, 50),
 OF_STORING = {"_run", "_side"}
 
 
+def _table(host: Host, store: str, table: str) -> Iterator[dict[str, str]]:
+    return csv.DictReader(host.run("store", "query", store, "--table", table).stdout.decode().splitlines())
+
+
 def _rows(host: Host, store: str, table: str) -> list[list[str]]:
-    rows = csv.DictReader(host.run("store", "query", store, "--table", table).stdout.decode().splitlines())
-    return [[value for name, value in row.items() if name not in OF_STORING] for row in rows]
+    return [[value for name, value in row.items() if name not in OF_STORING] for row in _table(host, store, table)]
 
 
 def _lake(host: Host, store: str) -> list[tuple[object, ...]]:
@@ -35,8 +38,7 @@ def _lake(host: Host, store: str) -> list[tuple[object, ...]]:
 
 
 def _runs_of_book(host: Host, store: str) -> int:
-    rows = csv.DictReader(host.run("store", "query", store, "--table", "book").stdout.decode().splitlines())
-    return len({row["_run"] for row in rows})
+    return len({row["_run"] for row in _table(host, store, "book")})
 
 
 def compare_tables(host: Host, loss: str, way: str) -> Iterator[Breach]:
@@ -66,6 +68,11 @@ def compare_tables(host: Host, loss: str, way: str) -> Iterator[Breach]:
     for name, (expected, got) in answers.items():
         if not expected or got != expected:
             yield name, f"{len(got)} rows that differ from the {len(expected)} of the whole store"
+
+    # An audit asks which rows this host has received.
+    sides = {row["_side"] for row in _table(host, store, "trade")}
+    if way != "imported" and sides != {"A", ""}:
+        yield "table", f"captured and repaired rows have the sides {sides}"
 
     # Users join trades and quotes by the run.
     if way != "imported" and _runs_of_book(host, store) != _runs_of_book(host, whole):

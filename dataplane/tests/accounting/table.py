@@ -14,7 +14,7 @@ from sandbox import Sandbox
 from venues import VENUES
 from week import NOON, Week
 
-TITLE = f"{'exit code of --check':22}good file  good store  dead file  dead store"
+TITLE = f"{'exit code':22}good file  good store  dead file  dead store"
 
 
 class Line(NamedTuple):
@@ -43,7 +43,7 @@ def protocols() -> list[str]:
 
 def _codes(sandbox: Sandbox, week: Week, store: str) -> tuple[int, int]:
     def check(*subject: str) -> int:
-        return sandbox.run(*subject, "--check", *time_flag(week.hours[0]), codes=tuple(range(7))).returncode
+        return sandbox.run(*subject, *time_flag(week.hours[0]), codes=tuple(range(7))).returncode
 
     file = f"{store}.pcap"
     (sandbox.folder / file).write_bytes(week.pcap(week.packets))

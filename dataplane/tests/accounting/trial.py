@@ -192,7 +192,7 @@ def _has_repaired_edges(exchange: Exchange, judgement: Judgement) -> bool:
 
 
 def _verdicts(host: Host, store: str, exchange: Exchange, readers: Readers) -> Iterator[Breach]:
-    """Ask `--check` for the complete store, for some time, and for a good time if it has one."""
+    """Ask for the verdict of the complete store, for some time, and for a good time if it has one."""
     account = Account(exchange, readers.query)
     for times in dict.fromkeys((None, readers.some_times(), account.longest_good())):
         judgement = Judgement(host, [store], times)
@@ -206,7 +206,7 @@ def _ask(day: Day, random: Random, *, quiet: bool) -> Iterator[tuple[str, Breach
         readers = Readers(day.host, store, exchange, random)
         for name, reader in readers.all().items():
             yield from ((name, (f"{store}: {what}", example)) for what, example in _judge(exchange, reader))
-        yield from (("--check", breach) for breach in _guarded(partial(_verdicts, day.host, store, exchange, readers)))
+        yield from (("verdict", breach) for breach in _guarded(partial(_verdicts, day.host, store, exchange, readers)))
         if store == STORE:
             missing = Account(exchange, readers.query).missing
             for verdict in day.verdicts:

@@ -80,7 +80,7 @@ class Days:
     def require_verdicts(self, store: str, failing: Sequence[int] = (), flags: Sequence[str] = ()) -> None:
         """Ask for each day that was wholly sent."""
         for day in (day for day in DAYS if self.scenario.must_pass(0, day)):
-            done = self.host.run(store, "--day", self.feed.date(day), *flags, "--check", codes=(0, 1, 3))
+            done = self.host.run(store, "--day", self.feed.date(day), *flags, codes=(0, 1, 3))
             require(bool(done.returncode) == (day in failing), f"{store} gives {done.returncode}: {done.stdout!r}")
 
     def require_messages(self, store: str, packets: Iterable[Packet]) -> None:
@@ -157,7 +157,7 @@ def _live(days: Days) -> None:
 
     # Each of the other hosts has kept one name. Their messages must not come a second time.
     for source in "./twin", "./original":
-        host.run("store", "repair", STORE, source, "--day", "last", "--check")
+        host.run("store", "repair", STORE, source, "--day", "last")
     days.require_messages(STORE, days.sent)
 
 
