@@ -56,6 +56,8 @@ class Answer:
     mute: Cause = Cause.NONE
     # The late fills among the rows whose gap record is deleted, or that lie below the beginning of their stream.
     fills_without_gap: set[bytes] = field(default_factory=set)
+    # Only the answer of a copy with some of the segments has these: all messages of that copy.
+    copied: set[bytes] | None = None
     # Only a cursor has these: the stored messages that it loses with their gap record.
     passed: set[bytes] = field(default_factory=set)
     # Only `coverage` has these: the spans that it calls complete.

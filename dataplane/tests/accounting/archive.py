@@ -1,6 +1,7 @@
 """The upload of one store. It keeps its messages and its verdicts, whatever happens to the host."""
 
 from collections.abc import Iterator
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from random import Random
@@ -91,8 +92,9 @@ class Archive:
         if self._host.run(*command, codes=(0,) if any(ns in times for ns in due) else (0, 6)).returncode:
             return
         readers = Readers(self._host, copy, self._exchange, random)
-        yield from Account(self._exchange, readers.query_of(times)).breaches()
-        yield from Account(self._exchange, readers.export(times)).breaches()
+        copied = {row.body for row in readers.query.rows}
+        for answer in readers.query_of(times), readers.export(times):
+            yield from Account(self._exchange, replace(answer, copied=copied)).breaches()
         of_archive = Judgement(self._host, [self._url], times)
         yield from _differences("archive and copy differ", of_archive, Judgement(self._host, [copy], times))
         rests_ns = self._exchange.rests_ns

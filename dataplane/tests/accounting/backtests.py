@@ -13,6 +13,7 @@ from deliveries import LABEL
 from exchange import group
 from feeds import FEEDS
 from host import Host
+from judgement import repair
 from readers import CODES
 from repairs import SMALL_MEMORY
 from sandbox import Sandbox
@@ -65,7 +66,7 @@ class Backtest:
         self._import(store, [packet for packet in self._sent if not is_lost(packet)])
         cursor = "--cursor", f"{store}.cursor"
         before = self._read(store, *cursor)
-        self._sandbox.run("store", "repair", store, "./whole", codes=CODES)
+        repair(self._sandbox, store, "./whole")
         if store == UNSEALED:
             newest = max((self._sandbox.folder / store).glob("*.tri"))
             newest.rename(f"{newest}.partial")

@@ -14,6 +14,7 @@ from capture import section
 from exchange import SIDES, group
 from feeds import FEEDS
 from host import Host
+from judgement import repair
 from sandbox import Sandbox
 from schedules import MONDAY, TUESDAY, WEDNESDAY, Schedule
 from traffic import DELAY_NS, Packet, Sender
@@ -142,7 +143,7 @@ def _first_copies(vendor: Vendor) -> Iterator[Breach]:
         if code != 0 or "3 channels" not in text:
             yield "files of first copies split a channel", text
 
-    vendor.sandbox.run("store", "repair", "own", "first")
+    repair(vendor.sandbox, "own", "first")
     yield from vendor.check_messages("own")
 
 

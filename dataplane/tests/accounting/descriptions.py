@@ -13,6 +13,7 @@ from struct import pack
 from capture import PORT, STORE, section
 from exchange import group
 from host import Host
+from judgement import repair
 from nightly import TWIN, TWIN_FILE
 from sandbox import get, require, wait
 from schedules import MONDAY, TUESDAY, WEDNESDAY
@@ -95,7 +96,7 @@ def _unknown(host: Host) -> None:
     shutil.copytree(host.folder / STORE, host.folder / "copy")
 
     _says(host, UNKNOWN, "store", "query", STORE)
-    _says(host, UNKNOWN, STORE)
+    _says(host, UNKNOWN, STORE, code=3)
     host.run("store", "export", STORE, "--out", "whole.pcap")
     inside = next(own.numbers[1] for own in monday if own.channel == 1 and len(own.numbers) > 1)
     part = (
@@ -115,7 +116,7 @@ def _unknown(host: Host) -> None:
         code, _ = get(PORT, f"/records?format=pcap&stream={group(1, 'A')}&sequence={inside}..")
         require(code == 500, f"the server leaves packets out, and answers with {code}")
 
-    host.run("store", "repair", "./copy", "--protocol", TWIN_FILE)
+    repair(host, "copy", "--protocol", TWIN_FILE)
     host.run(*part)
 
     reader = GroupReader(host, STORE)
@@ -144,7 +145,7 @@ def _two_stores(host: Host) -> None:
         later = [replace(own, minute_ns=own.minute_ns + weeks * 7 * DAY) for own in Days(host, protocol).sent]
         import_as(host, protocol, STORE, later)
     host.run("store", "prune", STORE, "--max-age", "1h")
-    host.run("store", "repair", STORE)
+    repair(host, STORE)
     require(b"[[protocol]]" not in (host.folder / STORE / "segments.spans").read_bytes(), "the spans are not pruned")
     require(b"[[protocol]]" in (host.folder / STORE / "segments.manifest").read_bytes(), "the description is pruned")
 
@@ -183,8 +184,15 @@ def _idle_group(host: Host) -> None:
 def _heartbeats_behind(host: Host) -> None:
     file = _write(host, (_pitch(number, count) for number in range(1, 31) for count in (1, 0)))
     keys = {"header": 8, "sequence": "u32@4", "count": "u8@2"}
-    _says(host, 'heartbeat = "u8@2 = 0" and heartbeat_sequence = "u32@4 +1"', file, _own(host, **keys))
-    _says(host, "one behind", file, _own(host, **keys, heartbeat="u8@2 = 0", heartbeat_sequence="u32@4 +1"), does=False)
+    _says(host, 'heartbeat = "u8@2 = 0" and heartbeat_sequence = "u32@4 +1"', file, _own(host, **keys), code=3)
+    _says(
+        host,
+        "one behind",
+        file,
+        _own(host, **keys, heartbeat="u8@2 = 0", heartbeat_sequence="u32@4 +1"),
+        code=3,
+        does=False,
+    )
 
 
 def _send_times(host: Host) -> None:
@@ -205,7 +213,7 @@ def _opening_heartbeats(host: Host) -> None:
     """Each heartbeat of NYSE's PDP has another time of day."""
     heartbeats = [pack(">HHIIBBBx", 14, 2, 0, 1000 * at, 115, 1, 0) for at in range(150)]
     updates = [pack(">HHIIBBBx", 54, 231, 2 + at, 150_000 + at, 115, 1, 1) + bytes(40) for at in range(60)]
-    _says(host, "read as nyse-pdp", _write(host, heartbeats + updates))
+    _says(host, "read as nyse-pdp", _write(host, heartbeats + updates), code=1)
 
 
 DESCRIPTION_CASES: dict[str, Callable[[Host], None]] = {

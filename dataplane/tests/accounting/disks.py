@@ -325,7 +325,7 @@ def _doubt(host: Host) -> None:
     host.run("store", "repair", "disk/stopped", "disk/elsewhere", *site.day)
     site.job(3, "disk/inside")
     host.run("feed", "arbitrate", STORE, *SMALL_MEMORY, "--out", "disk/merged")
-    require(b"kept packet" in host.run("disk/merged", "--json").stdout, "a merge drops the doubt")
+    require(b"kept packet" in host.run("disk/merged", "--json", codes=(3,)).stdout, "a merge drops the doubt")
 
 
 def _small_files(host: Host) -> None:

@@ -58,7 +58,9 @@ def loss_on_both_sides(day: Day, random: Random) -> None:
 def late_side(day: Day, random: Random) -> None:
     """One side loses packets. The other one brings them after their gaps are written."""
     sides, packets = random.sample(day.settings.sides, len(day.settings.sides)), day.packets(6)
-    day.send([packet for packet in packets if random.random() < 0.6], sides[0])
+    for packet in packets:
+        packet.is_late = random.random() >= 0.6
+    day.send([packet for packet in packets if not packet.is_late], sides[0])
     day.settle()
     day.send(packets, sides[-1])
     day.burst()

@@ -68,6 +68,8 @@ class Packet:
     time_ns: int
     payload: bytes
     messages: list["Message"] = field(default_factory=list)
+    # It has arrived after a later packet of its channel.
+    is_late: bool = False
 
 
 @dataclass(eq=False)

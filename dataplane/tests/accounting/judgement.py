@@ -10,7 +10,7 @@ from datetime import datetime
 from typing import Any
 
 from answer import ALL, Breach
-from sandbox import Sandbox
+from sandbox import Sandbox, require
 
 COMPLETE, INCOMPLETE, NOT_PROVED = 0, 1, 3
 STATES = {COMPLETE: "complete", INCOMPLETE: "incomplete", NOT_PROVED: "not_proved"}
@@ -40,6 +40,15 @@ def printed_times(text: str) -> list[range]:
     """Give the times of each `A..B` in a text. B has a date only if that of A differs."""
     found = re.findall(r"(\d{4}-\d\d-\d\dT)([\d:]+\.\d+)Z?\.\.(\d{4}-\d\d-\d\dT)?([\d:]+\.\d+)", text)
     return [range(parse_time(date + a), parse_time((other or date) + b) + PRINTED_NS) for date, a, other, b in found]
+
+
+def repair(sandbox: Sandbox, store: str, *words: object) -> str:
+    """Repair all times of a store. The command must exit with the store's verdict. Give all that it has printed."""
+    done = sandbox.run("store", "repair", store, *words, codes=tuple(STATES))
+    printed = (done.stderr + done.stdout).decode()
+    verdict = sandbox.run(f"./{store}", codes=tuple(STATES)).returncode
+    require(done.returncode == verdict, f"a repair gives {done.returncode}, its verdict {verdict}: {printed[-600:]!r}")
+    return printed
 
 
 class Judgement:

@@ -111,7 +111,7 @@ def _file_burst(host: Host) -> None:
         (host.folder / "in.pcap").write_bytes(write_pcap(frames))
 
         for flags, seconds in ((), range(6)), (("--time=2024-03-15T13:30:01",), range(1, 2)):
-            text = _printed(host, "in.pcap", "--protocol", PROTOCOL, *flags)
+            text = _printed(host, "in.pcap", "--protocol", PROTOCOL, *flags, code=3)
             times = [ns for ns, _ in frames if (ns - OPEN_NS) // SECOND in seconds]
             _require_in(text, f"{name}, busiest 100 µs: {_peak(times, MILLISECOND // 10)} packets")
             _require_in(text, f"{name}, busiest 1 ms: {_peak(times, MILLISECOND)} packets", "the first 64 groups")
@@ -153,7 +153,7 @@ def _frames(host: Host) -> None:
     host.start("store", "serve", STORE, "--listen", f"127.0.0.1:{PORT}")
     wait("the server listens", lambda: get(PORT, "/streams")[0])
     require(get(PORT, f"/records?format=pcap&raw&stream={address}") == (200, file), "the server gives other frames")
-    _require_in(_printed(host, STORE), "16 channels")
+    _require_in(_printed(host, STORE, code=3), "16 channels")
 
 
 def _late_side(host: Host) -> None:
@@ -203,8 +203,8 @@ def _log(host: Host) -> None:
     wait("the log has the losses of every side", lambda: total("lost on every side") == 3 * 12)
     lines.capture.end(signal.SIGTERM, (0,))
 
-    _require_in(_printed(host, STORE), r"13\.\.15.*239\.9\.1\.")
-    rows = host.run(STORE, "--csv").stdout.decode()
+    _require_in(_printed(host, STORE, code=1), r"13\.\.15.*239\.9\.1\.")
+    rows = host.run(STORE, "--csv", codes=(1,)).stdout.decode()
     require(rows.count(",all,13,15,3,") == 12, f"the rows are {rows!r}")
     _require_in(_printed(host, "store", "export", STORE, "--raw", "--out=raw.pcap", code=2), 'record = "both"')
 

@@ -126,14 +126,16 @@ class Readers:
                     # Retention can have taken the record of the beginning.
                     first_numbers.setdefault(stream, number)
             elif kind == "gap" and record["flags"] & NOT_HELD:
-                answer.spans.append(Span(DAMAGE | Cause.PRUNED, stream, range(number, record["last"] + 1)))
+                causes = DAMAGE | Cause.PRUNED | Cause.LATE_START
+                answer.spans.append(Span(causes, stream, range(number, record["last"] + 1)))
             elif kind == "gap":
                 gaps.append(Span(GAP, stream, range(number, record["last"] + 1)))
             elif kind == "lost":
                 last = int.from_bytes(bytes.fromhex(record["body"])[:8], "little")
                 gaps.append(Span(Cause.LOST_ON_THIS_HOST, stream, range(number, last + 1)))
             elif record.get("marker") == "records are missing":
-                answer.spans += _damage(record["details"]["cause"])
+                cause = record["details"]["cause"]
+                answer.spans += [*notes.named(cause)] or _damage(cause)
             elif kind == "stream_begin":
                 first_numbers.setdefault(stream, number)
             elif kind not in ("stream_end", None):
@@ -185,10 +187,13 @@ class Readers:
             try:
                 status, note, body = notes.records()
             except (IncompleteRead, ConnectionError):
-                status = 500
+                status, body = 500, b""
             answer = Answer(status == 500, mute=Cause.PRUNED)
             if answer.incomplete:
-                answer.spans.append(Span(DAMAGE))
+                # The note has no damage, and the error has only the first cause.
+                is_damaged = self._exchange.harm & DAMAGE or any(own.excuse & DAMAGE for own in self._exchange.messages)
+                if is_damaged or not any(notes.named(body.decode())):
+                    answer.spans.append(Span(DAMAGE))
                 status, note, body = notes.records("&partial=1")
         if status != 200:
             raise ProgramError(f"status {status}: {body[:600]!r}")

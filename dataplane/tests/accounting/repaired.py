@@ -28,6 +28,7 @@ from fast_capture import FastCapture, fast_settings
 from feeds import FEEDS
 from harm import Harm, blocks_within
 from host import Host
+from judgement import repair
 from plots import SEEDS, Mishap, Night, Plot, plot_of
 from readers import CODES
 from repairs import SMALL_MEMORY
@@ -232,7 +233,7 @@ class SiteWithLoss(Site):
 
     def _repair(self) -> None:
         if self._story.loss not in DAMAGE:
-            self._host.run("store", "repair", STORE, WHOLE)
+            repair(self._host, STORE, WHOLE)
             return
 
         for block in blocks_within(self._host.folder / STORE, self._outage):

@@ -81,9 +81,25 @@ class Account:
     def _each_once(self) -> Iterator[Breach]:
         for row in self._answer.rows:
             if row.body not in self._asked:
-                yield "a message was not sent, or not asked for", f"{row.stream} {row.sequence} {row.body[:40]!r}"
+                if not self._fills_asked_time(row):
+                    yield "a message was not sent, or not asked for", f"{row.stream} {row.sequence} {row.body[:40]!r}"
             elif (other := self._back[self._asked[row.body]]) is not row:
                 yield "a message comes twice", f"{self._asked[row.body]} in {row.stream} and {other.stream}"
+
+    def _fills_asked_time(self, row: Row) -> bool:
+        """Tell whether a row came late, and the time between the packets around its gap overlaps the asked time."""
+        messages, asked = self._exchange.messages, self._answer.times_ns
+        late = next((own for own in messages if own.body == row.body and (own.repaired or own.packet.is_late)), None)
+        if not late:
+            return False
+
+        channel = [own for own in messages if own.packet.run.channel == late.packet.run.channel]
+        if (copied := self._answer.copied) is not None:
+            channel = [own for own in channel if own.body in copied]
+        on_time_ns = [own.packet.time_ns for own in channel if not (own.excuse or own.repaired or own.packet.is_late)]
+        before_ns = max((ns for ns in on_time_ns if ns < late.packet.time_ns), default=0)
+        after_ns = min((ns for ns in on_time_ns if ns > late.packet.time_ns), default=ALL.stop)
+        return before_ns < asked.stop and asked.start <= after_ns
 
     def _own_channels(self) -> Iterator[Breach]:
         keys: dict[Run, str] = {}
@@ -196,7 +212,7 @@ class Account:
         # These days stop without an end mark, and some begin late. `is_good` says which times need a proof.
         if any(run.index for run in self._exchange.runs) or happened or self._answer.proved is not None:
             happened |= UNSEEN
-        mentioned = happened | Cause.LATE_START | Cause.END_MISSING
+        mentioned = happened | (Cause.LATE_START | Cause.END_MISSING if self._answer.times_ns == ALL else UNSEEN)
         for span in self._answer.spans:
             if not span.cause & mentioned and span.cause != GAP and not self._is_silent_start(span):
                 yield "a false alarm", str(span)

@@ -28,6 +28,7 @@ from answer import Breach, Check
 from deliveries import LABEL
 from exchange import group
 from host import Host
+from judgement import STATES, Judgement, time_flag
 from readers import CODES
 from sandbox import WAIT_SECONDS_MAX, ProgramError, exit_code, require, wait
 from traffic import Packet
@@ -74,6 +75,8 @@ class Question(NamedTuple):
     parameters: str = ""
     # Where the history reader begins.
     begin: str = "oldest"
+    # The verdict calls a time of it incomplete in which nothing was sent, such as the night between two imports.
+    is_partial: bool = False
 
 
 class Moment(Enum):
@@ -163,6 +166,7 @@ class Asker:
         # The messages that no host has given to the store so far. An early reader can pass their place.
         self.never_stored: Collection[int] = ()
         self._is_excused = False
+        self._is_partial = self._has_said_partial = False
 
     def everything(self, other: str) -> Iterator[Breach]:
         """Read without a selection. `other` is the second store of a merge."""
@@ -175,13 +179,26 @@ class Asker:
     def by_time(self, name: str, times: range) -> Iterator[Breach]:
         """Select some full minutes."""
         inside = [packet for packet in self._sent if packet.minute_ns in times]
-        yield from self._ask(Question(Kind.TIMES, name, inside, ("--time", f"{times.start}..{times.stop - 1}")))
+        yield from self._ask(Question(Kind.TIMES, name, inside, time_flag(times), is_partial=self._lacks_time(times)))
 
     def from_time(self, begin_ns: int) -> Iterator[Breach]:
         """Begin at a full minute."""
         later = [packet for packet in self._sent if packet.minute_ns >= begin_ns]
         text = dt.datetime.fromtimestamp(begin_ns // SECOND, dt.UTC).isoformat()
-        yield from self._ask(Question(Kind.FROM_TIME, "from a time", later, (), f"&time={begin_ns}..", text))
+        is_partial = self._lacks_time(range(begin_ns, later[-1].minute_ns))
+        question = Question(Kind.FROM_TIME, "from a time", later, (), f"&time={begin_ns}..", text, is_partial)
+        yield from self._ask(question)
+
+    def _lacks_time(self, times: range) -> bool:
+        """Tell whether the verdict is `Incomplete`. Only an excuse allows that for a time with a sent packet."""
+        judgement = Judgement(self._host, [f"./{self._store}"], times)
+        spans = (span for owner in (judgement.json, *judgement.json["channels"]) for span in owner["spans"])
+        for span in (span for span in spans if span["cause"] not in ("complete", "not_proved", "silent")):
+            # A packet comes some seconds after its full minute.
+            inside = range(span["from_ns"] or 0, (span["to_ns"] or times.stop) - MINUTE)
+            has_packet = any(packet.minute_ns in inside for packet in self._sent)
+            require(self.excuse or not has_packet, f"{judgement}: a false loss: {span}")
+        return STATES[judgement.code] == "incomplete"
 
     def by_day(self, day: int, *flags: str) -> Iterator[Breach]:
         """Select a trading day."""
@@ -218,14 +235,22 @@ class Asker:
         for reader in READERS:
             if isinstance(reader, Reader) and question.kind in reader.kinds:
                 name = f"{reader.name} {question.name}".strip()
-                yield from self._check(name, partial(reader.read, self, question), question.packets, reader.order)
+                read = partial(reader.read, self, question)
+                yield from self._check(name, read, question.packets, reader.order, is_partial=question.is_partial)
 
     def _check(
-        self, name: str, read: Callable[[], list[int]], packets: Sequence[Packet], order: Order
+        self,
+        name: str,
+        read: Callable[[], list[int]],
+        packets: Sequence[Packet],
+        order: Order,
+        *,
+        is_partial: bool = False,
     ) -> Iterator[Breach]:
         expected = [label for packet in packets for label in packet.labels]
         assert expected, f"{name} asks for nothing"
-        self._is_excused = False
+        self._is_excused = self._has_said_partial = False
+        self._is_partial = is_partial
         try:
             got = read()
         except ProgramError as error:
@@ -233,6 +258,8 @@ class Asker:
             return
         if self._is_excused:
             return
+        if is_partial and not self._has_said_partial:
+            yield name, "exit code 0, but the verdict is Incomplete"
 
         def channel(label: int) -> int:
             return self._packets[label].channel
@@ -249,10 +276,11 @@ class Asker:
                 yield name, f"the time steps back: minutes {[(ns - times[0]) // MINUTE for ns in times]}"
 
     def _judge_ending(self, code: int, errors: str) -> None:
-        if code:
-            has_excuse = code == INCOMPLETE and self.excuse and self.excuse.search(errors)
-            require(has_excuse, f"exit code {code}: {errors[-600:]!r}")
+        if code == INCOMPLETE and self.excuse and self.excuse.search(errors):
             self._is_excused = True
+        elif code:
+            require(code == INCOMPLETE and self._is_partial, f"exit code {code}: {errors[-600:]!r}")
+            self._has_said_partial = True
 
     def _run(self, *words: object) -> bytes:
         done = self._host.run(*words, codes=CODES)
@@ -286,8 +314,10 @@ class Asker:
                 require(self.excuse, f"the answer breaks off: {error!r}")
                 self._is_excused = True
                 return []
-        if status != 200:
-            self._judge_ending(INCOMPLETE if status == 500 else status, body.decode())
+            if status != 200:
+                self._judge_ending(INCOMPLETE if status == 500 else status, body.decode())
+            if self._has_said_partial:
+                _, _, body = notes.records(f"{question.parameters}&partial=1")
         return labels_in(body.decode())
 
     def tail(self, question: Question, *flags: object) -> list[int]:

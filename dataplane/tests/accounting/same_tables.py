@@ -9,6 +9,7 @@ import duckdb
 from answer import Breach
 from capture import Capture, Settings
 from host import Host
+from judgement import repair
 from readers import CODES
 from wire import frame, read_pcap, write_pcap
 
@@ -56,9 +57,10 @@ def compare_tables(host: Host, loss: str, way: str) -> Iterator[Breach]:
             capture = Capture(host, Settings("iex-tp", cores=1, rotates=False, uploads=False, retains_all=True))
             running.callback(capture.process.wait)
             running.callback(capture.process.terminate)
-        host.run(
-            *(("feed", "arbitrate", whole, "--out", store) if way == "imported" else ("store", "repair", store, whole))
-        )
+        if way == "imported":
+            host.run("feed", "arbitrate", whole, "--out", store)
+        else:
+            repair(host, store, whole)
 
     answers: dict[str, list[Sequence[object]]] = {
         "book": [_rows(host, own, "book") for own in (whole, store)],
