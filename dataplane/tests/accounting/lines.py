@@ -111,7 +111,7 @@ def _file_burst(host: Host) -> None:
         (host.folder / "in.pcap").write_bytes(write_pcap(frames))
 
         for flags, seconds in ((), range(6)), (("--time=2024-03-15T13:30:01",), range(1, 2)):
-            text = _printed(host, "in.pcap", "--protocol", PROTOCOL, *flags, code=3)
+            text = _printed(host, "in.pcap", "--protocol", PROTOCOL, *flags, code=0 if flags else 3)
             times = [ns for ns, _ in frames if (ns - OPEN_NS) // SECOND in seconds]
             _require_in(text, f"{name}, busiest 100 µs: {_peak(times, MILLISECOND // 10)} packets")
             _require_in(text, f"{name}, busiest 1 ms: {_peak(times, MILLISECOND)} packets", "the first 64 groups")

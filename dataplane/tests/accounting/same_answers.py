@@ -24,7 +24,7 @@ from subprocess import CompletedProcess
 from typing import NamedTuple
 
 import notes
-from answer import Breach, Check
+from answer import ALL, Breach, Check
 from deliveries import LABEL
 from exchange import group
 from host import Host
@@ -77,6 +77,8 @@ class Question(NamedTuple):
     begin: str = "oldest"
     # The verdict calls a time of it incomplete in which nothing was sent, such as the night between two imports.
     is_partial: bool = False
+    # A reader may add these labels: a repair has put them into a gap that overlaps the selected time.
+    fills: frozenset[int] = frozenset()
 
 
 class Moment(Enum):
@@ -179,15 +181,28 @@ class Asker:
     def by_time(self, name: str, times: range) -> Iterator[Breach]:
         """Select some full minutes."""
         inside = [packet for packet in self._sent if packet.minute_ns in times]
-        yield from self._ask(Question(Kind.TIMES, name, inside, time_flag(times), is_partial=self._lacks_time(times)))
+        question = Question(Kind.TIMES, name, inside, time_flag(times))
+        yield from self._ask(question._replace(is_partial=self._lacks_time(times), fills=self._fills_beside(times)))
 
     def from_time(self, begin_ns: int) -> Iterator[Breach]:
         """Begin at a full minute."""
         later = [packet for packet in self._sent if packet.minute_ns >= begin_ns]
         text = dt.datetime.fromtimestamp(begin_ns // SECOND, dt.UTC).isoformat()
+        question = Question(Kind.FROM_TIME, "from a time", later, (), f"&time={begin_ns}..", text)
         is_partial = self._lacks_time(range(begin_ns, later[-1].minute_ns))
-        question = Question(Kind.FROM_TIME, "from a time", later, (), f"&time={begin_ns}..", text, is_partial)
-        yield from self._ask(question)
+        yield from self._ask(
+            question._replace(is_partial=is_partial, fills=self._fills_beside(range(begin_ns, ALL.stop)))
+        )
+
+    def _fills_beside(self, times: range) -> frozenset[int]:
+        """Give the outage's labels outside these times, if they overlap the time between the packets around it."""
+        sent_ns = [packet.minute_ns for packet in self._sent]
+        before_ns = max((ns for ns in sent_ns if ns < self._outage.start), default=0)
+        after_ns = min((ns for ns in sent_ns if ns >= self._outage.stop), default=ALL.stop)
+        if times.stop <= before_ns or times.start > after_ns:
+            return frozenset()
+        beside = (own for own in self._sent if own.minute_ns in self._outage and own.minute_ns not in times)
+        return frozenset(label for packet in beside for label in packet.labels)
 
     def _lacks_time(self, times: range) -> bool:
         """Tell whether the verdict is `Incomplete`. Only an excuse allows that for a time with a sent packet."""
@@ -235,8 +250,11 @@ class Asker:
         for reader in READERS:
             if isinstance(reader, Reader) and question.kind in reader.kinds:
                 name = f"{reader.name} {question.name}".strip()
-                read = partial(reader.read, self, question)
+                read = partial(self._read_selected, reader, question)
                 yield from self._check(name, read, question.packets, reader.order, is_partial=question.is_partial)
+
+    def _read_selected(self, reader: Reader, question: Question) -> list[int]:
+        return [label for label in reader.read(self, question) if label not in question.fills]
 
     def _check(
         self,
@@ -344,6 +362,9 @@ class Asker:
         records = len(self._packets) // 4 if question.kind is Kind.ALL else 2
         labels = [label for _ in range(3) for label in self.tail(question, *cursor, "--count", records)]
         labels += self.tail(question, *cursor)
+
+        # A reader that continues a cursor names no time, so a time without a capture need not fail it.
+        self._has_said_partial = True
 
         # No excuse covers this.
         require(not _doubled(labels), f"it repeats messages: {_doubled(labels)[:9]}")
