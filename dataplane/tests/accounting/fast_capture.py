@@ -88,7 +88,7 @@ class FastCapture:
                 self._let_manifest_save()
 
     def let_pass(self, seconds: int) -> None:
-        """Jump within a minute, and let the core take what waits for it."""
+        """Jump for some seconds, and let the core take what waits for it."""
         if seconds:
             self._clock.jump(seconds)
         self._let_core_turn()

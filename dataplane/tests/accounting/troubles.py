@@ -235,11 +235,16 @@ class Site:
             old.extend((self._host.folder / STORE).glob("*.tri"))
             self._capture.start()
 
+        def has_expired() -> bool:
+            # The jumps shorten the pauses between two deletions.
+            self._capture.let_pass(5)
+            return not any(segment.exists() for segment in old)
+
         def expire() -> None:
             for segment in old:
                 self._host.clock.date_file(segment, self._times.start - 60 * DAY)
             self._restart(self._times.stop - HOUR, retains_all=False, retain_seconds=30 * DAY // SECOND)
-            wait("retention has deleted the old segments", lambda: not any(segment.exists() for segment in old))
+            wait("retention has deleted the old segments", has_expired, 0.002)
 
         self._steps += (end_ns, seal), (self._times.stop - HOUR, expire)
 
