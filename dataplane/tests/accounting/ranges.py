@@ -11,7 +11,7 @@ import duckdb
 
 import notes
 from answer import ALL, Breach, Check, Span
-from exchange import LABEL
+from exchange import LABEL, Cause
 from figures import WRONG_COUNT, WRONG_SIDE
 from host import Host
 from judgement import INCOMPLETE, Judgement, time_flag
@@ -105,7 +105,13 @@ class Ranges:
         if self._channel_of_stream.get(span.stream, packet.channel) != packet.channel:
             return False
         is_in_gap = any(packet in gap.lost for gap in self._gaps)
-        if is_in_gap and not span.is_total and (span.numbers == ALL or packet.numbers.start not in span.numbers):
+        # A total has no numbers, nor has the cut at the edge of a file.
+        is_cut = span.cause == Cause.NOT_PROVED and span.stream is None
+        if (
+            is_in_gap
+            and not (span.is_total or is_cut)
+            and (span.numbers == ALL or packet.numbers.start not in span.numbers)
+        ):
             return False
         # A live packet gets its capture time later than it was sent.
         return packet.ns in span.times_ns or packet.day == self._truth.week.live_day

@@ -29,7 +29,7 @@ from deliveries import LABEL
 from exchange import group
 from host import Host
 from judgement import STATES, Judgement, time_flag
-from readers import CODES
+from readers import CODES, LATE_FILL
 from sandbox import WAIT_SECONDS_MAX, ProgramError, exit_code, require, wait
 from traffic import Packet
 from venues import SECOND
@@ -195,14 +195,19 @@ class Asker:
         )
 
     def _fills_beside(self, times: range) -> frozenset[int]:
-        """Give the outage's labels outside these times, if they overlap the time between the packets around it."""
-        sent_ns = [packet.minute_ns for packet in self._sent]
-        before_ns = max((ns for ns in sent_ns if ns < self._outage.start), default=0)
-        after_ns = min((ns for ns in sent_ns if ns >= self._outage.stop), default=ALL.stop)
-        if times.stop <= before_ns or times.start > after_ns:
-            return frozenset()
-        beside = (own for own in self._sent if own.minute_ns in self._outage and own.minute_ns not in times)
-        return frozenset(label for packet in beside for label in packet.labels)
+        """Give the repaired labels outside these times, if the times overlap those between the packets around them."""
+        lines = self._host.run("store", "query", self._store, "--json", codes=CODES).stdout.decode().splitlines()
+        fills = {label for line in lines for label in labels_in(line) if json.loads(line)["flags"] & LATE_FILL}
+        beside = set()
+        for label in fills & self._packets.keys():
+            late = self._packets[label]
+            own = (packet for packet in self._sent if packet.channel == late.channel)
+            on_time_ns = [packet.minute_ns for packet in own if not fills.issuperset(packet.labels)]
+            before_ns = max((ns for ns in on_time_ns if ns < late.minute_ns), default=0)
+            after_ns = min((ns for ns in on_time_ns if ns > late.minute_ns), default=ALL.stop)
+            if late.minute_ns not in times and before_ns < times.stop and times.start <= after_ns:
+                beside.add(label)
+        return frozenset(beside)
 
     def _lacks_time(self, times: range) -> bool:
         """Tell whether the verdict is `Incomplete`. Only an excuse allows that for a time with a sent packet."""
