@@ -189,7 +189,8 @@ class Asker:
         later = [packet for packet in self._sent if packet.minute_ns >= begin_ns]
         text = dt.datetime.fromtimestamp(begin_ns // SECOND, dt.UTC).isoformat()
         question = Question(Kind.FROM_TIME, "from a time", later, (), f"&time={begin_ns}..", text)
-        is_partial = self._lacks_time(range(begin_ns, later[-1].minute_ns))
+        last_ns = max(packet.minute_ns for packet in later if packet.labels)
+        is_partial = self._lacks_time(range(begin_ns, last_ns))
         yield from self._ask(
             question._replace(is_partial=is_partial, fills=self._fills_beside(range(begin_ns, ALL.stop)))
         )
