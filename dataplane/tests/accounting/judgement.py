@@ -10,7 +10,7 @@ from datetime import datetime
 from typing import Any
 
 from answer import ALL, Breach
-from sandbox import Sandbox
+from sandbox import Sandbox, require
 
 COMPLETE, INCOMPLETE, NOT_PROVED = 0, 1, 3
 STATES = {COMPLETE: "complete", INCOMPLETE: "incomplete", NOT_PROVED: "not_proved"}
@@ -42,13 +42,22 @@ def printed_times(text: str) -> list[range]:
     return [range(parse_time(date + a), parse_time((other or date) + b) + PRINTED_NS) for date, a, other, b in found]
 
 
+def repair(sandbox: Sandbox, store: str, *words: object) -> str:
+    """Repair all times of a store. The command must exit with the store's verdict. Give all that it has printed."""
+    done = sandbox.run("store", "repair", store, *words, codes=tuple(STATES))
+    printed = (done.stderr + done.stdout).decode()
+    verdict = sandbox.run(f"./{store}", codes=tuple(STATES)).returncode
+    require(done.returncode == verdict, f"a repair gives {done.returncode}, its verdict {verdict}: {printed[-600:]!r}")
+    return printed
+
+
 class Judgement:
-    """The answer of `--check --json` to one question."""
+    """The answer of `sluice PATH --json` to one question."""
 
     def __init__(self, sandbox: Sandbox, subject: Sequence[str], times: range | None) -> None:
         self.times = times
         self._sandbox = sandbox
-        self._words = (*subject, "--check", *time_flag(times))
+        self._words = (*subject, *time_flag(times))
         done = sandbox.run(*self._words, "--json", codes=tuple(STATES))
         self.code = done.returncode
         self.json: dict[str, Any] = json.loads(done.stdout)

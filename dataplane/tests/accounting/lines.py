@@ -111,7 +111,7 @@ def _file_burst(host: Host) -> None:
         (host.folder / "in.pcap").write_bytes(write_pcap(frames))
 
         for flags, seconds in ((), range(6)), (("--time=2024-03-15T13:30:01",), range(1, 2)):
-            text = _printed(host, "in.pcap", "--protocol", PROTOCOL, *flags)
+            text = _printed(host, "in.pcap", "--protocol", PROTOCOL, *flags, code=0 if flags else 3)
             times = [ns for ns, _ in frames if (ns - OPEN_NS) // SECOND in seconds]
             _require_in(text, f"{name}, busiest 100 µs: {_peak(times, MILLISECOND // 10)} packets")
             _require_in(text, f"{name}, busiest 1 ms: {_peak(times, MILLISECOND)} packets", "the first 64 groups")
@@ -122,7 +122,7 @@ def _dead_side(host: Host) -> None:
         timed = ((OPEN_NS + number * MILLISECOND, number) for number in numbers)
         (host.folder / f"{side}.pcap").write_bytes(write_pcap((ns, _frame(0, side, at, ns)) for ns, at in timed))
     covered = "--time=2024-03-15T13:30:00.002..13:30:00.999"
-    rows = _printed(host, "feed", "gaps", "A.pcap", "B.pcap", "--protocol", PROTOCOL, "--csv", "--check", covered)
+    rows = _printed(host, "feed", "gaps", "A.pcap", "B.pcap", "--protocol", PROTOCOL, "--csv", covered)
     _require_in(rows, f"{group(0, 'A')},.,1,10,10,", f"{group(0, 'B')},.,201,1000,800,")
 
     (host.folder / "hours.toml").write_text(section("[feed.hours]", zone="UTC", open=["Mon-Fri 13:30-20:00"]))
@@ -141,6 +141,8 @@ def _frames(host: Host) -> None:
     export = "store", "export", STORE, "--raw", "--format=pcap", "--out=-"
     frames = [*read_pcap(host.run(*export).stdout)]
     require(len(frames) == 2 * 16 * 11, f"the export has {len(frames)} frames")
+    merged = [*read_pcap(host.run("store", "export", STORE, "--format=pcap", "--out=-").stdout)]
+    require(len(merged) == 16 * 11, f"the export without --raw has {len(merged)} packets")
     of_a = {group(channel, "A") for channel in range(16)}
     peak = _peak((ns for ns, to, _ in frames if to in of_a), MILLISECOND)
     require(peak <= bound <= 2 * peak, f"the burst had {peak} packets, and its bound is {bound}")
@@ -151,7 +153,7 @@ def _frames(host: Host) -> None:
     host.start("store", "serve", STORE, "--listen", f"127.0.0.1:{PORT}")
     wait("the server listens", lambda: get(PORT, "/streams")[0])
     require(get(PORT, f"/records?format=pcap&raw&stream={address}") == (200, file), "the server gives other frames")
-    _require_in(_printed(host, STORE), "16 channels")
+    _require_in(_printed(host, STORE, code=3), "16 channels")
 
 
 def _late_side(host: Host) -> None:
@@ -201,8 +203,8 @@ def _log(host: Host) -> None:
     wait("the log has the losses of every side", lambda: total("lost on every side") == 3 * 12)
     lines.capture.end(signal.SIGTERM, (0,))
 
-    _require_in(_printed(host, STORE), r"13\.\.15.*239\.9\.1\.")
-    rows = host.run(STORE, "--csv").stdout.decode()
+    _require_in(_printed(host, STORE, code=1), r"13\.\.15.*239\.9\.1\.")
+    rows = host.run(STORE, "--csv", codes=(1,)).stdout.decode()
     require(rows.count(",all,13,15,3,") == 12, f"the rows are {rows!r}")
     _require_in(_printed(host, "store", "export", STORE, "--raw", "--out=raw.pcap", code=2), 'record = "both"')
 

@@ -11,15 +11,13 @@ import duckdb
 
 import notes
 from answer import ALL, Breach, Check, Span
-from exchange import LABEL
+from exchange import LABEL, Cause
 from figures import WRONG_COUNT, WRONG_SIDE
 from host import Host
-from judgement import time_flag
+from judgement import INCOMPLETE, Judgement, time_flag
+from readers import CODES, PARTIAL
 from truth import Truth
 from week import HOUR, MINUTE, Sent
-
-# Exit codes: records, no records.
-CODES = (0, 6)
 
 
 class Ranges:
@@ -76,12 +74,23 @@ class Ranges:
 
     def _command(self, times: range, verb: str, *flags: str) -> Iterator[Breach]:
         done = self._host.run("store", verb, self._store, *flags, *time_flag(times), codes=CODES)
-        return self._names_each(times, done.stderr.decode())
+        yield from self._names_each(times, done.stderr.decode())
+        yield from self._fits_verdict(times, is_partial=done.returncode == PARTIAL)
 
     def _http(self, times: range) -> Iterator[Breach]:
         with notes.served(self._host, self._store):
-            _, note, _ = notes.records(f"&time={time_flag(times)[1]}")
-        return self._names_each(times, note)
+            status, _, _ = notes.records(f"&time={time_flag(times)[1]}")
+            _, note, _ = notes.records(f"&time={time_flag(times)[1]}&partial=1")
+        yield from self._names_each(times, note)
+        yield from self._fits_verdict(times, is_partial=status == 500)
+
+    def _fits_verdict(self, times: range, *, is_partial: bool) -> Iterator[Breach]:
+        judgement = Judgement(self._host, [self._store], times)
+        if is_partial != (judgement.code == INCOMPLETE):
+            yield (
+                "a reader and the verdict differ",
+                f"{judgement}, and the answer is {'not ' * (not is_partial)}partial",
+            )
 
     def _names_each(self, times: range, text: str) -> Iterator[Breach]:
         spans = list(notes.named(text))
@@ -96,14 +105,21 @@ class Ranges:
         if self._channel_of_stream.get(span.stream, packet.channel) != packet.channel:
             return False
         is_in_gap = any(packet in gap.lost for gap in self._gaps)
-        if is_in_gap and not span.is_total and (span.numbers == ALL or packet.numbers.start not in span.numbers):
+        # A total has no numbers, nor has the cut at the edge of a file.
+        is_cut = span.cause == Cause.NOT_PROVED and span.stream is None
+        if (
+            is_in_gap
+            and not (span.is_total or is_cut)
+            and (span.numbers == ALL or packet.numbers.start not in span.numbers)
+        ):
             return False
         # A live packet gets its capture time later than it was sent.
         return packet.ns in span.times_ns or packet.day == self._truth.week.live_day
 
     def _sql(self) -> Iterator[Breach]:
         lake = f"{self._store}.lake"
-        self._host.run("store", "tables", self._store, "--out", lake, "--feed", "feed", "--box", "box", "--threads", 1)
+        flags = "--out", lake, "--feed", "feed", "--box", "box", "--threads", 1
+        self._host.run("store", "tables", self._store, *flags, "--partial")
         views = self._host.run("store", "sql", lake, "--feed", "feed", "--engine", "duckdb").stdout.decode()
         with duckdb.connect(config={"threads": 1, "autoinstall_known_extensions": False}) as engine:
             engine.execute(views)

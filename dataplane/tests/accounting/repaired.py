@@ -28,6 +28,7 @@ from fast_capture import FastCapture, fast_settings
 from feeds import FEEDS
 from harm import Harm, blocks_within
 from host import Host
+from judgement import repair
 from plots import SEEDS, Mishap, Night, Plot, plot_of
 from readers import CODES
 from repairs import SMALL_MEMORY
@@ -232,12 +233,12 @@ class SiteWithLoss(Site):
 
     def _repair(self) -> None:
         if self._story.loss not in DAMAGE:
-            self._host.run("store", "repair", STORE, WHOLE)
+            repair(self._host, STORE, WHOLE)
             return
 
         for block in blocks_within(self._host.folder / STORE, self._outage):
             block.erase()
-        self._host.run("store", "repair", STORE, WHOLE, *self._tuesday, "--check")
+        self._host.run("store", "repair", STORE, WHOLE, *self._tuesday)
 
     def _is_lost(self, packet: Packet) -> bool:
         is_hit = packet.channel != HEALTHY or self._story.loss == "crash"
@@ -503,7 +504,7 @@ class SiteWithPlot(Site):
         return map(int, exchange.LABEL.findall(decompressed(segment.read_bytes())))
 
     def _job(self, store: str) -> tuple[str, ...]:
-        return "store", "repair", store, WHOLE, *self._tuesday, "--check"
+        return "store", "repair", store, WHOLE, *self._tuesday
 
     def _kill_job(self) -> None:
         require(shutil.which("strace"), "this story needs strace")

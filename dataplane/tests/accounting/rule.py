@@ -12,7 +12,7 @@ from itertools import combinations
 from typing import Any, NamedTuple
 
 from answer import ALL, Answer, Breach, Row, Span
-from exchange import GAP, INCOMPLETE, UNSEEN, Cause, Exchange, Message, Run
+from exchange import DAMAGE, GAP, UNSEEN, Cause, Exchange, Message, Run
 
 
 class Account:
@@ -61,7 +61,7 @@ class Account:
 
     def is_good(self, times: range | None) -> bool:
         """Tell whether each channel has all messages of one run, from before this time until after it."""
-        if times is None or self._exchange.harm & (INCOMPLETE | Cause.PRUNED):
+        if times is None or self._exchange.harm & (DAMAGE | Cause.PRUNED):
             return False
         for channel in {message.packet.run.channel for message in self._exchange.messages}:
             own = [message for message in self._exchange.messages if message.packet.run.channel == channel]
@@ -81,9 +81,25 @@ class Account:
     def _each_once(self) -> Iterator[Breach]:
         for row in self._answer.rows:
             if row.body not in self._asked:
-                yield "a message was not sent, or not asked for", f"{row.stream} {row.sequence} {row.body[:40]!r}"
+                if not self._fills_asked_time(row):
+                    yield "a message was not sent, or not asked for", f"{row.stream} {row.sequence} {row.body[:40]!r}"
             elif (other := self._back[self._asked[row.body]]) is not row:
                 yield "a message comes twice", f"{self._asked[row.body]} in {row.stream} and {other.stream}"
+
+    def _fills_asked_time(self, row: Row) -> bool:
+        """Tell whether a row came late, and the time between the packets around its gap overlaps the asked time."""
+        messages, asked = self._exchange.messages, self._answer.times_ns
+        late = next((own for own in messages if own.body == row.body and (own.repaired or own.packet.is_late)), None)
+        if not late:
+            return False
+
+        channel = [own for own in messages if own.packet.run.channel == late.packet.run.channel]
+        if (copied := self._answer.copied) is not None:
+            channel = [own for own in channel if own.body in copied]
+        on_time_ns = [own.packet.time_ns for own in channel if not (own.excuse or own.repaired or own.packet.is_late)]
+        before_ns = max((ns for ns in on_time_ns if ns < late.packet.time_ns), default=0)
+        after_ns = min((ns for ns in on_time_ns if ns > late.packet.time_ns), default=ALL.stop)
+        return before_ns < asked.stop and asked.start <= after_ns
 
     def _own_channels(self) -> Iterator[Breach]:
         keys: dict[Run, str] = {}
@@ -194,10 +210,11 @@ class Account:
             if message not in self._back:
                 happened |= message.excuse
         # These days stop without an end mark, and some begin late. `is_good` says which times need a proof.
-        has_edges = any(run.index for run in self._exchange.runs) or happened or self._answer.proved is not None
-        happened |= UNSEEN if has_edges else Cause.LATE_START | Cause.END_MISSING
+        if any(run.index for run in self._exchange.runs) or happened or self._answer.proved is not None:
+            happened |= UNSEEN
+        mentioned = happened | (Cause.LATE_START | Cause.END_MISSING if self._answer.times_ns == ALL else UNSEEN)
         for span in self._answer.spans:
-            if not span.cause & happened and span.cause != GAP and not self._is_silent_start(span):
+            if not span.cause & mentioned and span.cause != GAP and not self._is_silent_start(span):
                 yield "a false alarm", str(span)
         has_passed = any(message.body in self._answer.passed for message in self.missing)
         if self._answer.incomplete and not happened & self._answer.alarming and not has_passed:
@@ -211,7 +228,7 @@ def _denies(span: Span, message: Message, row: Row) -> bool:
         return False
     if span.numbers.stop != ALL.stop:
         return span.stream == row.stream and row.sequence in span.numbers
-    if span.times_ns == ALL or span.is_total or span.cause & (INCOMPLETE | Cause.PRUNED):
+    if span.times_ns == ALL or span.is_total or span.cause & (DAMAGE | Cause.PRUNED):
         return False
     is_named = span.channel in (None, message.packet.run.channel) and span.stream in (None, row.stream)
     return is_named and row.capture_ns in span.times_ns[1:-1]

@@ -20,14 +20,16 @@ from http.client import IncompleteRead
 from itertools import pairwise
 from pathlib import Path
 from select import select
+from subprocess import CompletedProcess
 from typing import NamedTuple
 
 import notes
-from answer import Breach, Check
+from answer import ALL, Breach, Check
 from deliveries import LABEL
 from exchange import group
 from host import Host
-from readers import CODES
+from judgement import STATES, Judgement, time_flag
+from readers import CODES, LATE_FILL
 from sandbox import WAIT_SECONDS_MAX, ProgramError, exit_code, require, wait
 from traffic import Packet
 from venues import SECOND
@@ -73,6 +75,10 @@ class Question(NamedTuple):
     parameters: str = ""
     # Where the history reader begins.
     begin: str = "oldest"
+    # The verdict calls a time of it incomplete in which nothing was sent, such as the night between two imports.
+    is_partial: bool = False
+    # A reader may add these labels: a repair has put them into a gap that overlaps the selected time.
+    fills: frozenset[int] = frozenset()
 
 
 class Moment(Enum):
@@ -99,7 +105,43 @@ class EarlyReader(NamedTuple):
     moment: Moment
 
 
-def _labels(text: str) -> list[int]:
+class Played(NamedTuple):
+    """The exit code and the errors of `ring play`, and the reader of its ring."""
+
+    code: int
+    errors: str
+    reader: CompletedProcess[bytes]
+
+    @property
+    def lines(self) -> str:
+        """The records of the ring."""
+        return self.reader.stdout.decode()
+
+
+def play_ring(host: Host, store: str, flags: Sequence[str]) -> Played:
+    """Replay a store to one reader."""
+    ring = Path(f"/dev/shm/sluice-same-answers-{os.getpid()}")
+    host.cleanup.callback(ring.unlink, missing_ok=True)
+    sizes = "--capacity", 4096, "--arena", "1MiB"
+    log = host.folder / "log"
+    logged_bytes = log.stat().st_size if log.exists() else 0
+    player = host.start("ring", "play", store, ring, "--flat-out", *sizes, *flags)
+
+    def is_there() -> bool:
+        return ring.exists() and host.run("ring", "stat", ring, codes=(*CODES, 1, 2, 4)).returncode == 0
+
+    wait("the ring is there", lambda: player.poll() is not None or is_there())
+    reader = CompletedProcess("no reader", 0, b"", b"")
+    try:
+        if player.poll() is None:
+            reader = host.run("ring", "tail", ring, "--from", "oldest", "--json", codes=CODES)
+    finally:
+        code = exit_code(player)
+    return Played(code, log.read_bytes()[logged_bytes:].decode(), reader)
+
+
+def labels_in(text: str) -> list[int]:
+    """Give the labels in a text that has the messages in hexadecimal."""
     return [int(bytes.fromhex(digits)) for digits in LABEL.findall(text)]
 
 
@@ -126,6 +168,7 @@ class Asker:
         # The messages that no host has given to the store so far. An early reader can pass their place.
         self.never_stored: Collection[int] = ()
         self._is_excused = False
+        self._is_partial = self._has_said_partial = False
 
     def everything(self, other: str) -> Iterator[Breach]:
         """Read without a selection. `other` is the second store of a merge."""
@@ -138,13 +181,45 @@ class Asker:
     def by_time(self, name: str, times: range) -> Iterator[Breach]:
         """Select some full minutes."""
         inside = [packet for packet in self._sent if packet.minute_ns in times]
-        yield from self._ask(Question(Kind.TIMES, name, inside, ("--time", f"{times.start}..{times.stop - 1}")))
+        question = Question(Kind.TIMES, name, inside, time_flag(times))
+        yield from self._ask(question._replace(is_partial=self._lacks_time(times), fills=self._fills_beside(times)))
 
     def from_time(self, begin_ns: int) -> Iterator[Breach]:
         """Begin at a full minute."""
         later = [packet for packet in self._sent if packet.minute_ns >= begin_ns]
         text = dt.datetime.fromtimestamp(begin_ns // SECOND, dt.UTC).isoformat()
-        yield from self._ask(Question(Kind.FROM_TIME, "from a time", later, (), f"&time={begin_ns}..", text))
+        question = Question(Kind.FROM_TIME, "from a time", later, (), f"&time={begin_ns}..", text)
+        last_ns = max(packet.minute_ns for packet in later if packet.labels)
+        is_partial = self._lacks_time(range(begin_ns, last_ns))
+        yield from self._ask(
+            question._replace(is_partial=is_partial, fills=self._fills_beside(range(begin_ns, ALL.stop)))
+        )
+
+    def _fills_beside(self, times: range) -> frozenset[int]:
+        """Give the repaired labels outside these times, if the times overlap those between the packets around them."""
+        lines = self._host.run("store", "query", self._store, "--json", codes=CODES).stdout.decode().splitlines()
+        fills = {label for line in lines for label in labels_in(line) if json.loads(line)["flags"] & LATE_FILL}
+        beside = set()
+        for label in fills & self._packets.keys():
+            late = self._packets[label]
+            own = (packet for packet in self._sent if packet.channel == late.channel)
+            on_time_ns = [packet.minute_ns for packet in own if not fills.issuperset(packet.labels)]
+            before_ns = max((ns for ns in on_time_ns if ns < late.minute_ns), default=0)
+            after_ns = min((ns for ns in on_time_ns if ns > late.minute_ns), default=ALL.stop)
+            if late.minute_ns not in times and before_ns < times.stop and times.start <= after_ns:
+                beside.add(label)
+        return frozenset(beside)
+
+    def _lacks_time(self, times: range) -> bool:
+        """Tell whether the verdict is `Incomplete`. Only an excuse allows that for a time with a sent packet."""
+        judgement = Judgement(self._host, [f"./{self._store}"], times)
+        spans = (span for owner in (judgement.json, *judgement.json["channels"]) for span in owner["spans"])
+        for span in (span for span in spans if span["cause"] not in ("complete", "not_proved", "silent")):
+            # A packet comes some seconds after its full minute.
+            inside = range(span["from_ns"] or 0, (span["to_ns"] or times.stop) - MINUTE)
+            has_packet = any(packet.minute_ns in inside for packet in self._sent)
+            require(self.excuse or not has_packet, f"{judgement}: a false loss: {span}")
+        return STATES[judgement.code] == "incomplete"
 
     def by_day(self, day: int, *flags: str) -> Iterator[Breach]:
         """Select a trading day."""
@@ -181,14 +256,25 @@ class Asker:
         for reader in READERS:
             if isinstance(reader, Reader) and question.kind in reader.kinds:
                 name = f"{reader.name} {question.name}".strip()
-                yield from self._check(name, partial(reader.read, self, question), question.packets, reader.order)
+                read = partial(self._read_selected, reader, question)
+                yield from self._check(name, read, question.packets, reader.order, is_partial=question.is_partial)
+
+    def _read_selected(self, reader: Reader, question: Question) -> list[int]:
+        return [label for label in reader.read(self, question) if label not in question.fills]
 
     def _check(
-        self, name: str, read: Callable[[], list[int]], packets: Sequence[Packet], order: Order
+        self,
+        name: str,
+        read: Callable[[], list[int]],
+        packets: Sequence[Packet],
+        order: Order,
+        *,
+        is_partial: bool = False,
     ) -> Iterator[Breach]:
         expected = [label for packet in packets for label in packet.labels]
         assert expected, f"{name} asks for nothing"
-        self._is_excused = False
+        self._is_excused = self._has_said_partial = False
+        self._is_partial = is_partial
         try:
             got = read()
         except ProgramError as error:
@@ -196,6 +282,8 @@ class Asker:
             return
         if self._is_excused:
             return
+        if is_partial and not self._has_said_partial:
+            yield name, "exit code 0, but the verdict is Incomplete"
 
         def channel(label: int) -> int:
             return self._packets[label].channel
@@ -212,10 +300,11 @@ class Asker:
                 yield name, f"the time steps back: minutes {[(ns - times[0]) // MINUTE for ns in times]}"
 
     def _judge_ending(self, code: int, errors: str) -> None:
-        if code:
-            has_excuse = code == INCOMPLETE and self.excuse and self.excuse.search(errors)
-            require(has_excuse, f"exit code {code}: {errors[-600:]!r}")
+        if code == INCOMPLETE and self.excuse and self.excuse.search(errors):
             self._is_excused = True
+        elif code:
+            require(code == INCOMPLETE and self._is_partial, f"exit code {code}: {errors[-600:]!r}")
+            self._has_said_partial = True
 
     def _run(self, *words: object) -> bytes:
         done = self._host.run(*words, codes=CODES)
@@ -225,7 +314,7 @@ class Asker:
     def export(self, question: Question, store: str | None = None) -> list[int]:
         """Read `store export`."""
         words = "store", "export", store or self._store, "--format", "pcap", "--out", "-"
-        return _labels(self._run(*words, *question.flags).hex())
+        return labels_in(self._run(*words, *question.flags).hex())
 
     def merge(self, question: Question) -> list[int]:
         """Merge two stores with `feed arbitrate`, and export the result."""
@@ -237,7 +326,7 @@ class Asker:
 
     def query(self, question: Question) -> list[int]:
         """Read `store query`."""
-        return _labels(self._run("store", "query", self._store, *question.flags).decode())
+        return labels_in(self._run("store", "query", self._store, *question.flags).decode())
 
     def records(self, question: Question) -> list[int]:
         """Read `/records` of `store serve`."""
@@ -249,9 +338,11 @@ class Asker:
                 require(self.excuse, f"the answer breaks off: {error!r}")
                 self._is_excused = True
                 return []
-        if status != 200:
-            self._judge_ending(INCOMPLETE if status == 500 else status, body.decode())
-        return _labels(body.decode())
+            if status != 200:
+                self._judge_ending(INCOMPLETE if status == 500 else status, body.decode())
+            if self._has_said_partial:
+                _, _, body = notes.records(f"{question.parameters}&partial=1")
+        return labels_in(body.decode())
 
     def tail(self, question: Question, *flags: object) -> list[int]:
         """Read the history with `ring tail --store`."""
@@ -264,7 +355,7 @@ class Asker:
         gaps = [line for line in lines.splitlines() if json.loads(line).get("kind") == "gap"]
         if gaps and not self._is_excused:
             raise ProgramError(f"a false gap: {gaps[0]}")
-        return _labels(lines)
+        return labels_in(lines)
 
     def _new_cursor(self, name: str) -> tuple[str, str]:
         cursor = f"{self._store}-{name}.cursor"
@@ -278,29 +369,19 @@ class Asker:
         labels = [label for _ in range(3) for label in self.tail(question, *cursor, "--count", records)]
         labels += self.tail(question, *cursor)
 
+        # A reader that continues a cursor names no time, so a time without a capture need not fail it.
+        self._has_said_partial = True
+
         # No excuse covers this.
         require(not _doubled(labels), f"it repeats messages: {_doubled(labels)[:9]}")
         return labels
 
     def play(self, question: Question) -> list[int]:
         """Read the ring of `ring play`."""
-        ring = Path(f"/dev/shm/sluice-same-answers-{os.getpid()}")
-        self._host.cleanup.callback(ring.unlink, missing_ok=True)
-        sizes = "--capacity", 4096, "--arena", "1MiB"
-        log = self._host.folder / "log"
-        logged_bytes = log.stat().st_size if log.exists() else 0
-        player = self._host.start("ring", "play", self._store, ring, "--flat-out", *sizes, *question.flags)
-
-        def is_there() -> bool:
-            return ring.exists() and self._host.run("ring", "stat", ring, codes=(*CODES, 1, 2, 4)).returncode == 0
-
-        wait("the ring is there", lambda: player.poll() is not None or is_there())
-        try:
-            lines = self._run("ring", "tail", ring, "--from", "oldest", "--json") if player.poll() is None else b""
-        finally:
-            code = exit_code(player)
-        self._judge_ending(code, log.read_bytes()[logged_bytes:].decode())
-        return self._without_gaps(lines.decode())
+        played = play_ring(self._host, self._store, question.flags)
+        self._judge_ending(played.reader.returncode, played.reader.stderr.decode())
+        self._judge_ending(played.code, played.errors)
+        return self._without_gaps(played.lines)
 
     def request(self, question: Question) -> list[int]:
         """Request each packet from `feed answer`."""
@@ -313,7 +394,7 @@ class Asker:
             for packet in question.packets:
                 numbers = struct.pack(">QH", packet.numbers.start, len(packet.numbers))
                 client.sendto(packet.payload[:MOLD_SESSION_BYTES] + numbers, ANSWER_SERVER)
-                labels += _labels(client.recv(1 << 16).hex())
+                labels += labels_in(client.recv(1 << 16).hex())
 
         server.kill()
         server.wait()
@@ -340,7 +421,7 @@ class Asker:
             return None
 
         # Its repair can store lost messages as another run. The reader then gives them again, but not silently.
-        labels = _labels(lines)
+        labels = labels_in(lines)
         may_repeat = self.excuse and (code == INCOMPLETE or "come after newer ones" in errors)
         if (doubled := _doubled(labels)) and not may_repeat:
             return f"it repeats {len(doubled)} messages: {doubled[:9]}"
@@ -386,7 +467,7 @@ class Asker:
             printed = bytearray()
             while select([pipe], [], [], WAIT_SECONDS_MAX)[0] and (piece := os.read(output, 1 << 16)):
                 printed += piece
-            labels, code = _labels(printed.decode()), exit_code(process)
+            labels, code = labels_in(printed.decode()), exit_code(process)
             missing = sorted(self._packets.keys() - labels - {*self.never_stored})
 
             if doubled := _doubled(labels):
