@@ -671,3 +671,22 @@ fn a_book_in_the_time_of_late_messages_is_stale_or_has_them() {
     assert_eq!(at(5, 5), ["3 S1,stale,10,5,1"]);
     assert_eq!(at(4, 6), ["2 S1,complete,10,5,1", "3 S1,complete,11,7,1"]);
 }
+
+#[test]
+fn a_book_of_a_time_has_each_channel_in_each_run() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let folder = folder.path();
+    // The selection ends early in each channel, so its reading thread is still busy when the next channel begins.
+    for (key, locate) in [("moldudp64/ONE/r0", 1), ("moldudp64/TWO/r0", 2), ("moldudp64/THREE/r0", 3)] {
+        let orders = (0..30_000).map(|id| add(locate, id, b'B', 1, 10));
+        write(folder, key, 0, 1, &Vec::from_iter(std::iter::once(start()).chain(orders)));
+    }
+
+    let instant = format!("store --time {}ns", MIDNIGHT + 100 * SECOND);
+    let expected = [1, 2, 3].map(|locate| format!("100 S{locate},complete,10,99,99"));
+    for _ in 0..20 {
+        let mut rows = brief(folder, &instant);
+        rows.sort();
+        assert_eq!(rows, expected);
+    }
+}

@@ -48,7 +48,7 @@ pub struct Args {
     /// The store of the same feed. Records that the ring no longer has come from the store.
     ///
     /// Every message comes once, in order. The command waits for messages that the store has not written yet. Messages that neither the
-    /// ring nor the store has are printed as a gap, and the exit code is 3, unless the store has recorded that gap as a loss of the feed.
+    /// ring nor the store has are printed as a gap, and the exit code is 3.
     /// Without the ring, the command prints what the store has.
     #[arg(long, value_name = "DIR", value_parser = values::path_argument(), conflicts_with = "hex")]
     pub store: Option<PathBuf>,

@@ -170,3 +170,77 @@ fn a_slow_side_and_a_repair_leave_no_hole_in_a_time() {
         assert_eq!(sequences("repaired", time), sent, "{time}");
     }
 }
+
+/// The sequences of the messages that a query prints, and its exit code.
+fn queried(folder: &Path, selection: &str) -> (Vec<u64>, Option<i32>) {
+    let output = sluice_line(folder, &format!("store query {selection}"));
+    let rows = text(&output.stdout);
+    let messages = rows.lines().filter(|row| row.contains(",message,"));
+    let mut sequences = Vec::from_iter(messages.map(|row| row.split(',').nth(5).unwrap().parse::<u64>().unwrap()));
+    sequences.sort_unstable();
+    (sequences, output.status.code())
+}
+
+/// Message N is sent at second N. `recover` fetches 11 to 20 after 21 has come, and they begin a new segment.
+fn write_recovered(path: &Path) {
+    let capture_ns = |sequence| {
+        BEGIN_NS + if (11..=20).contains(&sequence) { 21_010 } else { sequence as i64 * 1_000 } * MILLISECOND
+    };
+    for sequences in [1..=10, 11..=30] {
+        let settings = SyncSettings { stamp_source: StampSource::Software, ..SyncSettings::default() };
+        let mut store = SyncStore::create(path, settings).unwrap();
+        store.stream_begin_key(StreamId(0), "moldudp64/2024031501/r0");
+        for sequence in sequences {
+            store.append(&RecordMeta::message(StreamId(0), Side::A, sequence, capture_ns(sequence)), b"tick").unwrap();
+        }
+        store.close().unwrap();
+    }
+}
+
+const IN_THE_OUTAGE: &str = "--time 2024-03-15T13:30:09..13:30:15";
+
+#[test]
+fn a_lost_segment_fails_the_time_in_which_its_late_messages_were_sent() {
+    let folder = tempfile::tempdir().unwrap();
+    write_recovered(&folder.path().join("s"));
+    assert_eq!(queried(folder.path(), &format!("s {IN_THE_OUTAGE}")), (Vec::from_iter(9..=20), Some(0)));
+
+    fs::remove_file(&sealed(&folder.path().join("s"))[1]).unwrap();
+    assert_eq!(queried(folder.path(), &format!("s {IN_THE_OUTAGE}")), (vec![9, 10], Some(3)));
+    assert_eq!(sluice_line(folder.path(), &format!("./s {IN_THE_OUTAGE}")).status.code(), Some(1));
+}
+
+#[test]
+fn a_restore_of_a_time_fetches_its_late_messages() {
+    let folder = tempfile::tempdir().unwrap();
+    write_recovered(&folder.path().join("s"));
+    let restored = sluice_line(folder.path(), &format!("store restore s {IN_THE_OUTAGE} --out copy"));
+    assert!(restored.status.success(), "{restored:?}");
+    assert_eq!(queried(folder.path(), &format!("copy {IN_THE_OUTAGE}")), (Vec::from_iter(9..=20), Some(0)));
+}
+
+#[test]
+fn messages_stay_late_when_a_repair_copies_them() {
+    for next in [21, 26] {
+        let folder = tempfile::tempdir().unwrap();
+        write_recovered(&folder.path().join("peer"));
+        let mut store = SyncStore::create(&folder.path().join("s"), SyncSettings::default()).unwrap();
+        store.stream_begin_key(StreamId(0), "moldudp64/2024031501/r0");
+        let message = |sequence| {
+            RecordMeta::message(StreamId(0), Side::A, sequence, BEGIN_NS + sequence as i64 * 1_000 * MILLISECOND)
+        };
+        (1..=5).for_each(|sequence| store.append(&message(sequence), b"tick").unwrap());
+        let gap = RecordMeta { kind: RecordKind::Gap, sequence: 6, ..message(next) };
+        store.append(&gap, &(next - 1).to_le_bytes()).unwrap();
+        (next..=30).for_each(|sequence| store.append(&message(sequence), b"tick").unwrap());
+        store.close().unwrap();
+
+        sluice_line(folder.path(), "store repair s peer");
+        assert_eq!(queried(folder.path(), &format!("s {IN_THE_OUTAGE}")), (Vec::from_iter(9..=20), Some(0)), "{next}");
+        assert_eq!(
+            queried(folder.path(), "s --time 2024-03-15T13:30:06..13:30:08"),
+            (vec![6, 7, 8], Some(0)),
+            "{next}"
+        );
+    }
+}

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::sync::{Arc, Mutex};
+use std::thread::JoinHandle;
 
 #[cfg(feature = "cli")]
 use crate::store::RecordMeta;
@@ -92,6 +93,18 @@ pub(super) struct ReadAhead {
     batch: Batch,
     /// The index of the next message in `batch`.
     next: usize,
+    /// Only for a store. It is dropped after `batches`, whose end stops the thread.
+    _thread: Joined,
+}
+
+/// The next run uses the same reader. A thread that still ran would take some of its messages.
+struct Joined(Option<JoinHandle<()>>);
+
+impl Drop for Joined {
+    fn drop(&mut self) {
+        // A panic of the thread shows at the reader's lock.
+        _ = self.0.take().map(JoinHandle::join);
+    }
 }
 
 impl ReadAhead {
@@ -106,7 +119,7 @@ impl ReadAhead {
         answer.select(&Selection::of_stream(key))?;
         answer.order_by_numbers()?;
         drop(answer);
-        ReadAhead::start(store, check, move |batch| {
+        ReadAhead::start(store, check, true, move |batch| {
             read_store(&mut reader.lock().expect("no reader has panicked"), batch)
         })
     }
@@ -117,7 +130,8 @@ impl ReadAhead {
         day: Arc<Mutex<dyn DayMessages>>,
         check: Option<Check>,
     ) -> Result<ReadAhead, StoreError> {
-        ReadAhead::start(file, check, move |batch| {
+        // Its input can be a pipe that never ends.
+        ReadAhead::start(file, check, false, move |batch| {
             let mut day = day.lock().expect("no reader has panicked");
             while batch.has_room() {
                 match day.next_message() {
@@ -131,6 +145,7 @@ impl ReadAhead {
     fn start(
         input: &Path,
         check: Option<Check>,
+        is_joined: bool,
         mut fill: impl FnMut(&mut Batch) + Send + 'static,
     ) -> Result<ReadAhead, StoreError> {
         let (sender, batches) = sync_channel(BATCHES_AHEAD);
@@ -149,8 +164,13 @@ impl ReadAhead {
             }
         };
         let thread = signal::shielded(|| std::thread::Builder::new().name("sluice-book".into()).spawn(read));
-        thread.map_err(|source| StoreError::io("start a thread for", input, source))?;
-        Ok(ReadAhead { batches: Mutex::new(batches), batch: Batch::default(), next: 0 })
+        let thread = thread.map_err(|source| StoreError::io("start a thread for", input, source))?;
+        Ok(ReadAhead {
+            batches: Mutex::new(batches),
+            batch: Batch::default(),
+            next: 0,
+            _thread: Joined(is_joined.then_some(thread)),
+        })
     }
 
     /// The message that comes so many steps after the next one, if it is in the same batch.

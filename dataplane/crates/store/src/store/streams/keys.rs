@@ -122,6 +122,11 @@ pub fn raw_key(feed: &str, side: Side) -> String {
     format!("{RAW_PREFIX}{feed}/{side}")
 }
 
+/// Whether `recover` can have fetched messages of this stream. They then came after a silence of any length.
+pub(crate) fn can_recover(key: &str) -> bool {
+    protocol_of(key) == "moldudp64"
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

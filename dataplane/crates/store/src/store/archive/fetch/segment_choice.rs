@@ -7,6 +7,8 @@ use crate::store::coverage::manifest::file::Manifest;
 use crate::store::coverage::manifest::part::Name;
 use crate::store::coverage::manifest::spans::{Spans, Subject};
 use crate::store::coverage::ranges::{around, meet};
+use crate::store::read::answer::late_end::LAG_NS_MAX;
+use crate::store::streams::keys::can_recover;
 
 /// A segment in the listing.
 #[derive(Clone, Copy, Debug)]
@@ -47,6 +49,14 @@ struct Described {
     fills: Vec<Fact<'static>>,
 }
 
+/// Messages of a stream that came in order, or a gap.
+struct Piece {
+    segment: Name,
+    is_gap: bool,
+    numbers: (u64, u64),
+    times: (i64, i64),
+}
+
 /// Numbers without facts, at a place where the asked time can lie.
 struct Undescribed {
     numbers: (u64, u64),
@@ -63,7 +73,7 @@ pub(super) struct Candidates {
 impl Candidates {
     pub(crate) fn new(manifest: &Manifest, spans: Option<&Spans>, times: &[(i64, i64)]) -> Candidates {
         let is_asked = |range: (i64, i64)| times.iter().any(|&asked| meet(asked, range));
-        let described = spans.map(|spans| describe(spans, &is_asked)).unwrap_or_default();
+        let described = spans.map(|spans| describe(spans, times)).unwrap_or_default();
         let mut undescribed = Vec::new();
         let mut add = |numbers: (u64, u64), between: (i64, i64), expected_last: Option<u64>| {
             if numbers.0 <= numbers.1 && is_asked(between) {
@@ -117,7 +127,9 @@ impl Candidates {
     }
 }
 
-fn describe(spans: &Spans, is_asked: &dyn Fn((i64, i64)) -> bool) -> BTreeMap<Name, Described> {
+fn describe(spans: &Spans, asked: &[(i64, i64)]) -> BTreeMap<Name, Described> {
+    let is_asked = |range: (i64, i64)| asked.iter().any(|&asked| meet(asked, range));
+    let mut pieces = HashMap::<String, Vec<Piece>>::new();
     let mut described = BTreeMap::new();
     // Around the sequences of the asked time, by stream key.
     let mut sequences = HashMap::<String, (u64, u64)>::new();
@@ -130,6 +142,11 @@ fn describe(spans: &Spans, is_asked: &dyn Fn((i64, i64)) -> bool) -> BTreeMap<Na
             let known = sequences.entry(fact.key.to_string()).or_insert(fact.numbers);
             *known = around(*known, fact.numbers);
         }
+        for fact in facts.iter().filter(|fact| matches!(fact.kind, Kind::Stored | Kind::Gap | Kind::RestartGap)) {
+            let Fact { kind, numbers, times, .. } = *fact;
+            let piece = Piece { segment: head.subject.edge.name(), is_gap: kind != Kind::Stored, numbers, times };
+            pieces.entry(fact.key.to_string()).or_default().push(piece);
+        }
         let segment = Described {
             subject: head.subject,
             arrival_first: records.map(|fact| fact.numbers.0).min().unwrap_or(0),
@@ -140,10 +157,35 @@ fn describe(spans: &Spans, is_asked: &dyn Fn((i64, i64)) -> bool) -> BTreeMap<Na
         // A second entry is that of a salvaged copy, which has only a part of the time.
         described.entry(head.subject.edge.name()).or_insert(segment);
     }
+
+    for (key, mut pieces) in pieces {
+        pieces.sort_by_key(|piece| piece.numbers);
+        for piece in asked.iter().flat_map(|&(_, to_ns)| possibly_late(&pieces, to_ns, can_recover(&key))) {
+            described.entry(piece.segment).and_modify(|segment| segment.is_wanted = true);
+            let known = sequences.entry(key.clone()).or_insert(piece.numbers);
+            *known = around(*known, piece.numbers);
+        }
+    }
+
     // A fill can have a later capture time than its gap.
     let is_needed = |fill: &Fact<'_>| sequences.get(&*fill.key).is_some_and(|&asked| meet(asked, fill.numbers));
     for segment in described.values_mut() {
         segment.is_wanted |= segment.fills.iter().any(is_needed);
     }
     described
+}
+
+/// The pieces of a stream after a time that can have late messages of that time, or the packet behind their gap.
+fn possibly_late(pieces: &[Piece], to_ns: i64, can_recover: bool) -> &[Piece] {
+    let Some(at) = pieces.iter().rposition(|piece| piece.times.0 <= to_ns) else { return &[] };
+    let (last, rest) = (&pieces[at], &pieces[at + 1..]);
+    let Some(next) = rest.first() else { return &[] };
+    // Without a gap, only a silence at the end of a segment can hide them.
+    if !next.is_gap && !last.is_gap && (last.times.1 > to_ns || !can_recover) {
+        return &[];
+    }
+
+    let until_ns = next.times.0.saturating_add(LAG_NS_MAX);
+    let further = rest.windows(2).take_while(|two| (two[0].is_gap || two[1].is_gap) && two[1].times.0 <= until_ns);
+    &rest[..=further.count()]
 }

@@ -8,6 +8,7 @@ use crate::store::coverage::manifest::fact::{Fact, Kind};
 use crate::store::coverage::ranges::around;
 use crate::store::coverage::report::Span;
 use crate::store::segments::holes::times_between;
+use crate::store::streams::keys::can_recover;
 use crate::store::streams::number_set::NumberSet;
 
 /// A message can be a little older than the one before it, because it was held. More is a step of the clock.
@@ -127,6 +128,9 @@ impl Stream {
         for gap in claims.iter_mut().filter(|claim| matches!(claim.kind, Kind::Gap | Kind::RestartGap)) {
             gap.narrow(&self.former_times);
         }
+        if can_recover(key) {
+            begin_losses_early(&mut claims);
+        }
         let mut joined: Vec<Claim> = Vec::new();
         for claim in claims {
             if let Some(before) = joined.last().filter(|before| lowest.is_some_and(|lowest| before.numbers.1 >= lowest))
@@ -172,6 +176,17 @@ fn invariants(claims: &[Claim], known: &NumberSet) {
     }
     for range in known.ranges() {
         assert!(claimed.absent(range).is_empty(), "each sequence of a fact has a state");
+    }
+}
+
+/// The first messages of a lost segment can be those that `recover` has fetched. They were then sent long before their times.
+fn begin_losses_early(claims: &mut [Claim]) {
+    let mut before_ns = None;
+    for claim in claims {
+        if let Some(before_ns) = before_ns.filter(|_| claim.is_timed() && claim.cause != Cause::Complete) {
+            claim.times.0 = claim.times.0.min(before_ns);
+        }
+        before_ns = Some(claim.times.1.saturating_add(1));
     }
 }
 

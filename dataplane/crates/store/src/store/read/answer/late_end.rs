@@ -2,22 +2,23 @@
 //!
 //! The verdict places a missing message anywhere between the packets on either side of its gap. That stays true when
 //! `recover` or a slow side brings it later, so each time that overlaps the gap selects it.
-//! Never does: take more of a repair than its selected time, because a repair keeps the times of its source.
+//! A repair keeps the times of its source, so its messages are late only if a higher number has an earlier time.
 
 use std::collections::HashMap;
 
 use super::{Answer, Part};
+use crate::store::coverage::ranges::{around, meet};
 use crate::store::read::query::{Next, Search};
 use crate::store::read::stream_groups;
 use crate::store::streams::groups::{SideGroups, read_file};
-use crate::store::streams::keys::{is_of_feed, protocol_of};
+use crate::store::streams::keys::{can_recover, is_of_feed};
 use crate::store::{FoundRecord, QueryResult, Reader, Segment, Select, StoreError, StreamInfo};
 use crate::units::{NANOS_PER_SECOND, Side};
 use crate::values::day::{DAY_NS, Day};
 use crate::wire::tri::{FLAG_LATE_FILL, RangeClass, RecordHeader, RecordKind, StampSource};
 
 /// A slow side is behind by at most this, also if it has TAI. If a capture time goes back further, the clock was set.
-const LAG_NS_MAX: i64 = 60 * NANOS_PER_SECOND;
+pub(crate) const LAG_NS_MAX: i64 = 60 * NANOS_PER_SECOND;
 
 /// The late messages of one stream that a selection gets: those of `first..=last` that came after `after_ns`.
 #[derive(Clone, Copy, Debug)]
@@ -35,11 +36,13 @@ struct Message {
     capture_ns: i64,
 }
 
-/// Follows the messages of one stream across the end of the selected time. Late fills are not among them.
+/// Follows the messages of one stream across the end of the selected time.
 #[derive(Clone, Copy)]
 struct Border {
     from_ns: i64,
     to_ns: i64,
+    /// It follows the late fills with these numbers. Without them, it follows the other messages.
+    repaired: Option<(u64, u64)>,
     /// The stream's lowest sequence.
     lowest: u64,
     /// A stream that begins after this time has sent nothing in the selection.
@@ -60,6 +63,10 @@ impl Border {
     fn needs(&self, (earliest_ns, latest_ns): (i64, i64)) -> bool {
         let since_ns = if self.first.is_some() { self.to_ns.saturating_sub(LAG_NS_MAX) } else { self.to_ns };
         latest_ns > since_ns && earliest_ns <= self.reach_ns()
+    }
+
+    fn follows(&self, is_fill: bool, numbers: (u64, u64)) -> bool {
+        self.repaired.map_or(!is_fill, |repaired| is_fill && meet(repaired, numbers))
     }
 
     /// The latest capture time that can change it.
@@ -118,30 +125,48 @@ impl Border {
 impl Answer {
     /// The late messages of each selected stream. The readers must have the segments after the selected time too.
     pub(super) fn find_late_ends(&mut self) -> Result<Vec<LateEnd>, StoreError> {
-        let unread = Vec::from_iter(self.streams.iter().map(|stream| self.border_of(stream)));
+        let borders = self.follow(Vec::from_iter(self.streams.iter().map(|stream| self.border_of(stream))))?;
+
+        let mut fills = vec![Fills::default(); borders.len()];
+        for (stream, border) in borders.iter().enumerate() {
+            let StreamInfo { late_fills, sequences, .. } = self.streams[stream];
+            if let Some((border, (_, highest))) = border.zip(sequences).filter(|_| late_fills > 0) {
+                fills[stream] = Stream { parts: &mut self.parts, stream }.fills(&border, highest)?;
+            }
+        }
+
+        // The source of a repair can have got some of its messages late.
+        let of_repair = |(border, fills): (&Option<Border>, &Fills)| {
+            Some(Border { repaired: Some(fills.repaired?), first: None, last: None, next: None, ..(*border)? })
+        };
+        let of_repairs = self.follow(Vec::from_iter(borders.iter().zip(&fills).map(of_repair)))?;
+
+        let mut late_ends = Vec::new();
+        for (stream, border) in borders.into_iter().enumerate() {
+            let Some(border) = border else { continue };
+            let in_repair = of_repairs[stream].and_then(|mut repair| {
+                border.next.into_iter().for_each(|next| repair.pass(next, false));
+                repair.first.zip(repair.last)
+            });
+
+            let ranges = [border.first.zip(border.last), fills[stream].late, in_repair];
+            let hull = ranges.into_iter().flatten().reduce(around);
+            late_ends.extend(hull.map(|(first, last)| LateEnd { stream, first, last, after_ns: border.to_ns }));
+        }
+        Ok(late_ends)
+    }
+
+    /// Passes the messages of all parts to the borders, which have the order of the streams.
+    fn follow(&mut self, unread: Vec<Option<Border>>) -> Result<Vec<Option<Border>>, StoreError> {
         let mut borders = unread.clone();
-        for Part { reader, places, .. } in &mut self.parts {
+        for Part { reader, places, .. } in self.parts.iter_mut().filter(|_| unread.iter().any(Option::is_some)) {
             let mut own = Vec::from_iter(places.iter().map(|&place| unread[place]));
             reader.at_all_times(|reader| follow(reader, &mut own))?;
             for (own, &place) in own.into_iter().zip(&*places) {
                 borders[place] = borders[place].zip(own).map(|(all, own)| all.join(own));
             }
         }
-
-        let mut late_ends = Vec::new();
-        for (stream, border) in borders.into_iter().enumerate() {
-            let Some(border) = border else { continue };
-            let StreamInfo { late_fills, sequences, .. } = self.streams[stream];
-            let fills = match sequences.filter(|_| late_fills > 0) {
-                Some((_, highest)) => Stream { parts: &mut self.parts, stream }.fills(&border, highest)?,
-                None => None,
-            };
-
-            let ranges = border.first.zip(border.last).into_iter().chain(fills);
-            let hull = ranges.reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
-            late_ends.extend(hull.map(|(first, last)| LateEnd { stream, first, last, after_ns: border.to_ns }));
-        }
-        Ok(late_ends)
+        Ok(borders)
     }
 
     /// `None` for a stream that is not selected, or has no numbers of a feed.
@@ -158,6 +183,7 @@ impl Answer {
         Some(Border {
             from_ns,
             to_ns,
+            repaired: None,
             lowest,
             begun_by_ns: if is_day { to_ns } else { midnight_ns },
             is_unbounded: stream.late_fills > 0 || can_recover(&stream.key),
@@ -173,10 +199,6 @@ impl Answer {
     pub fn last_late_message(&self, key: &str) -> Option<u64> {
         self.late_ends.iter().find(|late| self.streams[late.stream].key == key).map(|late| late.last)
     }
-}
-
-fn can_recover(key: &str) -> bool {
-    protocol_of(key) == "moldudp64"
 }
 
 /// Passes the messages of one part to the borders of its streams. It reads only the blocks that can change one.
@@ -197,7 +219,7 @@ fn follow(reader: &mut Reader, borders: &mut [Option<Border>]) -> Result<(), Sto
                 let RecordHeader { kind, sequence, capture_ns, .. } = found.header;
                 border.is_new |=
                     kind == RecordKind::StreamBegin && sequence <= border.lowest && capture_ns > border.to_ns;
-                if kind == RecordKind::Message && !is_fill(&found) {
+                if kind == RecordKind::Message && border.follows(is_fill(&found), (sequence, sequence)) {
                     let may_be_late = border.next.is_none() && capture_ns > border.to_ns;
                     let is_in_reach = may_be_late && capture_ns <= border.reach_ns();
                     let is_recovered = is_in_reach && sides.is_recovered(reader, &found);
@@ -250,7 +272,10 @@ fn next_block(
     let found = ranges.find(|range| {
         let border = file.stream_of(range.stream).and_then(|stream| borders[stream].as_ref());
         let block = &loaded.index.blocks[range.block as usize];
-        range.class != RangeClass::Late && border.is_some_and(|border| border.needs((block.time_min, block.time_max)))
+        border.is_some_and(|border| {
+            border.follows(range.class == RangeClass::Late, (range.min, range.max))
+                && border.needs((block.time_min, block.time_max))
+        })
     });
     Ok(found.map(|range| range.block))
 }
@@ -285,6 +310,15 @@ fn is_captured_live(found: &FoundRecord<'_>) -> bool {
     matches!(found.stamp_source, StampSource::Software | StampSource::Hardware)
 }
 
+/// The late fills of a stream that came after the selected time.
+#[derive(Clone, Copy, Default)]
+struct Fills {
+    /// The numbers of the gaps that overlap the selected time.
+    late: Option<(u64, u64)>,
+    /// The numbers of the gap in which that time ends, if a repair has filled it. The times of its fills then decide.
+    repaired: Option<(u64, u64)>,
+}
+
 /// One stream in all parts. `stream` is its index in the answer.
 struct Stream<'a> {
     parts: &'a mut [Part],
@@ -292,22 +326,27 @@ struct Stream<'a> {
 }
 
 impl Stream<'_> {
-    /// The numbers of the gaps that overlap the selected time, if some of their late fills came after it.
-    fn fills(&mut self, border: &Border, highest: u64) -> Result<Option<(u64, u64)>, StoreError> {
+    fn fills(&mut self, border: &Border, highest: u64) -> Result<Fills, StoreError> {
         let end = border.next.map_or(highest.saturating_add(1), |next| next.sequence);
         let is_too_new = border.is_new && border.next.is_none_or(|next| next.capture_ns > border.begun_by_ns);
         if is_too_new || !self.has_fill_after(border.to_ns, end)? {
-            return Ok(None);
+            return Ok(Fills::default());
         }
 
-        // The selected time can end inside the last gap. If a repair has filled that, the times of the fills decide.
         let begin = self.begin_of_gaps(end)?;
         let is_late = |found: &FoundRecord<'_>| {
             let is_after_gap = border.next.is_some_and(|next| found.header.capture_ns > next.capture_ns);
             is_fill(found).then_some(is_captured_live(found) || is_after_gap)
         };
         let select = |stream| Select::Sequence { stream, first: begin, last: end - 1 };
-        let end = if begin < end && self.lowest(select, is_late)? == Some(false) { begin } else { end };
+        let is_repaired = begin < end && self.lowest(select, is_late)? == Some(false);
+
+        let late = self.late_fills(border, if is_repaired { begin } else { end }, highest)?;
+        Ok(Fills { late, repaired: is_repaired.then_some((begin, end - 1)) })
+    }
+
+    /// The numbers from the first gap of the selected time until `end`, if a fill among them came after that time.
+    fn late_fills(&mut self, border: &Border, end: u64, highest: u64) -> Result<Option<(u64, u64)>, StoreError> {
         if !self.has_fill_after(border.to_ns, end)? {
             return Ok(None);
         }

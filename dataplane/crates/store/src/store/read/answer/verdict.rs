@@ -10,6 +10,9 @@ use crate::store::segments::scan::{Damage, LostSequences};
 use crate::store::{QueryResult, StoreError, StreamInfo, is_unplaced, without_run};
 use crate::wire::framing::marks::Marks;
 
+/// This range of sequences or arrival indexes names no start.
+const ALL_NUMBERS: (u64, u64) = (0, u64::MAX);
+
 impl Answer {
     /// Lines for the user: the causes of a partial answer, and the doubts that leave it whole, such as times that no sequence
     /// number proves. Each cause has one line, with its only loss or with the total of several.
@@ -167,7 +170,8 @@ impl Answer {
         let to_ns = from(last).map_or(ALL_TIMES.1, |(_, to_ns)| to_ns);
 
         let mut warnings = self.judge_time(&Question::of_reader(ALL_TIMES), (from_ns, to_ns), has_messages);
-        let is_before_store = first > 0 && first < arrival && self.first_record(&Selection::default()) == from(first);
+        let is_before_store =
+            (first, last) != ALL_NUMBERS && first < arrival && self.first_record(&Selection::default()) == from(first);
         warnings.losses.extend(is_before_store.then(|| coverage::pruned_span(&self.path)).flatten());
         Some(warnings)
     }
@@ -183,8 +187,8 @@ impl Answer {
             return None;
         }
 
-        // 0 and the highest number stand for open ends.
-        let asks_start = first > 0 && first < lowest;
+        let is_open = (first, last) == ALL_NUMBERS;
+        let asks_start = !is_open && first.max(1) < lowest;
         let asks_end = last != u64::MAX && last > highest && !self.has_end_mark(&last_stream.key);
         let time = |stream: &StreamInfo, sequence: u64| {
             let sequence = Some((sequence.min(highest_of(stream)), u64::MAX));
@@ -195,7 +199,7 @@ impl Answer {
         let is_selected = |loss: &Span| {
             let key = loss.stream.as_deref().unwrap_or(&stream.key);
             match loss.first.zip(loss.last) {
-                Some(_) if loss.cause == Cause::LateStart && first == 0 => false,
+                Some(_) if loss.cause == Cause::LateStart && is_open => false,
                 Some(lost) => {
                     // Numbers between two runs have the key of the earlier one.
                     let is_before =
