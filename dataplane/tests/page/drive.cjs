@@ -407,6 +407,7 @@ async function searches(browser) {
     const rows = (count) => until(`${count} rows`, async () => assert.equal(await found.locator("#rows tbody tr").count(), count));
     await rows(20);
     assert.equal(await found.textContent("#told"), "The first 20 records");
+    assert.match(await found.textContent("#files"), /^All records of this selection/);
     assert.equal(await found.textContent("#rows tbody tr:first-child td:nth-child(6)"), "5");
     assert.equal(await found.inputValue("[name=sequence]"), "5..900");
     await readable(found);
@@ -466,7 +467,11 @@ async function totalsAndTexts(browser) {
   const { context, page, wrong } = await open(browser, 1000, "light");
   const bodies = () => page.locator("#rows tbody td:last-child").allTextContents();
   await page.goto(`${url}?limit=2&time=2024-03-15T14:00..15:45`);
-  await until("the total is shown", async () => assert.equal(await page.textContent("#told"), "The first 2 records. Warning: lost on every side: 3 messages in 3 ranges"));
+  const told = "The first 2 records, as far as the store has them. The answer is incomplete; lost on every side: 3 messages in 3 ranges";
+  await until("the total is shown", async () => assert.equal(await page.textContent("#told"), told));
+  assert.match(await page.textContent("#files"), /^What the store has of this selection/);
+  const file = await fetch(await page.locator("#files a", { hasText: "CSV" }).evaluate((node) => node.href));
+  assert.equal((await file.text()).match(/,gap,/g).length, 3);
   const [name, markup, ...binary] = ["moldudp64/DAY/r0", '<img src=x onerror="alert(1)">', "text\0", "text\u202e", "A"];
   const hex = (text) => Buffer.from(text).toString("hex");
   const record = (text) => ({ arrival: "0", capture_time: "", stream: name, kind: "stream_begin", side: "A", sequence: "1", bytes: 1, messages: [], body: hex(text) });

@@ -119,7 +119,15 @@
       const query = new URLSearchParams([...asked, ["format", format], ...(token ? [["token", token]] : [])]);
       return [" ", make("a", { href: `records?${query}`, download: "" }, words)];
     });
-    at("files").replaceChildren("All records of this selection as a file:", ...links);
+    const words = asked.has("partial") ? "What the store has" : "All records";
+    at("files").replaceChildren(`${words} of this selection as a file:`, ...links);
+  }
+
+  // Whether the server knows before reading that the selection lacks messages. Damage that only the reading finds fails the search.
+  async function isIncomplete(selection, options) {
+    const answer = await fetch(`records?${new URLSearchParams([...selection, ["format", "jsonl"], ["limit", 0], ["partial", 1]])}`, options);
+    await answer.text();
+    return answer.headers.get("Sluice-Note")?.startsWith("The answer is incomplete") ?? false;
   }
 
   function offerPartial(asked) {
@@ -145,14 +153,16 @@
     at("files").replaceChildren();
     at("rows").replaceChildren();
     if (asked.has("time") && asked.has("day")) return tell("Fill in either the capture times or the trading day.", true);
+    const options = { signal, cache: "no-store", headers };
     try {
+      if (!selection.has("partial") && (await isIncomplete(selection, options))) selection.set("partial", 1);
       const query = new URLSearchParams([...selection, ["format", "jsonl"], ["numbers", "text"], ["limit", limit], ["fields", !isTable]]);
-      const answer = await fetch(`records?${query}`, { signal, cache: "no-store", headers });
+      const answer = await fetch(`records?${query}`, options);
       if (answer.status === 401) {
         at("access").hidden = false;
         return tell("Enter a token of this server, then search again.", true);
       }
-      showCoverage(asked, { signal, cache: "no-store", headers });
+      showCoverage(asked, options);
       if (at("store").hidden) describeStore(headers);
       if (!answer.ok) {
         tell((await answer.text()).trim(), true);
@@ -161,7 +171,7 @@
       await eachLine(answer, (line) => found.push(JSON.parse(line)));
       const count = found.length < limit ? `${found.length} ${unit}` : `The first ${found.length} ${unit}`;
       const note = totals(answer.headers.get("Sluice-Note"));
-      if (asked.has("partial")) tell(`${count}, as far as the store has them. ${note ?? ""}`.trim(), true);
+      if (selection.has("partial")) tell(`${count}, as far as the store has them. ${note ?? ""}`.trim(), true);
       else tell(note && found.length ? `${count}. Warning: ${note}` : note ?? count, Boolean(note));
     } catch (error) {
       if (signal.aborted) return undefined;
