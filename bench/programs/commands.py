@@ -119,9 +119,9 @@ COMMANDS = {
     "gaps/pcapng": "feed gaps day.pcapng",
     "decode": "feed decode day.pcap",
     "arbitrate": "feed arbitrate sides/a.pcap sides/b.pcap --out out/day",
-    "query/jsonl": "store query out/tenth --format jsonl",
-    "query/csv": "store query out/tenth --format csv",
-    "export/parquet": "store export out/tenth --out out/tenth.parquet",
+    "query/jsonl": "store query out/tenth --partial --format jsonl",
+    "query/csv": "store query out/tenth --partial --format csv",
+    "export/parquet": "store export out/tenth --partial --out out/tenth.parquet",
 }
 
 

@@ -103,7 +103,7 @@ def timed(words, folder):
 
 def convert(program, folder, store, *flags):
     shutil.rmtree(folder / "lake", ignore_errors=True)
-    words = f"store tables {store}.tri --out lake --feed iex --box a --json".split()
+    words = f"store tables {store}.tri --out lake --feed iex --box a --partial --json".split()
     seconds, cpu, memory, report = timed([program, *words, *flags], folder)
     report = json.loads(report)
     return seconds, cpu, memory, sum(report["rows"].values()) - report["rows"]["ranges"], report["bytes"]
@@ -140,7 +140,7 @@ def queries(args, folder):
     yield "day/memory, 100 million, 12 threads", "MiB", convert(args.program, folder, "hundred", "--threads", "12")[2]
     yield "day/memory, 100 million", "MiB", convert(args.program, folder, "hundred")[2]
     for _ in range(args.runs):
-        command = f"store query hundred.tri --table trade --symbol AWP --time {MINUTE}"
+        command = f"store query hundred.tri --table trade --symbol AWP --partial --time {MINUTE}"
         seconds, rows = run(args.program, folder, command, subprocess.PIPE)
         yield "day/one minute from the store", "ms", seconds * 1000
     try:

@@ -74,9 +74,9 @@ class Capture:
 def export(sluice, segment, folder, plan, merged):
     """Exports one segment in a separate process and compares its frames. For a pool of processes."""
     out = os.path.join(folder, os.path.basename(segment) + ".pcap")
-    done = subprocess.run(
-        [sluice, "store", "export", "--format", "pcap", "--out", out, segment], capture_output=True, text=True, check=False
-    )
+    # A trial can lose frames. The comparison with the plan finds each one.
+    command = [sluice, "store", "export", "--partial", "--format", "pcap", "--out", out, segment]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
     found = frames.Found(plan)
     if os.path.exists(out):
         with open(out, "rb") as file:

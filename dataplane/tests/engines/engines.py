@@ -78,6 +78,8 @@ class Site:
         self.tables(store, feed, box, *flags)
 
     def tables(self, store, feed, box, *flags):
+        # Many sources have gaps, which the cases compare with the view `gaps`.
+        flags = ("--partial", *flags)
         self.run(
             "store",
             "tables",

@@ -51,12 +51,12 @@ impl Demo {
         println!("All counters: {all_tables}");
         let (sluice, store) = (program(&self.sluice), shown(&self.folder.join("store")));
         // Other protocols have no such table without their schema.
-        let trades = self.printed(&["store", "query", "store", "--table", "trade", "--limit", "3"]).ok();
+        let trades = self.printed(&["store", "query", "store", "--table", "trade", "--limit", "3", "--partial"]).ok();
         let (table, rows) = match trades.filter(|rows| rows.lines().count() > 1) {
             Some(rows) => (" --table trade", rows),
-            None => ("", self.printed(&["store", "query", "store", "--limit", "3"])?),
+            None => ("", self.printed(&["store", "query", "store", "--limit", "3", "--partial"])?),
         };
-        println!("\n$ {sluice} store query {store}{table} --limit 3\n{}", rows.trim_end());
+        println!("\n$ {sluice} store query {store}{table} --limit 3 --partial\n{}", rows.trim_end());
         println!("\nTo see the status page, start this, and open http://{}/ in a browser:", super::PAGE);
         println!("  {sluice} run {}", shown(&self.page_config()?));
         Ok(())
@@ -104,13 +104,13 @@ impl Demo {
         // If the message was lost on both sides, takes the next one.
         let from = format!("{sequence}..");
         let args = ["store", "query", "store", "--format", "jsonl", "--limit", "1", "--stream", stream, "--sequence"];
-        let line = self.printed(&[&args[..], &[&from]].concat())?;
+        let line = self.printed(&[&args[..], &[&from, "--partial"]].concat())?;
         let record: Value = serde_json::from_str(line.trim()).map_err(|error| format!("store query: {error}"))?;
         record["capture_ns"].as_i64().ok_or_else(|| "store query: a record without capture_ns".into())
     }
 
     fn query(&self, select: &[&str]) -> Result<String, String> {
-        let mut command = self.sluice(&["store", "query", "store", "--stats", "--limit", "100"]);
+        let mut command = self.sluice(&["store", "query", "store", "--stats", "--limit", "100", "--partial"]);
         let output = command.args(select).output().map_err(|error| error.to_string())?;
         let printed = String::from_utf8_lossy(&output.stderr);
         if !output.status.success() {

@@ -291,8 +291,9 @@ impl<'a> Service<'a> {
         self.guest.run("systemctl stop sluice; [ $(systemctl show --value -p ExecMainStatus sluice) = 0 ]")?;
         let store = self.guest.fetch(STORE)?;
         shell::quiet(shell::command(self.sluice).args(["store", "verify"]).arg(&store))?;
-        let records =
-            shell::output(shell::command(self.sluice).args(["store", "query", "--format=jsonl"]).arg(&store))?;
+        // The sent messages can have gaps themselves.
+        let query = ["store", "query", "--format=jsonl", "--partial"];
+        let records = shell::output(shell::command(self.sluice).args(query).arg(&store))?;
         traffic::compare(&records, &self.sent)?;
         match faults == reasons {
             true => Ok(self.sent.len()),
