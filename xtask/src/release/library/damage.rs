@@ -64,6 +64,26 @@ impl Bench {
         if got.trim() != format!("complete {MESSAGES}") {
             return Err(format!("history.h, a repaired last segment: expected {MESSAGES} messages, but got {got}"));
         }
+        self.gaps(&folder, &reader)
+    }
+
+    /// Two gaps of the feed have one cause. So store.h reports it once, at the first gap, and gives all other messages.
+    fn gaps(&self, folder: &Path, reader: &Path) -> Result<(), String> {
+        let program = crate::docs::binary()?;
+        let sluice = |line: &str| shell::output(shell::command(&program).current_dir(folder).args(line.split(' ')));
+        sluice("feed generate --protocol deep --messages 300 --out all.pcap")?;
+        sluice("feed arbitrate all.pcap --out all")?;
+        for sequences in ["1..100", "111..200", "206..300"] {
+            sluice(&format!("store export all --sequence {sequences} --out {sequences}.pcap"))?;
+            sluice(&format!("feed arbitrate {sequences}.pcap --out lossy"))?;
+        }
+
+        for (store, wanted) in [("all", "300 messages"), ("lossy", "damage after 100, 285 messages")] {
+            let got = self.start(reader, &["read-on", &folder.join(store).display().to_string()])?.unwrap_or_default();
+            if got.trim() != wanted {
+                return Err(format!("store.h, the store {store}: expected {wanted}, but got {got}"));
+            }
+        }
         Ok(())
     }
 }
