@@ -101,7 +101,7 @@ def lossy() -> Path:
 def lossy_query(*, events: bool = False, columns: Literal["compact", "export"] = "compact") -> sluice.Query:
     """Return a query of all of that store, without the warnings of its gaps."""
     with caught():
-        return sluice.store(lossy()).query(events=events, columns=columns)
+        return sluice.store(lossy()).query(partial=True, events=events, columns=columns)
 
 
 def segments(store: Path) -> list[Path]:

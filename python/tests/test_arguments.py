@@ -168,7 +168,7 @@ class ColumnTests(Case):
         self.assertEqual((schema.field("flags").type, schema.field("kind").type.value_type), (pa.uint16(), pa.utf8()))
 
     def test_the_columns_of_an_export_are_the_same(self) -> None:
-        run("store", "export", lossy(), "--out", self.folder / "export.parquet")
+        run("store", "export", lossy(), "--partial", "--out", self.folder / "export.parquet")
         table = pa.table(lossy_query(columns="export"))
         self.assertEqual(table, pq.read_table(self.folder / "export.parquet"))
 

@@ -232,22 +232,22 @@ class DamageTests(Case):
             "try: print(duckdb.sql('select count(*) from result').fetchall())\n"
             "except duckdb.Error as error: print(duckdb.__version__, error)\n"
         )
-        self.assertRegex(python(code, store, environment=duckdb_1()), r"^1\..*skip_damage=True")
+        self.assertRegex(python(code, store, environment=duckdb_1()), r"^1\..*partial=True")
 
-    def test_skip_damage_gives_the_rest_and_names_what_is_missing(self) -> None:
+    def test_partial_gives_the_rest_and_names_what_is_missing(self) -> None:
         store = self.copy(segmented())
         missing(segments(store)[2])
         key = sluice.store(store).streams[0].key
         for reader in QUERY_READERS:
             with self.subTest(reader.__name__):
-                result = sluice.store(store).query(skip_damage=True)
+                result = sluice.store(store).query(partial=True)
                 self.assertEqual(reader(result), ALL[:2000] + ALL[3000:])
                 self.assertEqual([damage.lost for damage in result.damage], [((key, 2001, 3000),)])
                 self.assertEqual(pickle.loads(pickle.dumps(result)).damage, result.damage)
-        gaps = [m for m in sluice.store(store).query(skip_damage=True, events=True) if m.kind == "gap"]
+        gaps = [m for m in sluice.store(store).query(partial=True, events=True) if m.kind == "gap"]
         self.assertEqual([(m.stream, m.sequence, m.last, m.not_held) for m in gaps], [(key, 2001, 3000, True)])
 
-    def test_damage_outside_the_range_and_recorded_gaps_are_no_error(self) -> None:
+    def test_damage_outside_the_range_and_accepted_gaps_are_no_error(self) -> None:
         store = self.copy(segmented())
         missing(segments(store)[2])
         later = sluice.store(store).query(sequence="3001..")

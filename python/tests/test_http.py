@@ -71,14 +71,14 @@ class HttpTests(Case):
             self.assertRaises(http.client.IncompleteRead, answer.readlines)
         for line in lines:
             with self.subTest(line, case="each nanosecond, also beside gaps"):
-                self.assertEqual(read(line, url + "time=2024-03-15&format="), expected)
+                self.assertEqual(read(line, url + "time=2024-03-15&partial=1&format="), expected)
             with self.subTest(line, case="an empty range"):
-                self.assertEqual(read(line, url + "time=2024-03-16&format="), [[], [], []])
+                self.assertEqual(read(line, url + "time=2024-03-16&partial=1&format="), [[], [], []])
             with self.subTest(line, case="what there is"):
                 self.assertEqual(max(read(line, known + "partial=1&format=")[0]), 5000)
             if not with_errors:
                 continue
-            for case, damaged in (("a missing segment", known), ("a transfer that breaks off", breaks)):
+            for case, damaged in (("a gap", url), ("a missing segment", known), ("a transfer that breaks off", breaks)):
                 errors = (OSError, http.client.IncompleteRead, polars.exceptions.ComputeError, duckdb.Error)
                 with self.subTest(line, case=case), self.assertRaises(errors):
                     read(line, damaged + "format=")
@@ -103,7 +103,7 @@ class HttpTests(Case):
     def test_duckdb_1_keeps_each_nanosecond_of_a_saved_answer(self) -> None:
         url, files = self.serve(lossy()), [self.folder / "answer.parquet", self.folder / "answer.csv"]
         for file in files:
-            urllib.request.urlretrieve(f"{url}format={file.suffix[1:]}", file)
+            urllib.request.urlretrieve(f"{url}partial=1&format={file.suffix[1:]}", file)
         code = (
             "import sys, duckdb\n"
             "for file in sys.argv[2:]:\n"

@@ -227,7 +227,7 @@ class LossTests(FeedCase):
         feeds = [sluice.feed(self.ring), sluice.feed(store=lossy())]
         for feed in (*feeds, None):
             with caught() as found:
-                messages: Iterable[sluice.Message] = sluice.store(lossy()).query() if feed is None else feed
+                messages: Iterable[sluice.Message] = sluice.store(lossy()).query(partial=True) if feed is None else feed
                 self.assertEqual(sum(1 for _ in messages), 285)
             # A feed warns when it reaches each gap. A query knows its total in advance.
             count, text = (1, "15 messages in 2 ranges") if feed is None else (2, "101 to 110 of iex-tp/")

@@ -136,7 +136,7 @@ class Tests(unittest.TestCase):
     def stored(self, *words: str) -> list[dict[str, str]]:
         """Return the rows that the program's own export has."""
         out = Path(self.folder.name) / f"{self.id()}.csv"
-        run("store", "export", self.session.folder / "store", "--format", "csv", "--out", out, *words)
+        run("store", "export", self.session.folder / "store", "--partial", "--format", "csv", "--out", out, *words)
         return list(csv.DictReader(io.StringIO(out.read_text())))
 
     def test_a_feed_is_what_the_store_holds(self) -> None:
@@ -171,15 +171,15 @@ class Tests(unittest.TestCase):
     def test_a_query_is_a_table_for_pyarrow_pandas_polars_and_duckdb(self) -> None:
         store = sluice.store(self.session.folder / "store")
         rows = self.stored()
-        table = pa.table(store.query())
+        table = pa.table(store.query(partial=True))
         self.assertEqual(table.num_rows, len(rows))
         self.assertEqual(table["kind"].to_pylist(), [row["kind"] for row in rows])
         self.assertEqual(table["sequence"].to_pylist(), [int(row["sequence"]) for row in rows])
-        for frame in table.to_pandas(), pl.DataFrame(store.query()):
+        for frame in table.to_pandas(), pl.DataFrame(store.query(partial=True)):
             self.assertEqual(frame["sequence"].to_numpy().tolist(), table["sequence"].to_pylist())
         self.assertEqual(str(table.schema.field("capture_ns").type), "timestamp[ns, tz=UTC]")
         stream = store.streams[0]
-        selected = store.query(stream=stream.key, sequences=(100, 199))  # noqa: F841 - DuckDB finds it by its name
+        selected = store.query(stream=stream.key, sequences=(100, 199), partial=True)  # noqa: F841 - for DuckDB
         found = duckdb.execute(
             "select count(*), min(sequence), max(octet_length(body)) from selected where kind = 'message'"
         )
@@ -196,8 +196,8 @@ class Tests(unittest.TestCase):
         expected = sum(time >= middle for time in times)
         moment = datetime.fromtimestamp(middle // 10**9, timezone.utc).replace(microsecond=middle // 1000 % 10**6)
         for start in (middle, moment, moment.replace(tzinfo=None), moment.isoformat(), np.datetime64(middle, "ns")):
-            self.assertEqual(pa.table(store.query(start=start)).num_rows, expected, start)
-        self.assertEqual(pa.table(store.query(end=middle - 1)).num_rows, len(times) - expected)
+            self.assertEqual(pa.table(store.query(start=start, partial=True)).num_rows, expected, start)
+        self.assertEqual(pa.table(store.query(end=middle - 1, partial=True)).num_rows, len(times) - expected)
 
     def test_the_manual_leads_from_a_capture_to_a_plot(self) -> None:
         fences = re.findall(r"```(\w*)\n(.*?)```", MANUAL.read_text(), re.DOTALL)
@@ -330,7 +330,7 @@ class HistoryTests(unittest.TestCase):
         shutil.rmtree(store)
         for part in parts:
             run("feed", "arbitrate", part, part, "--out", store)
-        gaps = pa.table(sluice.store(store).query()).filter(pc.field("kind") == "gap")
+        gaps = pa.table(sluice.store(store).query(partial=True)).filter(pc.field("kind") == "gap")
         self.assertEqual((gaps["sequence"].to_pylist(), gaps["last"].to_pylist()), ([101], [300]))
         self.assertEqual(pa.table(sluice.store(store).query(unplaced=True)).num_rows, 0)
         feed = sluice.feed(self.ring, store=self.play("100"), events=True)
@@ -349,7 +349,7 @@ class HistoryTests(unittest.TestCase):
             read.append(message)
         session.stop()
         read += feed
-        table = pa.table(sluice.store(session.folder / "store").query())
+        table = pa.table(sluice.store(session.folder / "store").query(partial=True))
         stored = table.filter(pc.field("kind") == "message")
         self.assertGreater(len(read), self.SLOTS)
         self.assertEqual([m.sequence for m in read], stored["sequence"].to_pylist())

@@ -94,9 +94,9 @@ class Tables(Case):
             store.scan("trade")
         self.assertEqual(['view "trades"' in str(warning.message) for warning in warnings], [True, True])
 
-    def test_gaps_warn_and_damage_raises(self) -> None:
+    def test_accepted_gaps_warn_and_damage_raises(self) -> None:
         with caught() as warnings:
-            sluice.store(lossy()).table("trade")
+            sluice.store(lossy()).table("trade", partial=True)
         self.assertEqual([warning.category for warning in warnings], [sluice.LossWarning])
         self.assertRegex(str(warnings[0].message), "15 messages in 2 ranges, .*; next: sluice /")
         store = self.copy(whole())
