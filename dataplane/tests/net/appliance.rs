@@ -252,7 +252,21 @@ pub fn set(ranges: &Value) -> BTreeSet<u64> {
 /// Every message in a store by a re-read: by stream, sequence to body.
 #[track_caller]
 pub fn stored(directory: &Path, store: &str) -> BTreeMap<String, BTreeMap<u64, Vec<u8>>> {
-    read_rows(&done(directory, &["store", "query", store, "--format", "jsonl"]))
+    let query = output(directory, &["store", "query", store, "--format", "jsonl", "--partial"]);
+    let told = String::from_utf8_lossy(&query.stderr);
+    // The store may lack what this host has never received, but nothing else.
+    let has_lost = [".tri", "damaged", "lost on this host"].iter().any(|words| told.contains(words));
+    assert!(query.status.success() && !has_lost, "{store}: {}: {told}", query.status);
+    read_rows(&String::from_utf8_lossy(&query.stdout))
+}
+
+/// The rows of a store whose query must fail for this cause.
+#[track_caller]
+pub fn partial_rows(directory: &Path, cause: &str) -> String {
+    let query = output(directory, &["store", "query", "store", "--format", "jsonl"]);
+    let told = String::from_utf8_lossy(&query.stderr);
+    assert!(query.status.code() == Some(3) && told.contains(cause), "{}: {told}", query.status);
+    String::from_utf8(query.stdout).expect("text")
 }
 
 /// As [`stored`], from the rows of a query.
@@ -281,7 +295,8 @@ pub fn unhex(text: &str) -> Vec<u8> {
 #[track_caller]
 pub fn check_store(report: &Value, directory: &Path) {
     let query = output(directory, &["store", "query", "store", "--format", "jsonl"]);
-    let exit = if report["stores"][0]["lost"] == 0 { 0 } else { 3 };
+    let has_gaps = streams(report).iter().any(|stream| !set(&stream["gaps"]).is_empty());
+    let exit = if report["stores"][0]["lost"] == 0 && !has_gaps { 0 } else { 3 };
     assert_eq!(query.status.code(), Some(exit), "{}", String::from_utf8_lossy(&query.stderr));
     let found = read_rows(&String::from_utf8_lossy(&query.stdout));
     let losses = report["stores"][0]["losses"].as_array().expect("losses");

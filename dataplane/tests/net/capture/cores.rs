@@ -7,7 +7,9 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-use crate::appliance::{Config, PORT, Publisher, Run, done, emitted, get, output, stored, streams, workspace};
+use crate::appliance::{
+    Config, PORT, Publisher, Run, done, emitted, get, output, partial_rows, stored, streams, workspace,
+};
 use crate::support::command::tied_in;
 use crate::support::frames::Udp;
 use crate::support::netns::{self, Raw, Veth};
@@ -135,11 +137,11 @@ fn streams_continue_and_stay_one_feed_when_the_cores_change() {
         let found = stored(directory, "store");
         assert_eq!(found.len(), 4, "each stream continues its run: {:?}", found.keys());
         found.values().for_each(|bodies| assert_eq!(Vec::from_iter(bodies.keys().copied()), expected));
-        let rows = done(directory, &["store", "query", "store", "--format", "jsonl"]);
+        let rows = partial_rows(directory, "sluice was not running");
         assert_eq!(rows.matches("\"kind\":\"gap\"").count(), 4 * 3);
         done(directory, &["store", "verify", "store"]);
         fs::remove_dir_all(directory.join("store/part-1")).expect("it is there");
-        assert_eq!(output(directory, &["store", "query", "store"]).status.code(), Some(3), "the last part is missing");
+        partial_rows(directory, "part-1");
     });
 }
 
@@ -165,7 +167,7 @@ fn a_channel_keeps_its_stream_at_another_position_and_in_another_part() {
         let found = stored(directory, "store");
         let channels = found.values().map(|bodies| bodies.values().map(|body| body[0]).collect::<Vec<u8>>());
         assert_eq!(channels.collect::<Vec<_>>(), [1, 2, 3, 0].map(|channel| [channel; 30]), "{:?}", found.keys());
-        let rows = done(directory, &["store", "query", "store", "--format", "jsonl"]);
+        let rows = partial_rows(directory, "sluice was not running");
         assert_eq!(rows.matches("\"kind\":\"gap\"").count(), 4 * 2);
     });
 }
@@ -238,7 +240,9 @@ fn readers_get_each_message_once_when_the_cores_change() {
                 until("a follower has all messages", || is_complete(&follower.printed()).then_some(()));
             }
             let more = ["--store", "store", "--cursor", "cursor", "--idle", "100ms"];
-            with_cursor += &done(directory, &[&tail[..], &more].concat());
+            let resumed = output(directory, &[&tail[..], &more].concat());
+            assert_eq!(resumed.status.code(), Some(if first == 1 { 0 } else { 3 }), "each restart has a gap");
+            with_cursor += &String::from_utf8_lossy(&resumed.stdout);
             assert!(is_complete(&with_cursor), "{with_cursor}");
             run.stop();
             exchange.channels.iter_mut().for_each(|channel| drop(channel.segment(3)));

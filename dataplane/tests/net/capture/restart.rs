@@ -6,7 +6,7 @@ use std::path::Path;
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
-use crate::appliance::{Config, GROUP, PORT, Run, done, output, workspace};
+use crate::appliance::{Config, GROUP, PORT, Run, done, output, partial_rows, workspace};
 use crate::support::Process;
 use crate::support::command::{text, tied_in};
 use crate::support::frames::Udp;
@@ -65,7 +65,7 @@ fn the_messages_during_a_stop_and_after_a_kill_are_gaps() {
         has(60);
         run.stop();
         let printed = text(&reader.stop(Signal::SIGKILL).stdout);
-        for lines in [done(directory, &["store", "query", "store", "--format", "jsonl"]), printed] {
+        for lines in [partial_rows(directory, "sluice was not running"), printed] {
             assert_eq!(records(&lines, "gap"), [(5_723, 7_543), (7_564, 8_999)]);
             assert_eq!(records(&lines, "message").len(), 60);
         }

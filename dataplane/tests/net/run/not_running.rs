@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::appliance::{CONTROL, Config, Publisher, Run, done, emitted, output, streams, workspace};
+use crate::appliance::{CONTROL, Config, Publisher, Run, done, emitted, output, partial_rows, streams, workspace};
 use crate::support::netns::{self, Raw, Veth};
 use crate::support::status_keys;
 
@@ -41,7 +41,7 @@ fn the_gap_of_a_restart_is_no_loss_of_the_network() {
         for part in [missed, "sessions 1 1 run ", "gaps 1 of 3 messages, lost on every side"] {
             assert!(report.contains(part) || status["report"]["day"] != first_day, "{part}: {report}");
         }
-        let rows = done(folder.path(), &["store", "query", "store", "--format", "jsonl"]);
+        let rows = partial_rows(folder.path(), "sluice was not running");
         let rows = rows.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
         let gap = |row: Value| json!([row["sequence"], row["last"], row["flags"], row["cause"]]);
         let gaps: Value = rows.filter(|row| row["kind"] == "gap").map(gap).collect();
