@@ -67,12 +67,18 @@ static void check_readers(const std::string &whole, const std::string &damaged, 
     expect(throws<sluice::Damage>([&] { messages(strict); }), "damage of a store throws");
     expect(messages(partial) < all && partial.damage() > 0, "skipped damage is counted");
     expect(messages(sluice::History("", whole)) == all, "a history gives all messages");
-    expect(messages(sluice::History("", whole, sluice::Since{0})) == all, "a history begins at a time");
+    sluice_message first;
+    expect(sluice::Store(whole).read(first), "a store has a first record");
+    expect(messages(sluice::History("", whole, sluice::Since{first.capture_ns})) == all, "a history begins at a time");
+    expect(throws<sluice::Damage>([&] { messages(sluice::History("", whole, sluice::Since{0})); }),
+           "a start before the capture throws");
     expect(throws<sluice::Damage>([&] { messages(sluice::History("", damaged)); }), "damage of a history throws");
     sluice::HistoryOptions skip;
     skip.on_damage = sluice::OnDamage::Skip;
     sluice::History rest("", damaged, SLUICE_OLDEST, skip);
     expect(messages(std::move(rest)) < all && rest.damage() > 0, "skipped damage of a history is counted");
+    sluice::History early("", whole, sluice::Since{0}, skip);
+    expect(messages(std::move(early)) == all && early.damage() == 1, "a history continues after a missing start");
 }
 
 static void check_deleted(const std::string &ring) {
