@@ -5,6 +5,7 @@ from __future__ import annotations
 import csv
 import io
 import re
+import warnings
 from datetime import date, datetime
 from typing import Any
 
@@ -91,8 +92,11 @@ class QueryTests(Case):
                     self.assertEqual(selected(**arguments), expected)
 
     def test_seconds_in_place_of_ns_keep_their_meaning_and_warn(self) -> None:
+        warnings.simplefilter("ignore", sluice.LossWarning)
         with self.assertWarnsRegex(sluice.AmbiguousWarning, "start = 1710509398 is ns since 1970"):
-            self.assertEqual(selected(start=1710509398, end=1710509400), [])
+            self.assertRaisesRegex(
+                pa.ArrowInvalid, "not running: from 1970", selected, start=1710509398, end=1710509400
+            )
         with self.assertWarnsRegex(sluice.AmbiguousWarning, "first ns of this date"):
             self.assertEqual(selected(end=np.datetime64("2024-03-15")), [])
 

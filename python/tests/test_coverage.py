@@ -23,7 +23,7 @@ import sluice
 def gap_rows(store: Path, sequence: int | None = None) -> list[tuple[int, int, bool]]:
     """Return the gaps of a query."""
     with caught():
-        frame = pl.DataFrame(sluice.store(store).query(sequence=sequence))
+        frame = pl.DataFrame(sluice.store(store).query(sequence=sequence, partial=True))
     return frame.filter(kind="gap").select("sequence", "last", "filled").rows()
 
 

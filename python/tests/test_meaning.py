@@ -133,9 +133,10 @@ class Arguments(Case):
 
     def test_an_empty_book_has_the_types_of_a_filled_one(self) -> None:
         with caught():
-            empty = self.store.table("book", "NONE", **EASY)
+            empty = self.store.table("book", sequence=1, **EASY)
+        self.assertEqual(empty.num_rows, 0)
         self.assertEqual(empty.schema, self.store.table("book", **EASY).schema)
-        self.assertEqual(pa.table(self.store.scan("book", "NONE", **EASY)), empty)
+        self.assertEqual(pa.table(self.store.scan("book", sequence=1, **EASY)), empty)
 
 
 def quoted_trades(store: sluice.Store) -> list[tuple[int, ...]]:

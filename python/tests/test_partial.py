@@ -100,4 +100,6 @@ class PartialTests(Case):
         store, kept = self.pruned()
         with caught() as found, sluice.feed(store=store, time=session()["start"]) as feed:
             self.assertEqual([message.sequence for message in feed], kept)
-        self.assertEqual([each.category for each in found], [sluice.LossWarning])
+        self.assertEqual({each.category for each in found}, {sluice.LossWarning})
+        self.assertIn("pruned", str(found[0].message))
+        self.assertIn(f"messages 1 to {kept[0] - 1} of", str(found[-1].message))

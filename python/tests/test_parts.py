@@ -121,7 +121,7 @@ class Parts(Case):
             list(opened.query())
         self.assertIn("some parts", str(found[0].message))
         assert opened.times is not None
-        with caught(), self.assertRaisesRegex(sluice.DamageError, "some parts"):
+        with caught(), self.assertRaisesRegex(sluice.DamageError, "pruned: .*partial=True"):
             list(opened.query(start=opened.times[0]))
 
     def test_a_cursor_continues_in_each_part(self) -> None:
