@@ -295,9 +295,6 @@ pub fn unhex(text: &str) -> Vec<u8> {
 #[track_caller]
 pub fn check_store(report: &Value, directory: &Path) {
     let query = output(directory, &["store", "query", "store", "--format", "jsonl"]);
-    let has_gaps = streams(report).iter().any(|stream| !set(&stream["gaps"]).is_empty());
-    let exit = if report["stores"][0]["lost"] == 0 && !has_gaps { 0 } else { 3 };
-    assert_eq!(query.status.code(), Some(exit), "{}", String::from_utf8_lossy(&query.stderr));
     let found = read_rows(&String::from_utf8_lossy(&query.stdout));
     let losses = report["stores"][0]["losses"].as_array().expect("losses");
     assert_eq!(report["capture"]["not_handed_to_store"], Value::Array(Vec::new()), "no link to the store was full");
@@ -322,6 +319,10 @@ pub fn check_store(report: &Value, directory: &Path) {
         messages += stored.len() as u64;
     }
     assert_eq!(report["stores"][0]["stored"].as_u64(), Some(messages), "the writer's count is what a re-read finds");
+
+    let has_gaps = streams(report).iter().any(|stream| !set(&stream["gaps"]).is_empty());
+    let exit = if report["stores"][0]["lost"] == 0 && !has_gaps { 0 } else { 3 };
+    assert_eq!(query.status.code(), Some(exit), "{}", String::from_utf8_lossy(&query.stderr));
 }
 
 /// A publisher of IEX-TP DEEP segments, written out by hand from the specification.
