@@ -116,7 +116,8 @@ impl Feed {
     /// An example of the manual, with the paths of this feed.
     pub fn in_example(&self, example: &str) -> String {
         let example = example.replace("/dev/shm/deep", &self.ring).replace("/dev/shm/ticks", &self.own_ring());
-        example.replace("/var/lib/sluice/deep", "store")
+        // The generated feed lacks the manual's symbol, and an unknown symbol is an error.
+        example.replace("/var/lib/sluice/deep", "store").replace("\"AWP\"", "\"AQH\"")
     }
 
     /// The path of a ring that an example writes itself.
