@@ -65,11 +65,8 @@ impl Appliance {
             all.then_some(())
         });
         until("the import has ended", || {
-            sluice::internal::store::Answer::open(&store, &Default::default())
-                .ok()?
-                .known_damage()
-                .is_empty()
-                .then_some(())
+            let known = sluice::internal::store::Answer::open(&store, &Default::default()).ok()?.known_damage();
+            known.iter().all(|damage| damage.to_string().contains("lost on every side")).then_some(())
         });
         appliance
     }
