@@ -5,6 +5,7 @@ from __future__ import annotations
 import csv
 import io
 import re
+import warnings
 from datetime import date, datetime
 from typing import Any
 
@@ -91,8 +92,11 @@ class QueryTests(Case):
                     self.assertEqual(selected(**arguments), expected)
 
     def test_seconds_in_place_of_ns_keep_their_meaning_and_warn(self) -> None:
+        warnings.simplefilter("ignore", sluice.LossWarning)
         with self.assertWarnsRegex(sluice.AmbiguousWarning, "start = 1710509398 is ns since 1970"):
-            self.assertEqual(selected(start=1710509398, end=1710509400), [])
+            self.assertRaisesRegex(
+                pa.ArrowInvalid, "not running: from 1970", selected, start=1710509398, end=1710509400
+            )
         with self.assertWarnsRegex(sluice.AmbiguousWarning, "first ns of this date"):
             self.assertEqual(selected(end=np.datetime64("2024-03-15")), [])
 
@@ -168,7 +172,7 @@ class ColumnTests(Case):
         self.assertEqual((schema.field("flags").type, schema.field("kind").type.value_type), (pa.uint16(), pa.utf8()))
 
     def test_the_columns_of_an_export_are_the_same(self) -> None:
-        run("store", "export", lossy(), "--out", self.folder / "export.parquet")
+        run("store", "export", lossy(), "--partial", "--out", self.folder / "export.parquet")
         table = pa.table(lossy_query(columns="export"))
         self.assertEqual(table, pq.read_table(self.folder / "export.parquet"))
 
