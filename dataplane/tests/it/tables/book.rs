@@ -690,3 +690,22 @@ fn a_book_of_a_time_has_each_channel_in_each_run() {
         assert_eq!(rows, expected);
     }
 }
+
+#[test]
+fn a_stop_does_not_keep_a_book_standing() {
+    use sluice::internal::store::{RecordKind, RecordMeta, SyncSettings, SyncStore};
+    use sluice::internal::units::{Side, StreamId};
+
+    let folder = tempfile::tempdir().expect("a folder");
+    let folder = folder.path();
+    write(folder, ITCH, 0, 1, &[start(), add(1, 1, b'B', 5, 10)]);
+    let mut store = SyncStore::create(&folder.join("store"), SyncSettings::default()).expect("a store");
+    store.stream_begin_key(StreamId(0), ITCH);
+    let stop = RecordMeta::message(StreamId(0), Side::A, 0, MIDNIGHT + 9 * SECOND);
+    store.append(&RecordMeta { kind: RecordKind::StreamEnd, ..stop }, &[]).expect("stored");
+    store.close().expect("closed");
+
+    let between = |first: i64| format!("store --time {}ns..{}ns", MIDNIGHT + first * SECOND, MIDNIGHT + 5 * SECOND);
+    assert_eq!(brief(folder, &between(2)), ["2 S1,complete,10,5,1", "3 S1,stale,10,5,1"]);
+    run(folder, 6, &format!("store query --table book {}", between(5)));
+}

@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use super::layout::Layout;
 use super::streams::{Lookup, Streams, is_unnumbered};
-use super::symbols::place_of;
 use crate::store::{Selection, StoreError, StreamInfo};
 use crate::units::NANOS_PER_SECOND;
 
@@ -123,4 +122,13 @@ pub(super) fn unknown_in(
         })?;
     }
     Ok(symbols)
+}
+
+#[inline(always)]
+pub(super) fn place_of(wanted: &[String], symbol: &[u8]) -> Option<usize> {
+    if !symbol.is_ascii() && str::from_utf8(symbol).is_err() {
+        // As the tables show it.
+        return wanted.binary_search(&symbol.iter().map(|byte| char::from(*byte)).collect()).ok();
+    }
+    wanted.binary_search_by(|wanted| wanted.as_bytes().cmp(symbol)).ok()
 }

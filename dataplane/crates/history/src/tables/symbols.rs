@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::absent::unknown_in;
+use super::absent::{place_of, unknown_in};
 use super::layout::Layout;
 use super::message::{Instrument, Unread};
 use super::stream::{Stream, name_and_run, send_time};
@@ -289,13 +289,4 @@ impl Symbols {
         }
         Ok(())
     }
-}
-
-#[inline(always)]
-pub(super) fn place_of(wanted: &[String], symbol: &[u8]) -> Option<usize> {
-    if !symbol.is_ascii() && str::from_utf8(symbol).is_err() {
-        // As the tables show it.
-        return wanted.binary_search(&symbol.iter().map(|byte| char::from(*byte)).collect()).ok();
-    }
-    wanted.binary_search_by(|wanted| wanted.as_bytes().cmp(symbol)).ok()
 }

@@ -113,7 +113,13 @@ pub(super) fn selected(
         let own_marks = own_marks.filter_map(|mark| (mark.next <= highest.saturating_add(1)).then_some(mark));
         let mut until_ns = last_packet_ns(&own_marks, lost_end.map_or(end.outer_times.1, |loss| loss.to_ns));
         if own_marks.end.is_none() && !end.is_before_restart && !is_continued {
-            until_ns = all.times().map_or(until_ns, |store| store.1.clamp(until_ns, until_ns.saturating_add(QUIET_NS)));
+            let quiet_ns =
+                all.times().map_or(until_ns, |store| store.1.clamp(until_ns, until_ns.saturating_add(QUIET_NS)));
+            // A stop writes records too, but only packets show that the capture still received the feed.
+            let ends_in_quiet = (until_ns..=quiet_ns).contains(&to_ns);
+            if !ends_in_quiet || has_packet_since(lookup, &marks, to_ns)? {
+                until_ns = quiet_ns;
+            }
         }
         if to_ns < from_ns.max(begin.outer_times.0) || until_ns < from_ns || highest < first {
             continue;
@@ -136,6 +142,18 @@ pub(super) fn selected(
 /// A book stands after its last message, as long as its channel sends heartbeats.
 fn last_packet_ns(marks: &Marks, message_ns: i64) -> i64 {
     marks.last_heartbeat.iter().chain(&marks.end).map(|mark| mark.at_ns).fold(message_ns, i64::max)
+}
+
+/// Whether any channel has a message or a heartbeat at this time, or later.
+fn has_packet_since(lookup: &mut Lookup, marks: &HashMap<String, Marks>, ns: i64) -> Result<bool, StoreError> {
+    let mut is_found = marks.values().any(|marks| last_packet_ns(marks, i64::MIN) >= ns);
+    if !is_found {
+        lookup.scan(&Selection::between(ns, i64::MAX), |_, found| {
+            is_found = found.header.kind.is_data();
+            Ok(if is_found { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+        })?;
+    }
+    Ok(is_found)
 }
 
 fn widen<'a>(spans: &mut BTreeMap<&'a str, (i64, i64)>, name: &'a str, (first, last): (i64, i64)) {

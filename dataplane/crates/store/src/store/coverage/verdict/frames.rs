@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::store_facts::each_note;
+use super::writer_notes::each_note;
 use crate::store::coverage::manifest::evidence::Evidence;
 use crate::store::coverage::manifest::segment_facts::has_differing;
 use crate::store::segments::scan::{Damage, DamageKind};

@@ -13,3 +13,4 @@ pub(crate) mod missing;
 pub(super) mod query_warnings;
 pub(crate) mod store_facts;
 pub(crate) mod stream_spans;
+mod writer_notes;

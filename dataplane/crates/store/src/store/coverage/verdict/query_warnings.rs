@@ -188,7 +188,8 @@ pub(crate) fn losses_among(
     let missing_starts = starts.filter(is_selected).filter_map(|loss| sequences(&loss)).collect();
 
     let mut losses = report.spans;
-    losses.extend(report.proved_ns.into_iter().flat_map(|proved| cut_edges(asked, proved.into())));
+    let proved_ns = report.proved_ns.filter(|_| !is_pruned);
+    losses.extend(proved_ns.into_iter().flat_map(|proved| cut_edges(asked, proved.into())));
     losses.extend(report.channels.into_iter().flat_map(|channel| channel.spans));
     losses.retain(|span| span.cause.state() != State::Complete && is_selected(span));
     losses.sort_by_key(Span::times);

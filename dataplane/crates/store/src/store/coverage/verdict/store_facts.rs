@@ -7,6 +7,7 @@ use super::duplicates::{returned_segments, segments_of_another_store};
 use super::frames::RawFeeds;
 use super::missing::{Certainty, MissingRecords, RecordRange, reason_text};
 use super::stream_spans::Stream;
+use super::writer_notes::each_note;
 use crate::metrics::refused::Refused;
 use crate::store::cause::Cause;
 use crate::store::coverage::judge::{CapturePeriod, ChannelConfig, Facts, Judge, Question, Run, Scope, addresses};
@@ -18,7 +19,6 @@ use crate::store::coverage::manifest::file_notes::FileNotes;
 use crate::store::coverage::manifest::part::{Part, Source, info_of};
 use crate::store::coverage::manifest::restored_times::RestoredTimes;
 use crate::store::coverage::manifest::segment_facts::is_numbered;
-use crate::store::coverage::manifest::spans::Spans;
 use crate::store::coverage::ranges::{around, count, has_pause, meet, uncovered};
 use crate::store::coverage::report::{CAN_DIFFER, CHECKSUM_DAMAGE, DayRange, PacketDoubt, Reason, Report, Span};
 use crate::store::coverage::time_range::{ALL_TIMES, TimeRange};
@@ -165,18 +165,6 @@ pub(crate) fn marks_of_parts(parts: &[PathBuf]) -> HashMap<String, Marks> {
         each_note(part, |_, fact| crate::store::coverage::manifest::evidence::add_mark(&mut all, fact));
     }
     all
-}
-
-/// Gives the readable facts of a part's writers, each with the time up to which retention has taken records.
-pub(super) fn each_note(part: &Path, mut take: impl FnMut(i64, &Fact<'_>)) {
-    let Ok(ManifestState::Whole(manifest)) = ManifestState::read(part) else { return };
-    let mut take_all = |facts: &[Fact<'_>]| facts.iter().for_each(|fact| take(manifest.pruned.to_ns, fact));
-    take_all(&manifest.facts);
-    let Ok(spans) = Spans::of(part, &manifest) else { return };
-    let mut bytes = Vec::new();
-    for head in spans.heads.all.iter().filter(|head| !head.subject.is_segment()) {
-        take_all(&spans.facts(head, &mut bytes).unwrap_or_default());
-    }
 }
 
 impl StoreFacts {

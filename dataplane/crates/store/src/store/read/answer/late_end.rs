@@ -111,7 +111,7 @@ impl Border {
     fn join(self, other: Border) -> Border {
         let next = self.next.into_iter().chain(other.next).min_by_key(|message| message.sequence);
         let is_before = |border: &&Border| next.is_none_or(|next| border.first <= Some(next.sequence));
-        let late = [&self, &other].into_iter().filter(|border| border.last.is_some()).filter(is_before);
+        let late = [&self, &other].into_iter().filter(is_before);
         Border {
             first: late.clone().filter_map(|border| border.first).min(),
             last: late.filter_map(|border| border.last).max(),
