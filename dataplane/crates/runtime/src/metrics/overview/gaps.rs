@@ -34,7 +34,11 @@ fn open_gap(status: &Value, feed: &Value, gap: &Value) -> Option<Value> {
     let server = store.and_then(|store| store["search"].as_str()).map(|url| url.trim_end_matches('/'));
     let search = server.map(|server| format!("{server}/?stream={}&sequence={sequences}", url_encoded(key)));
     let command = store.map(|store| {
-        format!("sluice store query {} --stream {} --sequence {sequences}", quoted(word(&store["path"])), quoted(key))
+        format!(
+            "sluice store query {} --stream {} --sequence {sequences} --partial",
+            quoted(word(&store["path"])),
+            quoted(key)
+        )
     });
     (messages > 0).then(|| {
         json!({

@@ -120,7 +120,7 @@ fn a_gap_has_a_link_and_a_command_until_it_is_filled() {
         ("capture/feeds/0/report/streams/0/gaps", json!([[50, 52], [58, 59]])),
         ("capture/feeds/0/report/streams/0/groups", json!(["239.1.1.1:5000", null])),
     ];
-    let command = r"sluice store query '/it'\''s' --stream 'mold/A B/r0' --sequence 45..64";
+    let command = r"sluice store query '/it'\''s' --stream 'mold/A B/r0' --sequence 45..64 --partial";
     let expected = json!({
         "feed": "deep", "stream": "mold/A B/r0", "first": 50, "last": 59, "messages": 5,
         "time": "2024-03-15T13:29:59.000000000Z", "search": null, "command": command, "groups": ["239.1.1.1:5000", null],
