@@ -29,7 +29,7 @@ use crate::support::wait::BOUND;
 /// A running `store serve`.
 pub(crate) struct Server {
     pub(super) process: Process,
-    url: String,
+    pub(crate) url: String,
 }
 
 impl Server {

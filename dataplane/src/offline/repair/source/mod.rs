@@ -22,7 +22,11 @@ use crate::offline::protocol::Transport;
 use crate::offline::{Failure, styled_bar};
 use crate::store::read::catalog::Catalog;
 use crate::store::repair::difference::runs::{Numbers, Run, Times};
+use crate::store::streams::groups::SideGroups;
+use crate::store::streams::keys::can_recover;
 use crate::sys::process::stop;
+use crate::units::Side;
+use crate::wire::tri::REPAIRED_LATE;
 
 pub(crate) enum Source {
     Captures(Box<captures::Captures>),
@@ -34,7 +38,6 @@ pub(crate) enum Source {
 /// Some numbers of one run of the source.
 #[derive(Clone, Copy)]
 pub(super) struct Request<'a> {
-    #[cfg_attr(not(feature = "object-store"), expect(dead_code))]
     pub channel: &'a OfferedChannel,
     pub run: &'a Run,
     pub numbers: Numbers,
@@ -45,6 +48,11 @@ pub(super) struct Request<'a> {
 impl<'a> Request<'a> {
     pub fn new(channel: &'a OfferedChannel, run: &'a Run, numbers: Numbers) -> Request<'a> {
         Request { channel, run, numbers, times: run.times }
+    }
+
+    /// The side in which the source has the answers of `recover`, if its run can have any.
+    fn recover_side(&self) -> Option<Side> {
+        can_recover(&self.run.key).then(|| SideGroups::parse(&self.channel.groups)?.recover_side())?
     }
 }
 
@@ -192,9 +200,16 @@ fn check_stop() -> Result<(), MergeError> {
     if stop::asked() { Err(Failure::host("interrupted").into()) } else { Ok(()) }
 }
 
+/// The side of a source's message in the store. The source's own sides mean nothing there, but a late message must stay late.
+fn repaired_side(side: Side, recover_side: Option<Side>) -> Side {
+    if recover_side.is_some_and(|recover| recover.0 <= side.0) { REPAIRED_LATE } else { Side::A }
+}
+
 /// The requests for one run, in the order of their first numbers. They can overlap.
-#[derive(Default)]
-struct RunRequests(Vec<Listed>);
+struct RunRequests {
+    listed: Vec<Listed>,
+    recover_side: Option<Side>,
+}
 
 struct Listed {
     index: usize,
@@ -210,8 +225,9 @@ impl RunRequests {
         requests.sort_by_key(|(_, request)| request.numbers);
 
         let mut by_key = HashMap::<&str, RunRequests>::new();
-        for (index, &Request { run, numbers, .. }) in requests {
-            let listed = &mut by_key.entry(&run.key).or_default().0;
+        for (index, request @ &Request { run, numbers, .. }) in requests {
+            let new = || RunRequests { listed: Vec::new(), recover_side: request.recover_side() };
+            let listed = &mut by_key.entry(&run.key).or_insert_with(new).listed;
             let highest = listed.last().map_or(0, |before| before.highest).max(numbers.1);
             listed.push(Listed { index, numbers, highest });
         }
@@ -221,7 +237,7 @@ impl RunRequests {
     /// Gives a message to each request that has its number.
     fn give(&self, message: &Message<'_>, take: &mut Take<'_>) -> Result<(), MergeError> {
         let number = message.sequence;
-        let begun = &self.0[..self.0.partition_point(|listed| listed.numbers.0 <= number)];
+        let begun = &self.listed[..self.listed.partition_point(|listed| listed.numbers.0 <= number)];
         let near = begun.iter().rev().take_while(|listed| listed.highest >= number);
         near.filter(|listed| listed.numbers.1 >= number)
             .try_for_each(|listed| take(Item::Message(listed.index, message)))

@@ -102,8 +102,8 @@ impl Store {
             if let (RecordKind::Message, Some(requests)) = (kind, requests[stream]) {
                 let clock = clock_of(&header);
                 let envelope = envelope.as_ref();
-                requests
-                    .give(&Message { sequence, side: Side::A, clock, capture_ns, send_ns, body, envelope }, take)?;
+                let side = super::repaired_side(header.side, requests.recover_side);
+                requests.give(&Message { sequence, side, clock, capture_ns, send_ns, body, envelope }, take)?;
             } else if let (RecordKind::Raw, Some(Content::Unplaced(feed, reason))) = (kind, contents.get(stream)) {
                 take(Item::Unplaced { feed, packet: unplaced_packet(Side::A, *reason, &header, body) })?;
             }

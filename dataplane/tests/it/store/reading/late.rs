@@ -244,3 +244,40 @@ fn messages_stay_late_when_a_repair_copies_them() {
         );
     }
 }
+
+/// A heartbeat has shown the gap, so the answer of `recover` comes before the next message, and only its side shows that it is late.
+#[test]
+fn a_repair_keeps_the_side_of_recover_also_over_http() {
+    for is_over_http in [false, true] {
+        let folder = tempfile::tempdir().unwrap();
+        for name in ["peer", "s"] {
+            let settings = SyncSettings { stamp_source: StampSource::Software, ..SyncSettings::default() };
+            let mut store = SyncStore::create(&folder.path().join(name), settings).unwrap();
+            store.stream_begin_key(StreamId(0), "moldudp64/2024031501/r0");
+            let record = |side, sequence, second: i64| {
+                RecordMeta::message(StreamId(0), side, sequence, BEGIN_NS + second * 1_000 * MILLISECOND)
+            };
+            let begin = RecordMeta { kind: RecordKind::StreamBegin, ..record(Side::A, 1, 1) };
+            store.append(&begin, b"A=239.1.0.1:5000").unwrap();
+            for sequence in 1..=30 {
+                match (sequence, name) {
+                    (11..=20, "peer") => store.append(&record(Side::B, sequence, 20), b"tick").unwrap(),
+                    (11, _) => store
+                        .append(&RecordMeta { kind: RecordKind::Gap, ..record(Side::A, 11, 20) }, &20_u64.to_le_bytes())
+                        .unwrap(),
+                    (12..=20, _) => {}
+                    _ => store.append(&record(Side::A, sequence, sequence as i64), b"tick").unwrap(),
+                }
+            }
+            store.close().unwrap();
+        }
+
+        let server = crate::store::serve::Server::start(&folder.path().join("peer"), &[]);
+        sluice_line(folder.path(), &format!("store repair s {}", if is_over_http { &server.url } else { "peer" }));
+        assert_eq!(
+            queried(folder.path(), &format!("s {IN_THE_OUTAGE}")),
+            (Vec::from_iter(9..=20), Some(0)),
+            "{is_over_http}"
+        );
+    }
+}

@@ -24,6 +24,11 @@ pub(in crate::store) const FILE_BYTES_MAX: u64 = 512 * LINES_MAX as u64;
 pub struct SideGroups(pub [Option<SocketAddr>; SIDES_MAX]);
 
 impl SideGroups {
+    /// The answers of `recover` have the side after the feed's last one, which has no group. `None` if no group is known.
+    pub fn recover_side(&self) -> Option<Side> {
+        self.sides().last().map(|(last, _)| Side(last.0 + 1))
+    }
+
     /// `None` if the text names no group.
     pub fn parse(text: &str) -> Option<SideGroups> {
         let mut groups = SideGroups::default();

@@ -123,7 +123,7 @@ pub fn raw_key(feed: &str, side: Side) -> String {
 }
 
 /// Whether `recover` can have fetched messages of this stream. They then came after a silence of any length.
-pub(crate) fn can_recover(key: &str) -> bool {
+pub fn can_recover(key: &str) -> bool {
     protocol_of(key) == "moldudp64"
 }
 

@@ -9,7 +9,7 @@
 pub mod channels;
 pub mod descriptions;
 pub mod groups;
-pub(super) mod keys;
+pub mod keys;
 pub mod number_set;
 pub mod renames;
 pub(super) mod seen_ranges;

@@ -12,7 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
 
-use self::queries::{Numbered, Offered, Query};
+use self::queries::{Numbered, Offered, Query, rebuilt_side};
 use self::slices::Slices;
 use super::{Access, Item, Request, Take, check_stop};
 use crate::offline::arbitrate::error::MergeError;
@@ -182,15 +182,19 @@ impl Server {
         capture.hide_progress();
 
         let mut frames = Frames::default();
+        let mut recover_sides = foldhash::HashMap::default();
         let mut taken = Ok(());
         let read = capture.run(|inputs::Packet { packet, .. }| {
             for (index, request) in query.requests_for(packet.data, packet.capture_ns) {
                 let Some(session) = request.run.session else { continue };
+                let side = rebuilt_side(packet.data);
+                let recover_side = *recover_sides.entry(index).or_insert_with(|| request.recover_side());
+                let arrival = (super::repaired_side(side, recover_side), packet.capture_ns);
                 let mut envelopes = Envelopes::default();
                 frames.datagram(packet.data, packet.link, Transport::Is(session.protocol), false, |segment, view| {
                     let envelope = envelopes.next(view.payload, &segment);
                     if taken.is_ok() && segment.session.in_group(0) == session.in_group(0) {
-                        taken = give((index, request), &segment, envelope.as_ref(), packet.capture_ns, take);
+                        taken = give((index, request), &segment, envelope.as_ref(), arrival, take);
                     }
                     Ok(())
                 });
@@ -207,7 +211,7 @@ fn give(
     (index, request): Numbered<'_>,
     segment: &Segment<'_>,
     envelope: Option<&Envelope<'_>>,
-    capture_ns: i64,
+    (side, capture_ns): (Side, i64),
     take: &mut Take<'_>,
 ) -> Result<(), MergeError> {
     let Some(next) = segment.end() else { return Ok(()) };
@@ -216,10 +220,7 @@ fn give(
         let clock = CaptureClock::Recorder;
         for (sequence, body) in (segment.first..next).zip(segment.part(segment.first, next).1) {
             if (request.numbers.0..=request.numbers.1).contains(&sequence) {
-                take(Item::Message(
-                    index,
-                    &Message { sequence, side: Side::A, clock, capture_ns, send_ns, body, envelope },
-                ))?;
+                take(Item::Message(index, &Message { sequence, side, clock, capture_ns, send_ns, body, envelope }))?;
             }
         }
     }

@@ -9,6 +9,7 @@ use crate::offline::repair::offer::Offer;
 use crate::offline::repair::source::Request;
 use crate::store::coverage::addresses;
 use crate::store::repair::difference::runs::{Run, Stretch, Times, common, count};
+use crate::units::Side;
 use crate::wire::packet;
 
 /// An answer may have all channels if those with a loss are at least this fraction of them, and have this fraction of the traffic.
@@ -132,6 +133,12 @@ impl<'a> Query<'a> {
             matches!(self.served, Served::One(_)) || (request.times.0..=request.times.1).contains(&capture_ns)
         })
     }
+}
+
+/// The side whose message an export has put into this frame. The last byte of the source address counts the sides from 1.
+pub(super) fn rebuilt_side(frame: &[u8]) -> Side {
+    let count = frame.get(11).filter(|_| frame[6..11] == REBUILT_MAC);
+    count.map_or(Side::A, |count| Side(count.saturating_sub(1)))
 }
 
 /// Whether group, session, number and time show that a packet belongs to a request's run. A packet does not name its run.

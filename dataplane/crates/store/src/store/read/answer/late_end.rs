@@ -2,7 +2,7 @@
 //!
 //! The verdict places a missing message anywhere between the packets on either side of its gap. That stays true when
 //! `recover` or a slow side brings it later, so each time that overlaps the gap selects it.
-//! A repair keeps the times of its source, so its messages are late only if a higher number has an earlier time.
+//! A repair keeps the times of its source, so its messages are late only if they were late there.
 
 use std::collections::HashMap;
 
@@ -15,7 +15,9 @@ use crate::store::streams::keys::{can_recover, is_of_feed};
 use crate::store::{FoundRecord, QueryResult, Reader, Segment, Select, StoreError, StreamInfo};
 use crate::units::{NANOS_PER_SECOND, Side};
 use crate::values::day::{DAY_NS, Day};
-use crate::wire::tri::{FLAG_LATE_FILL, RangeClass, RecordHeader, RecordKind, StampSource};
+use crate::wire::tri::{
+    FLAG_LATE_FILL, FLAG_REPAIRED, REPAIRED_LATE, RangeClass, RecordHeader, RecordKind, StampSource,
+};
 
 /// A slow side is behind by at most this, also if it has TAI. If a capture time goes back further, the clock was set.
 pub(crate) const LAG_NS_MAX: i64 = 60 * NANOS_PER_SECOND;
@@ -288,8 +290,10 @@ struct Sides {
 }
 
 impl Sides {
-    /// The answers of `recover` have the side after the feed's last one, which has no group.
     fn is_recovered(&mut self, reader: &mut Reader, found: &FoundRecord<'_>) -> bool {
+        if found.header.flags & FLAG_REPAIRED != 0 {
+            return found.header.side == REPAIRED_LATE;
+        }
         let key = &reader.streams()[found.stream].key;
         if found.header.side == Side::A || !is_captured_live(found) || !can_recover(key) {
             return false;
@@ -298,7 +302,7 @@ impl Sides {
         let kept = self.kept.get_or_insert_with(|| read_file(reader.path()).into_iter().collect()).get(key).copied();
         let groups = kept
             .unwrap_or_else(|| self.by_stream.get_or_insert_with(|| stream_groups::of_streams(reader))[found.stream]);
-        groups.sides().last().is_some_and(|(last, _)| last.0 < found.header.side.0)
+        groups.recover_side().is_some_and(|side| side.0 <= found.header.side.0)
     }
 }
 
