@@ -7,7 +7,7 @@ use std::path::Path;
 use rand::{RngExt, SeedableRng};
 use sluice::internal::capture::source::file::FileSource;
 use sluice::internal::config;
-use sluice::internal::store::{Answer, QueryResult, RecordKind, Selection};
+use sluice::internal::store::{Answer, QueryResult, RecordKind};
 use sluice::internal::wire::packet::{self, LinkType};
 
 use crate::support;
@@ -115,7 +115,7 @@ fn capture(sides: &[Vec<Vec<Scripted>>; 2], cores: usize) -> (Messages, BTreeMap
     running.wait_for(&facts);
     let finished = running.stop();
     finished.balanced();
-    let mut answer = Answer::open(directory.path(), &Selection::default()).unwrap();
+    let mut answer = Answer::as_stored(directory.path(), &Default::default()).unwrap();
     let channel = |key: &str| key.split('/').nth(2).unwrap().parse().unwrap();
     let channels: Vec<u32> = answer.streams().iter().map(|stream| channel(&stream.key)).collect();
     let (mut stored, mut last) = (Messages::new(), BTreeMap::new());
