@@ -12,8 +12,8 @@ use crate::wire::framing::segment::SessionKey;
 enum Owner {
     /// The index of a configured feed.
     Feed(usize),
-    /// The channel is of an import or of a removed feed.
-    Nobody,
+    /// No configured feed owns the channel: it comes from an import, or its feed was removed.
+    NoFeed,
     /// Its feed has left its number to another one, and needs a new number.
     GivenUp,
 }
@@ -30,15 +30,15 @@ pub(super) struct Owners<'a> {
 impl<'a> Owners<'a> {
     pub(super) fn new(stored: &'a Known, feeds: Vec<(&'a str, &'a FeedChannels)>) -> Owners<'a> {
         let by_name = |known: &KnownChannel| feeds.iter().position(|(name, _)| *name == known.feed);
-        let owners = stored.channels.iter().map(|known| by_name(known).map_or(Owner::Nobody, Owner::Feed)).collect();
+        let owners = stored.channels.iter().map(|known| by_name(known).map_or(Owner::NoFeed, Owner::Feed)).collect();
         let mut all = Owners { stored, feeds, owners };
 
         // A feed that is no longer configured may have been renamed. Its channels count more than those of imports.
-        let mut open = Vec::from_iter((0..stored.channels.len()).filter(|&at| all.owners[at] == Owner::Nobody));
+        let mut open = Vec::from_iter((0..stored.channels.len()).filter(|&at| all.owners[at] == Owner::NoFeed));
         open.sort_by_key(|&at| stored.channels[at].feed.is_empty());
         for at in open {
             let known = &stored.channels[at];
-            all.owners[at] = all.by_claim(known).or_else(|| all.by_groups(known)).map_or(Owner::Nobody, Owner::Feed);
+            all.owners[at] = all.by_claim(known).or_else(|| all.by_groups(known)).map_or(Owner::NoFeed, Owner::Feed);
         }
         all
     }
@@ -152,7 +152,7 @@ impl<'a> Owners<'a> {
 
         let mut known = Known { messages: self.stored.messages.clone(), ..Known::default() };
         for (channel, owner) in self.stored.channels.iter().zip(&self.owners) {
-            let is_own = *owner == Owner::Feed(feed) || (*owner == Owner::Nobody && may_take(channel));
+            let is_own = *owner == Owner::Feed(feed) || (*owner == Owner::NoFeed && may_take(channel));
             if is_own { &mut known.channels } else { &mut known.others }.push(channel.clone());
         }
         known

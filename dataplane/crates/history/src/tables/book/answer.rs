@@ -43,7 +43,8 @@ impl Current {
 pub(crate) struct BookAnswer {
     pub table: Table,
     store: PathBuf,
-    /// `None` for a day file, whose messages all pass through the books.
+    /// Where the selected time begins. A symbol that the books have not seen is looked up in the store, first near that time.
+    /// `None` for a day file of ITCH: the books see all of its messages, so no lookup is needed.
     selected_from_ns: Option<i64>,
     /// Selects one run at a time.
     reader: Arc<Mutex<Answer>>,
