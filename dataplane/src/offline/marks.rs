@@ -10,6 +10,7 @@ use crate::store::coverage::{self, Cause, Question};
 use crate::store::read::stream_groups;
 use crate::store::streams::descriptions::Description;
 use crate::store::{Answer, StoreError};
+use crate::wire::framing::lags::Lag;
 use crate::wire::framing::marks::{Marks, Point};
 
 /// The feed had sent all numbers below `next` at this capture time.
@@ -19,24 +20,32 @@ struct Mark {
     time_ns: i64,
 }
 
-#[derive(Clone, Copy, Serialize, Deserialize)]
+#[derive(Serialize, Deserialize)]
 pub(crate) struct RunMarks {
     first_heartbeat: Option<Mark>,
     last_heartbeat: Option<Mark>,
     end: Option<Mark>,
+    /// Each with its milliseconds.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    lags: Vec<(Mark, u16)>,
 }
 
 impl RunMarks {
     fn of(marks: &Marks) -> RunMarks {
         let [first_heartbeat, last_heartbeat, end] = [marks.first_heartbeat, marks.last_heartbeat, marks.end]
             .map(|point| point.map(|Point { next, at_ns }| Mark { next, time_ns: at_ns }));
-        RunMarks { first_heartbeat, last_heartbeat, end }
+        let lags = marks.lags.iter().map(|lag| (Mark { next: lag.from.next, time_ns: lag.from.at_ns }, lag.millis));
+        RunMarks { first_heartbeat, last_heartbeat, end, lags: lags.collect() }
     }
 
     pub fn marks(self) -> Marks {
         let [first_heartbeat, last_heartbeat, end] = [self.first_heartbeat, self.last_heartbeat, self.end]
             .map(|mark| mark.map(|Mark { next, time_ns }| Point { next, at_ns: time_ns }));
-        Marks { first_heartbeat, last_heartbeat, end, ..Marks::default() }
+        let mut marks = Marks { first_heartbeat, last_heartbeat, end, ..Marks::default() };
+        for (Mark { next, time_ns }, millis) in self.lags {
+            marks.note_lag(Lag { from: Point { next, at_ns: time_ns }, millis });
+        }
+        marks
     }
 }
 

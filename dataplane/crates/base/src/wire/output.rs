@@ -6,6 +6,7 @@ use core::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use crate::units::{CaptureClock, Side, StreamId};
 use crate::wire::framing::envelope::Envelope;
+use crate::wire::framing::lags::Lag;
 use crate::wire::framing::marks::{Marks, Point};
 use crate::wire::framing::segment::{Framing, SessionKey};
 
@@ -79,9 +80,11 @@ const GROUP_OF_SIDE: StreamId = StreamId(u32::MAX);
 const HEARTBEAT: StreamId = StreamId(u32::MAX - 1);
 const END_MARK: StreamId = StreamId(u32::MAX - 2);
 const GAP_EDGE: StreamId = StreamId(u32::MAX - 3);
+/// The same for a lag. The lower 16 bits have its milliseconds.
+const LAG: u32 = 1 << 31;
 
 /// The items of one [`StoreItem::marks`] for which a link keeps room: two heartbeats, the end mark, and both edges of one gap.
-/// A live feed sends one heartbeat a second, and its marks are passed on more often. The edges of further gaps wait like other events.
+/// A live feed sends one heartbeat a second, and its marks are passed on more often. Lags and the edges of further gaps wait like other events.
 pub const MARK_ITEMS_MAX: usize = 5;
 
 impl<T> StoreItem<T> {
@@ -89,7 +92,8 @@ impl<T> StoreItem<T> {
     pub fn marks(stream: StreamId, key: SessionKey, marks: &Marks) -> impl Iterator<Item = StoreItem<T>> {
         let points = [(HEARTBEAT, marks.first_heartbeat), (HEARTBEAT, marks.last_heartbeat), (END_MARK, marks.end)];
         let edges = marks.gap_edges.iter().map(|&point| (GAP_EDGE, Some(point)));
-        edges.chain(points).filter_map(move |(kind, point)| {
+        let lags = marks.lags.iter().map(|lag| (StreamId(LAG | u32::from(lag.millis)), Some(lag.from)));
+        edges.chain(lags).chain(points).filter_map(move |(kind, point)| {
             let Point { next, at_ns } = point?;
             Some(StoreItem::StreamBegin { stream: kind, run: stream.0, base: next, capture_ns: at_ns, key })
         })
@@ -104,6 +108,7 @@ impl<T> StoreItem<T> {
             HEARTBEAT => marks.note_heartbeat(point),
             END_MARK => marks.note_end(point),
             GAP_EDGE => marks.note_gap_edge(point),
+            StreamId(id) if id >> 16 == LAG >> 16 => marks.note_lag(Lag { from: point, millis: id as u16 }),
             _ => return None,
         }
         Some((StreamId(run), marks))

@@ -182,6 +182,7 @@ impl Feeder<'_> {
 
 impl<'a> Merge<'a> {
     pub fn new(arbiter: &'a mut Arbiter, output: &'a mut Output, layout: Layout, settings: &Settings) -> Merge<'a> {
+        arbiter.set_clock_offset(layout.offset.ns);
         let sink = Timed {
             output,
             tap: None,

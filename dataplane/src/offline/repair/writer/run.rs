@@ -10,8 +10,9 @@ use crate::store::repair::difference::runs::{count, hull};
 use crate::store::streams::number_set::NumberSet;
 use crate::store::{FLAG_LATE_FILL, RecordMeta, clock_flag};
 use crate::units::{Side, StreamId};
+use crate::wire::framing::lags::lag_ns;
 use crate::wire::framing::marks::Point;
-use crate::wire::tri::FLAG_REPAIRED;
+use crate::wire::tri::{FLAG_REPAIRED, REPAIRED_LATE};
 
 pub(super) struct RunWriter<'a> {
     pub checked: Checked<'a>,
@@ -106,7 +107,9 @@ impl<'a> RunWriter<'a> {
         }
 
         let moved = |Point { next, at_ns }| Some(Point { next, at_ns: at_ns.saturating_sub(checked.offset_ns(next)) });
-        let marks = checked.fetch.marks.as_ref().map(|marks| marks.filter_map(moved)).unwrap_or_default();
+        let mut marks = checked.fetch.marks.as_ref().map(|marks| marks.filter_map(moved)).unwrap_or_default();
+        // They would make this store's own messages late too.
+        marks.lags.clear();
         batch.output.marks(stream, Side::A, &marks);
 
         // The next part of a capture measures its pause from this time.
@@ -169,6 +172,9 @@ impl<'a> RunWriter<'a> {
     fn write(&mut self, message: &Message<'_>, batch: &mut Batch) {
         let Message { sequence, side, clock, send_ns, body, envelope, .. } = *message;
         let capture_ns = message.capture_ns.saturating_sub(self.checked.offset_ns(sequence));
+        let lags = self.checked.fetch.marks.as_ref().map_or(&[][..], |marks| &marks.lags);
+        let side = if lag_ns(lags, sequence, message.capture_ns) > 0 { REPAIRED_LATE } else { side };
+
         let open = self.open.as_mut().expect("the run has begun");
         if sequence > open.next {
             batch.output.set_time(open.latest_ns);

@@ -8,6 +8,7 @@ mod lanes;
 mod large;
 mod readers;
 mod runs;
+mod slow_side;
 mod stores;
 mod summary;
 mod two_feeds;

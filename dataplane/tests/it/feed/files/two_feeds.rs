@@ -74,6 +74,11 @@ impl Feed {
     }
 }
 
+/// One packet each millisecond. Side `group` has the same messages as each other side.
+pub(super) fn packets_of(protocol: &'static str, group: u8, steps: Range<u64>) -> Vec<Timed> {
+    Feed { group, ..two(protocol)[0] }.packets(steps)
+}
+
 fn mark(name: char) -> String {
     name.to_string().repeat(8)
 }

@@ -1,5 +1,7 @@
 //! The packets that prove a time of a run without bringing new messages: heartbeats, and the end mark.
 
+use super::lags::Lag;
+
 /// The most heartbeats beside gaps that one run keeps, with 16 bytes each. Further gaps reach to the messages around them.
 const GAP_EDGES_MAX: usize = 1 << 16;
 
@@ -22,6 +24,8 @@ pub struct Marks {
     pub end: Option<Point>,
     /// The heartbeats directly before and after gaps, in order. They show that a quiet time beside an outage has lost nothing.
     pub gap_edges: Vec<Point>,
+    /// Where a slow side began and ceased to bring the messages, in order.
+    pub lags: Vec<Lag>,
 }
 
 impl Marks {
@@ -51,6 +55,12 @@ impl Marks {
         }
     }
 
+    pub fn note_lag(&mut self, lag: Lag) {
+        if let Err(at) = self.lags.binary_search(&lag) {
+            self.lags.insert(at, lag);
+        }
+    }
+
     pub fn heartbeats(&self) -> impl Iterator<Item = Point> {
         self.first_heartbeat.into_iter().chain(self.gap_edges.iter().copied()).chain(self.last_heartbeat)
     }
@@ -66,6 +76,7 @@ impl Marks {
     pub fn filter_map(&self, change: impl Fn(Point) -> Option<Point>) -> Marks {
         Marks {
             gap_edges: self.gap_edges.iter().copied().filter_map(&change).collect(),
+            lags: self.lags.iter().filter_map(|&lag| Some(Lag { from: change(lag.from)?, ..lag })).collect(),
             first_heartbeat: self.first_heartbeat.and_then(&change),
             last_heartbeat: self.last_heartbeat.and_then(&change),
             end: self.end.and_then(&change),
@@ -81,5 +92,6 @@ impl Marks {
             self.note_end(point);
         }
         other.gap_edges.iter().for_each(|&point| self.note_gap_edge(point));
+        other.lags.iter().for_each(|&lag| self.note_lag(lag));
     }
 }

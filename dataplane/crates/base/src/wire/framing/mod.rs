@@ -21,6 +21,8 @@ pub mod key_text;
 #[cfg(feature = "runtime")]
 pub mod known;
 #[cfg(feature = "runtime")]
+pub mod lags;
+#[cfg(feature = "runtime")]
 pub mod marks;
 #[cfg(feature = "runtime")]
 pub mod moldudp64;

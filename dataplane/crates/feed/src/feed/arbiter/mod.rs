@@ -342,6 +342,13 @@ impl Arbiter {
         out.notices.extend_from_slice(&self.notices[out.notices.len()..]);
     }
 
+    /// Tells it, before the first packet, that side B's records will get capture times that are so much later than side A's.
+    /// The merge of two files gives it the times of both sides by one clock, and stores their own.
+    #[doc(hidden)]
+    pub fn set_clock_offset(&mut self, offset_ns: i64) {
+        self.settings.clock_offset_ns = offset_ns;
+    }
+
     /// The settings.
     pub fn settings(&self) -> &ArbiterSettings {
         &self.settings

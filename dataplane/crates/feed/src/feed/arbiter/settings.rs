@@ -73,6 +73,9 @@ pub struct ArbiterSettings {
     pub streams_max: usize,
     /// Most lost ranges remembered per stream and side.
     pub gaps_max: usize,
+    /// See [`Arbiter::set_clock_offset`](super::Arbiter::set_clock_offset).
+    #[doc(hidden)]
+    pub clock_offset_ns: i64,
     #[doc(hidden)]
     pub fault: InjectedBug,
 }
@@ -94,6 +97,7 @@ impl ArbiterSettings {
             runs_max: RUNS_MAX_DEFAULT,
             streams_max: STREAMS_MAX_DEFAULT,
             gaps_max: RANGES_MAX,
+            clock_offset_ns: 0,
             fault: InjectedBug::None,
         }
     }

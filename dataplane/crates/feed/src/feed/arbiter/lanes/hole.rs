@@ -109,7 +109,7 @@ impl Lane {
         }
         self.stretch.held += u64::from(segment.count);
         self.stretch.front = self.advance(segment, capture_ns, stream);
-        stream.note_first(self.route.side, capture_ns, sequences.end, age_ns(segment));
+        stream.note_first(self.route.side, capture_ns, sequences.clone(), age_ns(segment));
         stream.note_held(sequences, now);
         Some(())
     }

@@ -134,7 +134,7 @@ impl Lane {
             self.stretch.front = front;
         }
         stream.next = new.end;
-        stream.note_first(side, arrived.capture_ns, all.end, age_ns(&segment));
+        stream.note_first(side, arrived.capture_ns, new.start..all.end, age_ns(&segment));
         self.stretch.new += u64::from(count);
         pass.new += u64::from(count);
         if OWN_TIME {

@@ -2,7 +2,7 @@
 
 use super::Stream;
 use crate::feed::arbiter::fingerprints::Fingerprints;
-use crate::feed::arbiter::short_path::contents::prints_of;
+use crate::feed::arbiter::short_path::contents::{age_ns, prints_of};
 use crate::feed::session_runs::{PacketRange, Stretch};
 use crate::units::{Side, StreamId};
 use crate::wire::framing::segment::Segment;
@@ -68,14 +68,14 @@ impl Stream {
         if !is_next {
             self.counts.duplicate += messages;
             self.agreed = true;
-            self.note_times(from, claim.capture_ns, claim.end, false, segment);
+            self.note_later(from, claim.capture_ns, claim.end);
             return Some(InOrder::NothingNew);
         }
         prints.note(self.owner, &mut side.cursor, claim, prints_of(segment));
         side.wins += messages;
         self.counts.unique += messages;
         (self.next, self.counts.next, self.counts.frontier) = (claim.end, claim.end, claim.end);
-        self.note_times(from, claim.capture_ns, claim.end, true, segment);
+        self.note_first(from, claim.capture_ns, claim.first..claim.end, age_ns(segment));
         Some(InOrder::Next(self.id))
     }
 }

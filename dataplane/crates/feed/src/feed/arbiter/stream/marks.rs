@@ -9,7 +9,7 @@ use crate::wire::framing::segment::SegmentKind;
 
 #[derive(Default)]
 pub(super) struct StreamMarks {
-    seen: Marks,
+    pub(super) seen: Marks,
     /// The values of the last [`Sink::marks`], and the number of the last [`Sink::end_mark`].
     passed: Marks,
     announced: Option<u64>,
@@ -93,8 +93,9 @@ impl Stream {
         assert!(self.begun && !self.closed, "marks come between the beginning and the end of their stream");
         let side = self.entered.iter().max_by_key(|side| self.side_wins(*side)).unwrap_or(Side::A);
         sink.marks(self.id, side, &self.marks.seen);
-        // The sink collects the edges. So the list keeps its memory, and does not grow with the gaps.
+        // The sink collects the edges and the lags. So their lists keep their memory, and do not grow.
         self.marks.seen.gap_edges.clear();
+        self.marks.seen.lags.clear();
         self.marks.passed.clone_from(&self.marks.seen);
     }
 }

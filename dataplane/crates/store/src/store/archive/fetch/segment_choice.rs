@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use crate::store::coverage::manifest::evidence::Evidence;
 use crate::store::coverage::manifest::fact::{Fact, Kind};
 use crate::store::coverage::manifest::file::Manifest;
 use crate::store::coverage::manifest::part::Name;
 use crate::store::coverage::manifest::spans::{Spans, Subject};
 use crate::store::coverage::ranges::{around, meet};
-use crate::store::read::answer::late_end::LAG_NS_MAX;
 use crate::store::streams::keys::can_recover;
+use crate::wire::framing::lags::{LAG_NS_MAX, lag_ns};
 
 /// A segment in the listing.
 #[derive(Clone, Copy, Debug)]
@@ -73,7 +74,7 @@ pub(super) struct Candidates {
 impl Candidates {
     pub(crate) fn new(manifest: &Manifest, spans: Option<&Spans>, times: &[(i64, i64)]) -> Candidates {
         let is_asked = |range: (i64, i64)| times.iter().any(|&asked| meet(asked, range));
-        let described = spans.map(|spans| describe(spans, times)).unwrap_or_default();
+        let described = spans.map(|spans| describe(spans, &with_lags(spans, times))).unwrap_or_default();
         let mut undescribed = Vec::new();
         let mut add = |numbers: (u64, u64), between: (i64, i64), expected_last: Option<u64>| {
             if numbers.0 <= numbers.1 && is_asked(between) {
@@ -125,6 +126,21 @@ impl Candidates {
         }
         choice
     }
+}
+
+/// Moves the end of each time behind the messages that a slow side has brought for it.
+fn with_lags(spans: &Spans, asked: &[(i64, i64)]) -> Vec<(i64, i64)> {
+    let mut longer = asked.to_vec();
+    let mut bytes = Vec::new();
+    for head in spans.heads.all.iter().filter(|head| !head.subject.is_segment()) {
+        for fact in spans.facts(head, &mut bytes).unwrap_or_default() {
+            let Some((_, Evidence::Lag(lag))) = Evidence::parse(&fact) else { continue };
+            for (longer, &(_, to_ns)) in longer.iter_mut().zip(asked) {
+                longer.1 = longer.1.max(to_ns.saturating_add(lag_ns(&[lag], u64::MAX, to_ns)));
+            }
+        }
+    }
+    longer
 }
 
 fn describe(spans: &Spans, asked: &[(i64, i64)]) -> BTreeMap<Name, Described> {

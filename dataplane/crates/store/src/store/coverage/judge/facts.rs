@@ -11,6 +11,7 @@ use crate::store::coverage::report::Span;
 use crate::store::coverage::time_range::TimeRange;
 use crate::store::parse_key;
 use crate::values::{self, day::Day};
+use crate::wire::framing::lags::Lag;
 use crate::wire::framing::marks::Point;
 use crate::wire::framing::segment::{Protocol, SessionKey};
 
@@ -137,6 +138,7 @@ pub struct Run {
     pub spans: Vec<Span>,
     pub heartbeats: Vec<Point>,
     pub ends: Vec<Point>,
+    pub lags: Vec<Lag>,
 }
 
 /// What a protocol can prove. A store keeps this, because its reader can lack the description of the protocol.

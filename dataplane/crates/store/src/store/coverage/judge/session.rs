@@ -6,6 +6,7 @@ use crate::store::coverage::report::Span;
 use crate::store::coverage::time_range::TimeRange;
 use crate::store::{parse_key, session_key, without_run};
 use crate::values::day::DAY_NS;
+use crate::wire::framing::lags::{Lag, lag_ns};
 use crate::wire::framing::marks::Point;
 
 /// Longer than a night. After a whole day, a new numbering without a session id can be at the same number by chance.
@@ -57,9 +58,9 @@ pub(super) fn split_at_end_marks(mut run: Run) -> Vec<Run> {
         let spans = run.spans.split_off(at + 1);
         let base = run.spans.pop().and_then(|gap| gap.last?.checked_add(1));
         // A session keeps only the marks of its own numbers.
-        let Run { key, rules, heartbeats, ends, .. } = &run;
+        let Run { key, rules, heartbeats, ends, lags, .. } = &run;
         let (key, heartbeats, ends) = (key.clone(), heartbeats.clone(), ends.clone());
-        runs.push(Run { key, groups: Vec::new(), rules: *rules, base, spans, heartbeats, ends });
+        runs.push(Run { key, groups: Vec::new(), rules: *rules, base, spans, heartbeats, ends, lags: lags.clone() });
     }
     runs.push(run);
     runs
@@ -86,7 +87,7 @@ impl Session {
 
     /// `None` for a run without a packet.
     fn of(run: Run) -> Option<Session> {
-        let Run { key, rules, base, mut spans, mut heartbeats, mut ends, .. } = run;
+        let Run { key, rules, base, mut spans, mut heartbeats, mut ends, mut lags, .. } = run;
         let first = spans.first().and_then(|span| span.first).or(base)?;
         let next = spans.last().and_then(|span| span.last).map_or(first, |last| last.saturating_add(1));
         // A mark can reach the disk before the messages that it follows, and can outlive them.
@@ -112,9 +113,26 @@ impl Session {
         if let Some(gap) = spans.last_mut().filter(|span| is_gap(span)) {
             gap.to_ns = heartbeats.last().map_or(gap.to_ns, |point| point.at_ns.max(gap.to_ns));
         }
-        spans.iter_mut().filter(|span| is_gap(span)).for_each(|gap| narrow(gap, &heartbeats));
+
+        lags.sort_unstable();
+        let last_lag_ns = spans.last().map_or(0, |span| lag_ns(&lags, next.saturating_sub(1), span.to_ns));
+        for loss in spans.iter_mut().filter(|span| span.cause != Cause::Complete) {
+            let lag_ns = lag_beside(loss, &lags);
+            if is_gap(loss) {
+                narrow(loss, &heartbeats);
+            }
+            loss.from_ns = loss.from_ns.saturating_sub(lag_ns);
+        }
+
         let busy = spans.iter().map(Span::times).reduce(TimeRange::hull);
-        let times = heartbeats.iter().map(|point| TimeRange::at(point.at_ns)).chain(busy).reduce(TimeRange::hull)?;
+        let mut times =
+            heartbeats.iter().map(|point| TimeRange::at(point.at_ns)).chain(busy).reduce(TimeRange::hull)?;
+        if ends.is_empty() {
+            // The last packet of a slow side proves nothing of what was sent while it travelled.
+            let losses = spans.iter().filter(|span| span.cause != Cause::Complete);
+            let known_ns = losses.map(|loss| loss.to_ns).fold(times.from_ns, i64::max);
+            times.to_ns = times.to_ns.saturating_sub(last_lag_ns).max(known_ns);
+        }
         Some(Session {
             keeps_marks: rules.is_some(),
             rules: rules.or_else(|| Rules::of_key(&key)),
@@ -234,6 +252,13 @@ impl Session {
         self.spans.append(&mut later.spans);
         self.joined_keys.push(later.key);
     }
+}
+
+/// How late the packets on either side of a loss can have come. Its messages can have been sent so much earlier.
+fn lag_beside(loss: &Span, lags: &[Lag]) -> i64 {
+    let before = loss.first.map_or(0, |first| lag_ns(lags, first, loss.from_ns));
+    let after = loss.last.map_or(0, |last| lag_ns(lags, last.saturating_add(1), loss.to_ns));
+    before.max(after)
 }
 
 /// Shortens the time of a gap to that between the heartbeats beside it. `points` are sorted.

@@ -9,6 +9,7 @@ use super::dates::{date_of, times_of};
 use super::fact::{Fact, Kind};
 use crate::store::coverage::judge::{ChannelConfig, Rules};
 use crate::units::NANOS_PER_SECOND;
+use crate::wire::framing::lags::Lag;
 use crate::wire::framing::marks::{Marks, Point};
 
 /// Marks that have not changed for so long move from the manifest to the spans. So the heartbeat before an outage stays.
@@ -25,6 +26,7 @@ pub(crate) enum Evidence {
     End(Point),
     /// A heartbeat beside a gap. A later one does not replace it.
     GapEdge(Point),
+    Lag(Lag),
     /// Of a channel's groups, for the capture period that began at this time.
     ChannelConfig(ChannelConfig, i64),
     /// The key has trading hours as JSON. This is their id.
@@ -78,6 +80,7 @@ impl Evidence {
             // An upload leaves out the facts that are later than its segments, so this one has no time.
             Evidence::Description { id, since_ns } => (13, (id, since_ns as u64), (0, 0)),
             Evidence::ChannelProtocol { description_id, from_ns } => (14, (description_id, 0), (from_ns, from_ns)),
+            Evidence::Lag(Lag { from, millis }) => (15, (from.next, millis.into()), (from.at_ns, from.at_ns)),
         };
         Fact { reason, ..Fact::new(Kind::Filled, &format!("\t{key}"), numbers, times) }
     }
@@ -108,6 +111,7 @@ impl Evidence {
             12 => Evidence::RawFrames { has_messages: first == 1, from_ns: fact.times.0 },
             13 => Evidence::Description { id: first, since_ns: second as i64 },
             14 => Evidence::ChannelProtocol { description_id: first, from_ns: fact.times.0 },
+            15 => Evidence::Lag(Lag { from: point, millis: second.try_into().ok()? }),
             _ => return None,
         };
         Some((key, evidence))
@@ -121,6 +125,7 @@ pub(crate) fn add_mark(all: &mut HashMap<String, Marks>, fact: &Fact<'_>) {
         Some((key, Evidence::Heartbeat(point))) => all.entry(key.into()).or_default().note_heartbeat(point),
         Some((key, Evidence::End(point))) => all.entry(key.into()).or_default().note_end(point),
         Some((key, Evidence::GapEdge(point))) => all.entry(key.into()).or_default().note_gap_edge(point),
+        Some((key, Evidence::Lag(lag))) => all.entry(key.into()).or_default().note_lag(lag),
         _ => {}
     }
 }
@@ -139,7 +144,10 @@ struct Marked {
 
 impl OpenMarks {
     pub(crate) fn add(&mut self, key: &str, marks: &Marks, now_ns: i64) {
-        assert!(marks.gap_edges.is_empty(), "the edges of gaps never change, so they go to the spans at once");
+        assert!(
+            marks.gap_edges.is_empty() && marks.lags.is_empty(),
+            "these never change, so they go to the spans at once"
+        );
         let new = || Marked { rules: Rules::of_key(key), marks: marks.clone(), changed_ns: Some(now_ns) };
         let run = self.0.entry(key.into()).or_insert_with(new);
         let before = run.marks.clone();

@@ -162,6 +162,7 @@ impl Notes {
 
         let mut pending = lock(&self.pending);
         pending.closed.extend(marks.gap_edges.drain(..).map(|point| Evidence::GapEdge(point).fact(stream_key)));
+        pending.closed.extend(marks.lags.drain(..).map(|lag| Evidence::Lag(lag).fact(stream_key)));
         pending.marks.add(stream_key, &marks, clock::monotonic_ns());
     }
 

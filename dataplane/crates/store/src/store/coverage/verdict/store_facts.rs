@@ -242,6 +242,7 @@ impl StoreFacts {
         match evidence {
             Evidence::Rules(rules) => self.run(key).rules = Some(rules),
             Evidence::Heartbeat(point) | Evidence::GapEdge(point) => self.run(key).heartbeats.push(point),
+            Evidence::Lag(lag) => self.run(key).lags.push(lag),
             Evidence::End(point) => self.run(key).ends.push(point),
             Evidence::ChannelConfig(config, from_ns) => _ = self.configs.insert((key.into(), from_ns), config),
             Evidence::ChannelProtocol { description_id, from_ns } => {

@@ -2,6 +2,7 @@
 //!
 //! The verdict places a missing message anywhere between the packets on either side of its gap. That stays true when
 //! `recover` or a slow side brings it later, so each time that overlaps the gap selects it.
+//! A slow side that delivers alone leaves no gap. Its messages can have been sent earlier by the lag that the writer has noted.
 //! A repair keeps the times of its source, so its messages are late only if they were late there.
 
 use std::collections::HashMap;
@@ -13,14 +14,12 @@ use crate::store::read::stream_groups;
 use crate::store::streams::groups::{SideGroups, read_file};
 use crate::store::streams::keys::{can_recover, is_of_feed};
 use crate::store::{FoundRecord, QueryResult, Reader, Segment, Select, StoreError, StreamInfo};
-use crate::units::{NANOS_PER_SECOND, Side};
+use crate::units::Side;
 use crate::values::day::{DAY_NS, Day};
+use crate::wire::framing::lags::{LAG_NS_MAX, Lag, lag_ns};
 use crate::wire::tri::{
     FLAG_LATE_FILL, FLAG_REPAIRED, REPAIRED_LATE, RangeClass, RecordHeader, RecordKind, StampSource,
 };
-
-/// A slow side is behind by at most this, also if it has TAI. If a capture time goes back further, the clock was set.
-pub(crate) const LAG_NS_MAX: i64 = 60 * NANOS_PER_SECOND;
 
 /// The late messages of one stream that a selection gets: those of `first..=last` that came after `after_ns`.
 #[derive(Clone, Copy, Debug)]
@@ -81,8 +80,8 @@ impl Border {
         }
     }
 
-    /// Takes the next message in the order of arrival.
-    fn pass(&mut self, message: Message, is_recovered: bool) {
+    /// Takes the next message in the order of arrival. `is_late`: it needs no later message to show that.
+    fn pass(&mut self, message: Message, is_late: bool) {
         let is_after = message.capture_ns > self.to_ns;
         let overtakes = |next: Message| {
             let lag_ns = next.capture_ns.saturating_sub(message.capture_ns);
@@ -91,7 +90,7 @@ impl Border {
 
         match self.next {
             None if !is_after && self.first.is_none() => {}
-            None if is_recovered => {
+            None if is_late => {
                 self.first.get_or_insert(message.sequence);
                 self.last = Some(message.sequence);
             }
@@ -127,7 +126,9 @@ impl Border {
 impl Answer {
     /// The late messages of each selected stream. The readers must have the segments after the selected time too.
     pub(super) fn find_late_ends(&mut self) -> Result<Vec<LateEnd>, StoreError> {
-        let borders = self.follow(Vec::from_iter(self.streams.iter().map(|stream| self.border_of(stream))))?;
+        let mut marks = self.marks()?;
+        let lags = Vec::from_iter(self.streams.iter().map(|stream| marks.remove(&stream.key).unwrap_or_default().lags));
+        let borders = self.follow(Vec::from_iter(self.streams.iter().map(|stream| self.border_of(stream))), &lags)?;
 
         let mut fills = vec![Fills::default(); borders.len()];
         for (stream, border) in borders.iter().enumerate() {
@@ -141,7 +142,7 @@ impl Answer {
         let of_repair = |(border, fills): (&Option<Border>, &Fills)| {
             Some(Border { repaired: Some(fills.repaired?), first: None, last: None, next: None, ..(*border)? })
         };
-        let of_repairs = self.follow(Vec::from_iter(borders.iter().zip(&fills).map(of_repair)))?;
+        let of_repairs = self.follow(Vec::from_iter(borders.iter().zip(&fills).map(of_repair)), &lags)?;
 
         let mut late_ends = Vec::new();
         for (stream, border) in borders.into_iter().enumerate() {
@@ -158,12 +159,13 @@ impl Answer {
         Ok(late_ends)
     }
 
-    /// Passes the messages of all parts to the borders, which have the order of the streams.
-    fn follow(&mut self, unread: Vec<Option<Border>>) -> Result<Vec<Option<Border>>, StoreError> {
+    /// Passes the messages of all parts to the borders, which have the order of the streams, as their lags do.
+    fn follow(&mut self, unread: Vec<Option<Border>>, lags: &[Vec<Lag>]) -> Result<Vec<Option<Border>>, StoreError> {
         let mut borders = unread.clone();
         for Part { reader, places, .. } in self.parts.iter_mut().filter(|_| unread.iter().any(Option::is_some)) {
             let mut own = Vec::from_iter(places.iter().map(|&place| unread[place]));
-            reader.at_all_times(|reader| follow(reader, &mut own))?;
+            let lags = Vec::from_iter(places.iter().map(|&place| &lags[place][..]));
+            reader.at_all_times(|reader| follow(reader, &mut own, &lags))?;
             for (own, &place) in own.into_iter().zip(&*places) {
                 borders[place] = borders[place].zip(own).map(|(all, own)| all.join(own));
             }
@@ -204,7 +206,7 @@ impl Answer {
 }
 
 /// Passes the messages of one part to the borders of its streams. It reads only the blocks that can change one.
-fn follow(reader: &mut Reader, borders: &mut [Option<Border>]) -> Result<(), StoreError> {
+fn follow(reader: &mut Reader, borders: &mut [Option<Border>], lags: &[&[Lag]]) -> Result<(), StoreError> {
     let mut sides = Sides::default();
     for segment in 0..reader.segments().len() {
         note_new_streams(&reader.segments()[segment], borders);
@@ -224,8 +226,9 @@ fn follow(reader: &mut Reader, borders: &mut [Option<Border>]) -> Result<(), Sto
                 if kind == RecordKind::Message && border.follows(is_fill(&found), (sequence, sequence)) {
                     let may_be_late = border.next.is_none() && capture_ns > border.to_ns;
                     let is_in_reach = may_be_late && capture_ns <= border.reach_ns();
-                    let is_recovered = is_in_reach && sides.is_recovered(reader, &found);
-                    border.pass(Message { sequence, capture_ns }, is_recovered);
+                    let earliest_ns = || capture_ns.saturating_sub(lag_ns(lags[found.stream], sequence, capture_ns));
+                    let is_late = is_in_reach && (earliest_ns() <= border.to_ns || sides.is_recovered(reader, &found));
+                    border.pass(Message { sequence, capture_ns }, is_late);
                 }
             }
             from = block + 1;

@@ -65,6 +65,9 @@ pub(super) struct Table {
     /// The heartbeats beside gaps, each with the next number and its time. Version 0.4.0 ignores this key.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub gap_edges: Vec<(String, Vec<(u64, i64)>)>,
+    /// The lags of a slow side, each with its first number, the capture time of that, and its milliseconds.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lags: Vec<(String, u64, i64, u16)>,
     /// Packets that were kept with a wrong checksum, with the times around them.
     pub damaged: Vec<(u64, (i64, i64))>,
     /// The times within which the file ends the laps of a recorder. Earlier versions ignore this key.

@@ -96,6 +96,7 @@ impl InboxFile {
             let edges = marks.gap_edges.iter().map(|point| (point.next, point.at_ns));
             self.table.gap_edges.push((key.into(), edges.collect()));
         }
+        self.table.lags.extend(marks.lags.iter().map(|lag| (key.into(), lag.from.next, lag.from.at_ns, lag.millis)));
     }
 
     /// Tells that packets with a wrong checksum were kept between two capture times.

@@ -18,6 +18,7 @@ use crate::store::write::segment_files::Notify;
 use crate::store::{RecordKind, StoreError, is_unplaced, known_runs};
 use crate::sys::{clock, file};
 use crate::units::NANOS_PER_SECOND;
+use crate::wire::framing::lags::Lag;
 use crate::wire::framing::marks::{Marks, Point};
 
 /// Time between two looks for a file.
@@ -156,6 +157,10 @@ impl Reading {
         for (key, edges) in &table.gap_edges {
             let gap_edges = edges.iter().map(|&(next, at_ns)| Point { next, at_ns }).collect();
             self.notes.mark(key, Marks { gap_edges, ..Marks::default() });
+        }
+        for &(ref key, next, at_ns, millis) in &table.lags {
+            let lags = vec![Lag { from: Point { next, at_ns }, millis }];
+            self.notes.mark(key, Marks { lags, ..Marks::default() });
         }
         table.damaged.iter().for_each(|&(packets, times)| self.notes.kept_damaged(packets, times));
         self.save_notes()?;

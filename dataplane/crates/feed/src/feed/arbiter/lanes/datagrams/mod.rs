@@ -341,7 +341,7 @@ impl Lane {
     ) -> Taken {
         match S::IS_TRAIN {
             true => stream.note_each_first(self.route.side, capture_ns, new),
-            false => stream.note_first(self.route.side, capture_ns, new.end, None),
+            false => stream.note_first(self.route.side, capture_ns, new, None),
         }
 
         let taken = self.move_past::<S, OWN_TIME>(contents, capture_ns, stream, pass);

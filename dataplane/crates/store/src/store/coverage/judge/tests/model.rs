@@ -90,6 +90,7 @@ fn run_of(channel: usize, packets: &[Packet], rules: Rules, nth: usize) -> Run {
         spans,
         heartbeats: marks.first_heartbeat.into_iter().chain(marks.last_heartbeat).collect(),
         ends: Vec::from_iter(marks.end),
+        lags: Vec::new(),
     }
 }
 
