@@ -667,8 +667,11 @@ fn a_book_in_the_time_of_late_messages_is_stale_or_has_them() {
         brief(folder, &format!("store --time {}ns..{}ns", MIDNIGHT + first * SECOND, MIDNIGHT + last * SECOND))
     };
 
-    assert_eq!(at(2, 2), ["2 S1,complete,10,5,1"]);
+    // Message 2 can have come late too, so its own instant proves nothing.
+    assert_eq!(at(2, 2), ["3 S1,stale,10,5,1"]);
     assert_eq!(at(5, 5), ["3 S1,stale,10,5,1"]);
+    // The newest message is not the highest one.
+    assert_eq!(at(11, 11), ["4 S1,complete,11,7,1,12,1,1"]);
     assert_eq!(at(4, 6), ["2 S1,complete,10,5,1", "3 S1,complete,11,7,1"]);
 }
 

@@ -187,8 +187,8 @@ impl Replay {
         books.now.sequence = books.now.sequence.saturating_add(1);
         books.now.capture_ns = books.now.capture_ns.saturating_add(1);
         let Moment { sequence, capture_ns, .. } = books.now;
-        let Window { first, last, times, .. } = self.window;
-        if sequence > last && times.is_none_or(|(_, to_ns)| to_ns < capture_ns) {
+        let Window { first, last, times, is_before_late } = self.window;
+        if sequence > last && !is_before_late && times.is_none_or(|(_, to_ns)| to_ns < capture_ns) {
             return;
         }
         if first.is_some_and(|first| first <= sequence) && times.is_none_or(|(from_ns, _)| from_ns <= capture_ns) {

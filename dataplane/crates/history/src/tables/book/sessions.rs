@@ -9,6 +9,7 @@ use crate::store::{Answer, Selection, StoreError, StreamInfo, is_unplaced};
 use crate::tables::stream::name_and_run;
 use crate::tables::streams::Lookup;
 use crate::units::{NANOS_PER_SECOND, message_range};
+use crate::wire::framing::lags::LAG_NS_MAX;
 use crate::wire::framing::marks::Marks;
 use crate::wire::tri::{FLAG_LATE_FILL, RecordHeader};
 
@@ -126,8 +127,10 @@ pub(super) fn selected(
         }
         let is_instant = first == last || from_ns == to_ns;
         if window_times.is_some() {
-            first = highest_until(lookup, &runs, from_ns.saturating_sub(1))?.saturating_add(1);
-            last = highest_until(lookup, &runs, to_ns)?;
+            first = highest_until(lookup, &runs, from_ns.saturating_sub(1), FIRST_STEP_NS)?.saturating_add(1);
+            // The newest messages can be those of a slow side, which higher numbers have overtaken.
+            let step_ns = if to_ns == ALL_TIMES.1 { FIRST_STEP_NS } else { LAG_NS_MAX };
+            last = highest_until(lookup, &runs, to_ns, step_ns)?;
         }
         let late = runs.iter().filter_map(|run| asked.last_late_message(&run.key)).max().filter(|&late| late > last);
         let last = late.filter(|_| !is_instant).unwrap_or(last);
@@ -190,12 +193,11 @@ fn channels_between(
     spans.into_keys().map(String::from).collect()
 }
 
-/// The highest sequence that was captured up to a time; 0 if there is none.
-fn highest_until(lookup: &mut Lookup, runs: &[Run], ns: i64) -> Result<u64, StoreError> {
+/// The highest sequence that was captured up to a time; 0 if there is none. It looks back by at least `step_ns`.
+fn highest_until(lookup: &mut Lookup, runs: &[Run], ns: i64, mut step_ns: i64) -> Result<u64, StoreError> {
     let Some(run) = runs.iter().rfind(|run| run.times.0 <= ns) else { return Ok(0) };
     let mut selection = Selection::of_stream(&run.key);
     let mut highest = 0;
-    let mut step_ns = FIRST_STEP_NS;
     let mut to_ns = ns.min(run.times.1);
     loop {
         let from_ns = to_ns.saturating_sub(step_ns);
