@@ -22,6 +22,7 @@ use crate::store::{
 };
 use crate::units::{CaptureClock, Side, StreamId};
 use crate::wire::framing::envelope::Envelope;
+use crate::wire::framing::lags;
 use crate::wire::framing::marks::Marks;
 use crate::wire::framing::segment::{Segment, SessionKey};
 use crate::wire::tri::fill::loan::Loan;
@@ -65,6 +66,8 @@ pub struct Output {
     begin: Option<(RecordMeta, String)>,
     /// The record flag for the clock of the current messages.
     clock_flag: u16,
+    /// For a single file: the lags of the stream that ends next.
+    end_body: Vec<u8>,
     /// The next sequence of each stream of unplaced packets; 0: none yet.
     unplaced_next: [u64; UNPLACED_STREAMS],
 }
@@ -141,6 +144,7 @@ pub fn output_of(opened: Option<Opened>) -> Output {
         doubts: Doubts::default(),
         begin: None,
         clock_flag: 0,
+        end_body: Vec::new(),
         unplaced_next: [0; UNPLACED_STREAMS],
     }
 }
@@ -441,12 +445,16 @@ impl Sink for Output {
             Some(importer) => importer.add_marks(stream, marks),
             None => note_marks(store, &self.keys[&stream], marks.clone(), self.has_unknown_ends),
         }
+        if store.notes().directory().is_none() {
+            self.end_body = lags::encode(&marks.lags);
+        }
     }
 
     fn stream_end(&mut self, stream: StreamId) {
         // Heartbeats count: the next part of the capture measures its pause from here.
         let end = self.event(RecordKind::StreamEnd, stream, 0);
-        self.append(RecordMeta { capture_ns: end.capture_ns.max(self.common_ns), ..end }, &[]);
+        let body = std::mem::take(&mut self.end_body);
+        self.append(RecordMeta { capture_ns: end.capture_ns.max(self.common_ns), ..end }, &body);
     }
 
     fn side_state(&mut self, _session: &SessionKey, _side: Side, _live: bool) {}

@@ -83,6 +83,34 @@ fn each_time_is_whole_whichever_side_is_slow() {
 }
 
 #[test]
+fn the_return_of_the_fast_side_shows_a_lag_that_no_earlier_packet_has_shown() {
+    for (lost, slow_from) in [(0..OUTAGE.end, 0), (OUTAGE, OUTAGE.start)] {
+        let folder = Folder::new();
+        folder.side("a", "moldudp64", 1, 0, lost);
+        let delay_us = |step| if step < slow_from { 0 } else { 60_000 };
+        let packets = SENT.zip(packets_of("moldudp64", 2, SENT));
+        folder.capture("b", packets.map(|(step, (at_us, frame))| (at_us + delay_us(step), frame)));
+
+        folder.ends(0, "feed arbitrate a b --out merged");
+        assert_eq!(folder.run("moldudp64", &["a", "b"]).code, 0);
+        ["merged", "s"].into_iter().for_each(|store| folder.has_time(store, "moldudp64", 1500..1540, 60));
+    }
+}
+
+#[test]
+fn a_single_file_and_a_second_import_have_the_late_messages_too() {
+    let folder = Folder::new();
+    folder.side("a", "moldudp64", 1, 0, OUTAGE);
+    folder.side("b", "moldudp64", 2, 60, 0..0);
+    folder.ends(0, "feed arbitrate a b --out one.tri");
+    folder.has_time("one.tri", "moldudp64", 1500..1540, 60);
+
+    folder.ends(0, "feed arbitrate a --out s");
+    folder.ends(0, "feed arbitrate b --out s");
+    assert!(folder.answered(0, "s", "moldudp64", &(1500..1540)).is_superset(&(1500..1540).collect()));
+}
+
+#[test]
 fn a_loss_of_the_slow_side_fails_the_time_in_which_it_was_sent() {
     for lag_ms in LAGS_MS {
         let folder = Folder::new();

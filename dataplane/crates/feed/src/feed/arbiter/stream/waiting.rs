@@ -58,6 +58,7 @@ impl Stream {
 
     /// Counts the messages that a side has lost before a packet, as [`Stream::deliver`] does. Its lane then takes that packet.
     pub(in crate::feed::arbiter) fn skip_to(&mut self, arrival: &Arrival<'_>, claim: &PacketRange) {
+        self.note_return(arrival.side, claim);
         let side = &mut self.sides[arrival.side.index()];
         side.detector.skip_to(claim);
         side.frontier = side.frontier.max(claim.first);

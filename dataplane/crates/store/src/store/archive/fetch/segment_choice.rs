@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use crate::store::coverage::manifest::evidence::Evidence;
+use crate::store::coverage::manifest::evidence::add_mark;
 use crate::store::coverage::manifest::fact::{Fact, Kind};
 use crate::store::coverage::manifest::file::Manifest;
 use crate::store::coverage::manifest::part::Name;
@@ -10,6 +10,7 @@ use crate::store::coverage::manifest::spans::{Spans, Subject};
 use crate::store::coverage::ranges::{around, meet};
 use crate::store::streams::keys::can_recover;
 use crate::wire::framing::lags::{LAG_NS_MAX, lag_ns};
+use crate::wire::framing::marks::Marks;
 
 /// A segment in the listing.
 #[derive(Clone, Copy, Debug)]
@@ -74,7 +75,7 @@ pub(super) struct Candidates {
 impl Candidates {
     pub(crate) fn new(manifest: &Manifest, spans: Option<&Spans>, times: &[(i64, i64)]) -> Candidates {
         let is_asked = |range: (i64, i64)| times.iter().any(|&asked| meet(asked, range));
-        let described = spans.map(|spans| describe(spans, &with_lags(spans, times))).unwrap_or_default();
+        let described = spans.map(|spans| describe(spans, times)).unwrap_or_default();
         let mut undescribed = Vec::new();
         let mut add = |numbers: (u64, u64), between: (i64, i64), expected_last: Option<u64>| {
             if numbers.0 <= numbers.1 && is_asked(between) {
@@ -128,19 +129,13 @@ impl Candidates {
     }
 }
 
-/// Moves the end of each time behind the messages that a slow side has brought for it.
-fn with_lags(spans: &Spans, asked: &[(i64, i64)]) -> Vec<(i64, i64)> {
-    let mut longer = asked.to_vec();
-    let mut bytes = Vec::new();
+/// The marks of each stream.
+fn marks_of(spans: &Spans) -> HashMap<String, Marks> {
+    let (mut all, mut bytes) = (HashMap::new(), Vec::new());
     for head in spans.heads.all.iter().filter(|head| !head.subject.is_segment()) {
-        for fact in spans.facts(head, &mut bytes).unwrap_or_default() {
-            let Some((_, Evidence::Lag(lag))) = Evidence::parse(&fact) else { continue };
-            for (longer, &(_, to_ns)) in longer.iter_mut().zip(asked) {
-                longer.1 = longer.1.max(to_ns.saturating_add(lag_ns(&[lag], u64::MAX, to_ns)));
-            }
-        }
+        spans.facts(head, &mut bytes).iter().flatten().for_each(|fact| add_mark(&mut all, fact));
     }
-    longer
+    all
 }
 
 fn describe(spans: &Spans, asked: &[(i64, i64)]) -> BTreeMap<Name, Described> {
@@ -174,9 +169,17 @@ fn describe(spans: &Spans, asked: &[(i64, i64)]) -> BTreeMap<Name, Described> {
         described.entry(head.subject.edge.name()).or_insert(segment);
     }
 
+    let marks = marks_of(spans);
     for (key, mut pieces) in pieces {
         pieces.sort_by_key(|piece| piece.numbers);
-        for piece in asked.iter().flat_map(|&(_, to_ns)| possibly_late(&pieces, to_ns, can_recover(&key))) {
+        let lags = marks.get(&key).map_or(&[][..], |marks| &marks.lags);
+        let of_slow_side = pieces.iter().filter(|&&Piece { numbers: (first, _), times: (from_ns, _), .. }| {
+            let lag_ns = lag_ns(lags, first, from_ns);
+            lag_ns > 0 && is_asked((from_ns.saturating_sub(lag_ns), from_ns))
+        });
+
+        let of_gaps = asked.iter().flat_map(|&(_, to_ns)| possibly_late(&pieces, to_ns, can_recover(&key)));
+        for piece in of_gaps.chain(of_slow_side) {
             described.entry(piece.segment).and_modify(|segment| segment.is_wanted = true);
             let known = sequences.entry(key.clone()).or_insert(piece.numbers);
             *known = around(*known, piece.numbers);

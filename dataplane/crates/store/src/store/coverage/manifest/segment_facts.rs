@@ -5,6 +5,7 @@ use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use super::evidence::Evidence;
 use super::fact::{DIFFERS, Fact, Kind, LAPPED, MISFIT};
 use super::file::SegmentEnd;
 use super::spans::Subject;
@@ -14,6 +15,7 @@ use crate::store::segments::segment::missing_footer;
 use crate::store::segments::summary::SegmentSummary;
 use crate::store::{FLAG_LAPPED, StoreError};
 use crate::sys::file::read_at;
+use crate::wire::framing::lags;
 use crate::wire::tri::{
     BlockEntry, BlockError, Codec, FLAG_LATE_FILL, FLAG_NOT_RUNNING, HEADER_BYTES, RangeClass, RecordHeader,
     RecordKind, Records, SegmentIndex, SegmentInfo, SegmentRange,
@@ -247,7 +249,11 @@ impl Reading<'_> {
             }
             RecordKind::Raw if has_differing(key) => return self.differs(stream, time),
             _ if !is_numbered(key) => return,
-            RecordKind::StreamBegin | RecordKind::StreamEnd | RecordKind::SideState => return,
+            RecordKind::StreamEnd => {
+                let lags = Vec::from_iter(lags::decode(body).map(|lag| Evidence::Lag(lag).fact(key)));
+                return self.facts.extend(lags);
+            }
+            RecordKind::StreamBegin | RecordKind::SideState => return,
             RecordKind::Gap if record.flags & FLAG_NOT_RUNNING != 0 => Kind::RestartGap,
             RecordKind::Gap if record.flags & FLAG_LAPPED != 0 => {
                 return self.facts.push(Fact { reason: LAPPED, ..Fact::new(Kind::Gap, key, numbers, (time, time)) });

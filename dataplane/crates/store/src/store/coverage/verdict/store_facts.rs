@@ -12,7 +12,7 @@ use crate::metrics::refused::Refused;
 use crate::store::cause::Cause;
 use crate::store::coverage::judge::{CapturePeriod, ChannelConfig, Facts, Judge, Question, Run, Scope, addresses};
 use crate::store::coverage::manifest::dates::lost_span;
-use crate::store::coverage::manifest::evidence::Evidence;
+use crate::store::coverage::manifest::evidence::{Evidence, add_mark};
 use crate::store::coverage::manifest::fact::{Fact, Kind, LAPPED, MISFIT};
 use crate::store::coverage::manifest::file::ManifestState;
 use crate::store::coverage::manifest::file_notes::FileNotes;
@@ -159,10 +159,19 @@ pub fn marks(path: &Path) -> Result<HashMap<String, Marks>, StoreError> {
     Ok(marks_of_parts(&parts::list(path)?.0))
 }
 
+/// As [`marks`], but a single file gives its lags. They do not show that its writer has kept other marks.
+pub(crate) fn marks_with_lags(path: &Path) -> Result<HashMap<String, Marks>, StoreError> {
+    let mut all = marks(path)?;
+    if path.is_file() {
+        Part::open(path)?.each(|_| true, |_, facts| facts.iter().for_each(|fact| add_mark(&mut all, fact)))?;
+    }
+    Ok(all)
+}
+
 pub(crate) fn marks_of_parts(parts: &[PathBuf]) -> HashMap<String, Marks> {
     let mut all = HashMap::<String, Marks>::new();
     for part in parts {
-        each_note(part, |_, fact| crate::store::coverage::manifest::evidence::add_mark(&mut all, fact));
+        each_note(part, |_, fact| add_mark(&mut all, fact));
     }
     all
 }
@@ -281,7 +290,9 @@ impl StoreFacts {
     }
 
     fn add_fact(&mut self, source: Source, fact: &Fact<'_>, present: &mut Vec<RecordRange>) {
-        if matches!(source, Source::Writer { .. }) && !fact.is_loss() {
+        // The segment of a single file has its own lags.
+        let is_of_writer = matches!(source, Source::Writer { .. }) || Evidence::parse(fact).is_some();
+        if is_of_writer && !fact.is_loss() {
             let known = self.repeated.entry(fact.identity()).or_insert_with(|| fact.owned());
             if known.times.1 < fact.times.1 {
                 *known = fact.owned();

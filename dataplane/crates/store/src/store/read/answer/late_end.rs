@@ -9,6 +9,7 @@ use std::collections::HashMap;
 
 use super::{Answer, Part};
 use crate::store::coverage::ranges::{around, meet};
+use crate::store::coverage::verdict::store_facts::marks_with_lags;
 use crate::store::read::query::{Next, Search};
 use crate::store::read::stream_groups;
 use crate::store::streams::groups::{SideGroups, read_file};
@@ -16,7 +17,7 @@ use crate::store::streams::keys::{can_recover, is_of_feed};
 use crate::store::{FoundRecord, QueryResult, Reader, Segment, Select, StoreError, StreamInfo};
 use crate::units::Side;
 use crate::values::day::{DAY_NS, Day};
-use crate::wire::framing::lags::{LAG_NS_MAX, Lag, lag_ns};
+use crate::wire::framing::lags::{LAG_NS_MAX, Lag, SLOW_NS, lag_ns};
 use crate::wire::tri::{
     FLAG_LATE_FILL, FLAG_REPAIRED, REPAIRED_LATE, RangeClass, RecordHeader, RecordKind, StampSource,
 };
@@ -126,7 +127,7 @@ impl Border {
 impl Answer {
     /// The late messages of each selected stream. The readers must have the segments after the selected time too.
     pub(super) fn find_late_ends(&mut self) -> Result<Vec<LateEnd>, StoreError> {
-        let mut marks = self.marks()?;
+        let mut marks = marks_with_lags(&self.path)?;
         let lags = Vec::from_iter(self.streams.iter().map(|stream| marks.remove(&stream.key).unwrap_or_default().lags));
         let borders = self.follow(Vec::from_iter(self.streams.iter().map(|stream| self.border_of(stream))), &lags)?;
 
@@ -226,8 +227,12 @@ fn follow(reader: &mut Reader, borders: &mut [Option<Border>], lags: &[&[Lag]]) 
                 if kind == RecordKind::Message && border.follows(is_fill(&found), (sequence, sequence)) {
                     let may_be_late = border.next.is_none() && capture_ns > border.to_ns;
                     let is_in_reach = may_be_late && capture_ns <= border.reach_ns();
-                    let earliest_ns = || capture_ns.saturating_sub(lag_ns(lags[found.stream], sequence, capture_ns));
-                    let is_late = is_in_reach && (earliest_ns() <= border.to_ns || sides.is_recovered(reader, &found));
+                    let lags = lags[found.stream];
+                    let earliest_ns = || capture_ns.saturating_sub(lag_ns(lags, sequence, capture_ns));
+                    // A stream can begin before its slow side has sent. A lag then shows that side B is not that of `recover`.
+                    let is_second_side = found.header.side == Side::B && !lags.is_empty();
+                    let mut is_recovered = || !is_second_side && sides.is_recovered(reader, &found);
+                    let is_late = is_in_reach && (earliest_ns() <= border.to_ns || is_recovered());
                     border.pass(Message { sequence, capture_ns }, is_late);
                 }
             }
@@ -346,7 +351,15 @@ impl Stream<'_> {
             is_fill(found).then_some(is_captured_live(found) || is_after_gap)
         };
         let select = |stream| Select::Sequence { stream, first: begin, last: end - 1 };
-        let is_repaired = begin < end && self.lowest(select, is_late)? == Some(false);
+        let mut is_repaired = begin < end && self.lowest(select, is_late)? == Some(false);
+
+        // An import keeps the times of its file. If its last fills came after the gap, that file has a slow side.
+        if let Some(next) = border.next.filter(|_| is_repaired) {
+            let after = next.capture_ns.saturating_add(SLOW_NS);
+            let select = |stream| Select::Late { stream, first: begin, last: end - 1, after };
+            let is_imported = |found: &FoundRecord<'_>| is_fill(found) && found.header.flags & FLAG_REPAIRED == 0;
+            is_repaired = self.lowest(select, |found| is_imported(found).then_some(()))?.is_none();
+        }
 
         let late = self.late_fills(border, if is_repaired { begin } else { end }, highest)?;
         Ok(Fills { late, repaired: is_repaired.then_some((begin, end - 1)) })
