@@ -117,9 +117,9 @@ impl Stream {
     #[cold]
     pub(super) fn note_return(&mut self, side: Side, claim: &PacketRange) {
         let missed_from = self.sides[side.index()].frontier.max(self.counts.base);
-        let leads = claim.first >= self.counts.frontier.max(self.next);
+        let reached = self.counts.frontier.max(self.next);
         let slow = &mut self.slow;
-        if !leads || self.next <= missed_from || slow.sides < 2 || side.0 > Side::B.0 {
+        if claim.first < reached || reached <= missed_from || slow.sides < 2 || side.0 > Side::B.0 {
             return;
         }
 
