@@ -21,6 +21,7 @@ mod group_lines;
 mod help;
 mod init;
 mod input_flags;
+mod insecure_flag;
 pub mod ledger;
 mod next_step;
 mod question;

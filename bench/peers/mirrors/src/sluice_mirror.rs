@@ -33,6 +33,7 @@ impl Product for Sluice {
         let mut settings = config::Serve::new("bench", "", SOURCE_RING.into(), SERVER.parse().expect("an address"));
         settings.udp = (self.0 == Transport::Udp).then_some(UDP_PORT);
         settings.batch = FRAME_RECORDS;
+        settings.insecure = true;
 
         let mut server = Server::new(&settings).expect("a server");
         loop {

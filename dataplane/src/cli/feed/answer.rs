@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::cli::insecure_flag::InsecureFlag;
 use crate::cli::{Exit, Failure, Outcome, take_signals};
 use crate::history::answer::{Answer, RequestServer};
 use crate::offline::shown::failure;
@@ -31,9 +32,11 @@ pub struct Args {
     /// The store of a MoldUDP64 feed. It can be written at the same time. The command waits for a store that does not exist yet.
     #[arg(value_parser = path_argument())]
     pub store: PathBuf,
-    /// The address for requests (UDP). Every host that reaches it gets an answer, so use an address of your own network.
+    /// The address for requests (UDP). For other hosts it needs --insecure.
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:17000", value_parser = values::listen)]
     pub listen: std::net::SocketAddr,
+    #[command(flatten)]
+    insecure: InsecureFlag,
     /// Answer only from streams whose name contains this text, or of this multicast group. Needed when several channels share a
     /// session.
     #[arg(long, value_name = "TEXT", default_value = "")]
@@ -114,6 +117,7 @@ fn open(args: &Args) -> Result<Option<RequestServer>, Failure> {
 
 /// Runs the command until a signal ends it.
 pub fn run(args: Args) -> Outcome {
+    args.insecure.check(args.listen)?;
     let mut server = open(&args)?;
     let failed =
         |error: io::Error| Failure::host(format!("--listen {}: {error}; {}", args.listen, tcp::unbound(&error)));

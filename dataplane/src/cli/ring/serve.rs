@@ -18,10 +18,10 @@ pub struct Args {
     /// The ring's file. It need not exist yet, and its producer may replace it while it is served.
     #[arg(value_parser = values::path_argument())]
     pub ring: PathBuf,
-    /// The address for mirrors (TCP), for example 0.0.0.0:7400.
+    /// The address for mirrors (TCP), for example 10.0.0.5:7400. For other hosts it needs --key-file or --insecure.
     #[arg(long = "listen", alias = "bind", value_name = "ADDRESS", value_parser = values::listen)]
     pub bind: SocketAddr,
-    /// Send live records to this multicast group and port, once for all mirrors.
+    /// Send live records to this multicast group and port, once for all mirrors. A key does not hide them, so this needs --insecure.
     #[arg(long, value_name = "GROUP:PORT", value_parser = values::socket_v4)]
     pub multicast: Option<SocketAddrV4>,
     /// Send multicast from this interface: its name or its address [default: that of the route to the group].
@@ -49,6 +49,9 @@ pub struct Args {
     /// Serve one TCP mirror, and end when it disconnects. Not with --multicast or --udp.
     #[arg(long, conflicts_with_all = ["multicast", "udp"])]
     pub once: bool,
+    /// Serve other hosts without --key-file, and allow --multicast. Every host that reaches the port or the group can read the ring.
+    #[arg(long)]
+    pub insecure: bool,
     /// The flags of both commands.
     #[command(flatten)]
     pub core: CoreArgs,
@@ -75,6 +78,7 @@ pub fn run(args: Args) -> Outcome {
         linger: args.linger_us,
         batch: args.batch,
         key_file: args.core.key_file.clone(),
+        insecure: args.insecure,
         // A worker that never sleeps needs no wake-up, so the ring can stay read-only.
         futex: !args.core.spin,
         ..Serve::new(name(&args.ring), CORE, args.ring.clone(), args.bind)

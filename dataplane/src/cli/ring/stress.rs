@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::serve::linger;
 use super::{duration, rate};
+use crate::cli::insecure_flag::InsecureFlag;
 use crate::cli::{Exit, Failure, Outcome, take_signals};
 use crate::config::Linger;
 use crate::measure::delivery::{Counts, Delivery};
@@ -105,8 +106,7 @@ pub enum RemoteRole {
     /// Publish records into a ring that `sluice ring serve` serves, and collect the results of readers on the mirrors' hosts.
     ///
     /// Readers connect to --listen. When all are connected, the clocks are compared, the test runs, and the clocks are compared
-    /// again. Then the readers send their timestamps. There is no authentication: listen on an address that only the hosts of the
-    /// test can reach.
+    /// again. Then the readers send their timestamps.
     Source(SourceArgs),
     /// Read a mirror's ring on this host, and send the results to the source.
     Reader(ReaderArgs),
@@ -118,9 +118,11 @@ pub struct SourceArgs {
     /// The ring to create. Serve it with `sluice ring serve`.
     #[arg(value_parser = values::path_argument())]
     ring: PathBuf,
-    /// Address for the readers (TCP), for example 10.0.0.5:7500.
+    /// Address for the readers (TCP), for example 10.0.0.5:7500. For other hosts it needs --insecure.
     #[arg(long, value_name = "ADDRESS", value_parser = values::listen)]
     listen: SocketAddr,
+    #[command(flatten)]
+    insecure: InsecureFlag,
     /// Number of readers.
     #[arg(long, value_name = "N", default_value = "1")]
     readers: usize,
@@ -234,6 +236,7 @@ fn one_host(args: Args, stop: &AtomicBool) -> Outcome {
 }
 
 fn source(args: SourceArgs, stop: &AtomicBool) -> Outcome {
+    args.insecure.check(args.listen)?;
     let settings = SourceSettings {
         load: args.load.load(),
         ring: args.ring,

@@ -64,11 +64,13 @@ name = "a"
 core = "c"
 ring = "/dev/shm/a"
 bind = "0.0.0.0:7400"
+insecure = true
 [[ring.serve]]
 name = "b"
 core = "c"
 ring = "/dev/shm/b"
 bind = "[::]:7401"
+insecure = true
 [[ring.mirror]]
 name = "m"
 core = "c"
@@ -183,7 +185,7 @@ fn rings() -> Vec<Broken> {
         ],
         &[
             "ring.mirror \"m\": silence: is 1ms, but must be from 10ms to 5s",
-            "control: listen: is \"0.0.0.0:9480\", which other hosts reach, and the control server answers every client",
+            "control: listen: is \"0.0.0.0:9480\", which other hosts reach, and the server answers every client",
             "control: stall: is 1ms, but must be from 1s to 1h",
             "ring.serve \"a\": bind: is \"0.0.0.0:9480\", but [control] already listens on 0.0.0.0:9480",
             "ring.serve \"b\": bind: is \"[::]:9480\", but [control] already listens on 0.0.0.0:9480",

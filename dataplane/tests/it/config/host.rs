@@ -122,11 +122,12 @@ fn addresses_that_are_in_use_or_are_not_this_hosts_are_found() {
     let told = here(&setup.write("", &serve("127.0.0.1:0")));
     assert!(told.len() == 1 && told[0].contains("ring.serve \"s\": udp"), "{told:?}");
     drop(datagrams);
-    let absent = serve("127.0.0.1:0") + "multicast = \"239.255.0.1:7401\"\ninterface = \"192.0.2.1\"\n";
+    let absent =
+        serve("127.0.0.1:0") + "multicast = \"239.255.0.1:7401\"\ninterface = \"192.0.2.1\"\ninsecure = true\n";
     let told = here(&setup.write("", &absent));
     assert!(told.len() == 1 && told[0].contains("ring.serve \"s\": interface: is \"192.0.2.1\""), "{told:?}");
     // A documentation address (RFC 5737): no host has it.
-    let told = here(&setup.write("", &serve("192.0.2.1:0")));
+    let told = here(&setup.write("", &(serve("192.0.2.1:0") + "insecure = true\n")));
     assert!(
         told.iter().any(|line| line.contains("ring.serve \"s\": bind") && line.contains("\"ip address\"")),
         "{told:?}"

@@ -5,6 +5,7 @@ pub mod check;
 pub mod examples;
 pub mod host;
 mod hours;
-pub mod schema;
+pub mod ports;
+mod schema;
 pub mod service;
 pub mod text;

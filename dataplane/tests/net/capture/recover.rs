@@ -22,7 +22,8 @@ struct Server {
 
 impl Server {
     fn start(directory: &Path, store: &str, listen: &str) -> Server {
-        let mut process = Process::start(&mut tied_in(directory, &["feed", "answer", store, "--listen", listen]));
+        let args = ["feed", "answer", store, "--listen", listen, "--insecure"];
+        let mut process = Process::start(&mut tied_in(directory, &args));
         let line = process.until("its address", |server| Some(server.printed()).filter(|line| line.ends_with('\n')));
         let address = line.trim().rsplit(' ').next().expect("an address").to_owned();
         Server { _process: process, address }

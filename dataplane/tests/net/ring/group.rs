@@ -21,7 +21,7 @@ const RATE: u64 = 8_400;
 const CAPACITY: u64 = 1 << 17;
 /// The default, scaled. It lasts 2.8 s.
 const HOLD_BACK: &str = "1310KiB";
-const GROUP: &str = "--listen 10.7.0.1:7400 --multicast 239.255.0.1:7401";
+const GROUP: &str = "--listen 10.7.0.1:7400 --multicast 239.255.0.1:7401 --insecure";
 
 #[derive(Clone, Copy, Debug)]
 enum Outage {

@@ -68,7 +68,7 @@ impl By {
 }
 
 pub(super) fn serve(host: &Host, ring: &Shm, address: &str, by: By) -> Process {
-    start(host, &format!("ring serve {} --bind {address}:{PORT} {}", ring.text(), by.serve(address)))
+    start(host, &format!("ring serve {} --bind {address}:{PORT} --insecure {}", ring.text(), by.serve(address)))
 }
 
 pub(super) fn mirror(host: &Host, source: &str, ring: &Shm, address: &str, by: By, from: &str) -> Process {
@@ -219,8 +219,10 @@ fn ring_nat_is_opened_from_inside_and_the_stream_comes_through() {
     );
     let (source, copy) = (Shm::new("nat"), Shm::new("nat-m"));
     let writer = Writer::start(source.path(), CAPACITY, 1, 1, 10_000);
-    let serving =
-        start(&source_host, &format!("ring serve {} --bind 198.51.100.1:{PORT} --udp 7403 --dup 2", source.text()));
+    let serving = start(
+        &source_host,
+        &format!("ring serve {} --bind 198.51.100.1:{PORT} --insecure --udp 7403 --dup 2", source.text()),
+    );
     let mirroring = mirror(&inside, "198.51.100.1", &copy, "", By::Unicast, "oldest");
     let mut reader = Reader::open(copy.path(), StartAt::Oldest);
     stream_live(&writer, &mut reader, 20_000);
@@ -270,7 +272,8 @@ fn ring_hub_serves_a_site_with_the_sources_numbers() {
     let (source, hub) = (Shm::new("hub-source"), Shm::new("hub"));
     let leaves = [Shm::new("hub-leaf-0"), Shm::new("hub-leaf-1")];
     let writer = Writer::start(source.path(), CAPACITY, 1, 10_000, 10_000);
-    let serving = start(&hosts[0], &format!("ring serve {} --bind 10.7.0.1:{PORT} --udp 7403 --dup 2", source.text()));
+    let serving =
+        start(&hosts[0], &format!("ring serve {} --bind 10.7.0.1:{PORT} --insecure --udp 7403 --dup 2", source.text()));
     let hub_mirror = mirror(&hosts[1], "10.7.0.1", &hub, "", By::Unicast, "oldest");
     until("the hub's ring", || hub.path().exists().then_some(()));
     let hub_serve = serve(&hosts[1], &hub, "10.7.0.2", By::Multicast);
@@ -355,7 +358,8 @@ fn ring_clock_offset_is_found_within_its_bound() {
         let Some((hosts, _switch)) = lan(2) else { return };
         let (source, copy) = (Shm::new(&format!("clock-{by:?}")), Shm::new(&format!("clock-{by:?}-m")));
         let load = "--rate 5000 --seconds 0.6 --json";
-        let words = format!("ring stress source {} --listen 10.7.0.1:7500 --wait {BOUND:?} {load}", source.text());
+        let words =
+            format!("ring stress source {} --listen 10.7.0.1:7500 --insecure --wait {BOUND:?} {load}", source.text());
         let producing = start(&hosts[0], &words);
         let serving = serve(&hosts[0], &source, "10.7.0.1", by);
         let mirroring = mirror(&hosts[1], "10.7.0.1", &copy, "10.7.0.2", by, "oldest");

@@ -50,7 +50,7 @@ impl Service<'_> {
     }
 
     pub(super) fn serve<'a>(host: &'a Host, ring: &Shm, keys: &str) -> Service<'a> {
-        Service::start(host, "serve", ring, &format!("bind = \"0.0.0.0:7400\"\n{keys}"))
+        Service::start(host, "serve", ring, &format!("bind = \"0.0.0.0:7400\"\ninsecure = true\n{keys}"))
     }
 
     fn mirror<'a>(host: &'a Host, ring: &Shm, source: &str) -> Service<'a> {

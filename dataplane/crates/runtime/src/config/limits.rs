@@ -222,9 +222,13 @@ pub const LIMITS: &[Limit] = &[
     bytes("ring.serve", "repair_rate", MIB, TIB, ""),
     // A million datagrams take all the time of a core.
     count("ring.serve", "punch_rate", 1, 1_000_000, ""),
-    rule("ring.serve", "multicast", "a group of 224.0.0.0/4 and a port; a different one for each serve"),
+    rule(
+        "ring.serve",
+        "multicast",
+        "a group of 224.0.0.0/4 and a port; a different one for each serve; for other hosts it needs `insecure`",
+    ),
     at_least("ring.serve", "udp", Amount::Count(1), "not the group's port"),
-    rule("ring.serve", "bind", "not used by another section"),
+    rule("ring.serve", "bind", "not used by another section; for other hosts it needs `key_file` or `insecure`"),
     rule("ring.serve", "key_file", "16 to 1024 bytes"),
     rule("ring.mirror", "key_file", "16 to 1024 bytes"),
     rule("ring.mirror", "source", "host and port"),

@@ -45,6 +45,7 @@ pub use limits::UMEM_BYTES_MAX;
 pub use listen::Listen;
 #[cfg(feature = "ledger")]
 pub(crate) use listen::access::AccessKeys;
+pub use listen::port::{Guard, Port};
 #[cfg(feature = "cli")]
 pub use read::load::load_here;
 pub use report::LogFormat;

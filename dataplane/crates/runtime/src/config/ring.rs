@@ -9,6 +9,8 @@ use std::time::Duration;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 
 use super::fields;
+use super::listen::Listen;
+use super::listen::port::{Guard, Port};
 use crate::values::{Bytes, Span};
 
 /// `[[ring.serve]]` and `[[ring.mirror]]`.
@@ -112,6 +114,9 @@ pub struct Serve {
     /// A file with the pre-shared key. Mirrors need the same key.
     #[serde(default, deserialize_with = "fields::some_path", skip_serializing_if = "Option::is_none")]
     pub key_file: Option<PathBuf>,
+    /// Serve other hosts without `key_file`, and allow `multicast`. Every host that reaches the port or the group can read the ring.
+    #[serde(default)]
+    pub insecure: bool,
     /// The most connections at a time.
     #[serde(default = "Serve::connections_max_default")]
     pub connections_max: u32,
@@ -154,6 +159,7 @@ impl Serve {
             batch: Serve::batch_default(),
             futex: Serve::futex_default(),
             key_file: None,
+            insecure: false,
             connections_max: Serve::connections_max_default(),
             connections_per_address_max: Serve::connections_per_address_max_default(),
             hello_timeout: Serve::hello_timeout_default(),
@@ -161,6 +167,23 @@ impl Serve {
             repair_rate: Serve::repair_rate_default(),
             punch_rate: Serve::punch_rate_default(),
         }
+    }
+
+    /// Its port for mirrors, and its group. The port `udp` has the address and the key of the first.
+    #[doc(hidden)]
+    pub fn ports(&self) -> Vec<Port> {
+        let port = |field: &str, address: SocketAddr, guard| Port {
+            key: format!("ring.serve \"{}\": {field}", self.name),
+            address: Listen::Address(address),
+            guard,
+            insecure: self.insecure,
+        };
+
+        let mut ports = vec![port("bind", self.bind, Guard::Key { is_given: self.key_file.is_some() })];
+        if let Some(group) = self.multicast.filter(|group| group.ip().is_multicast()) {
+            ports.push(port("multicast", group.into(), Guard::Multicast { interface: self.interface }));
+        }
+        ports
     }
 
     fn ttl_default() -> u8 {

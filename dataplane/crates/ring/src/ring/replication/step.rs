@@ -102,8 +102,14 @@ impl Server {
     /// Binds the sockets of `settings`; `core` and `name` have no effect here. The ring may be created later.
     ///
     /// # Errors
-    /// An address that cannot be bound, a wrong key file, io_uring switched off.
+    /// An address beyond loopback without `key_file` or `insecure`, multicast without `insecure`, an address that cannot be
+    /// bound, a wrong key file, io_uring switched off.
     pub fn new(settings: &config::Serve) -> Result<Server, StepError> {
+        let names = config::KeyNames::Toml;
+        if let Some(exposed) = settings.ports().iter().find_map(|port| port.check(names)) {
+            return Err(StepError::Settings(exposed.text(names)));
+        }
+
         let (mut worker, view) = plan::serve_worker(settings, false).map_err(StepError::Settings)?;
         worker.open_sockets().map_err(StepError::Settings)?;
         worker.bound_turns();

@@ -114,6 +114,8 @@ impl LocalSettings {
                 let group = Ipv4Addr::new(239, 255, (pid >> 8) as u8, pid as u8);
                 serve.multicast = Some(SocketAddrV4::new(group, free_port()?));
                 serve.interface = self.interface;
+                // The group gets only generated records, and the server's port stays on loopback.
+                serve.insecure = true;
             }
             _ => {}
         }

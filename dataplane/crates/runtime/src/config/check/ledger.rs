@@ -7,6 +7,7 @@ use super::shared::lexical;
 use crate::config::finding::Finding;
 use crate::config::ledger::{Compress, LedgerServe, LedgerSource, LedgerSync};
 use crate::config::limits::{CHUNK_MIN, SEQUENCE_MAX, WORKERS_MAX};
+use crate::config::listen::port::needless_insecure;
 use crate::config::root::Config;
 use crate::values::Bytes;
 use crate::wire::url_list;
@@ -274,17 +275,9 @@ pub(crate) fn warn_ledger(config: &Config, cpus: usize) -> Vec<Finding> {
     }
     let Some(serve) = &config.ledger.serve else { return warnings.found };
     warn_unused(serve, config.rpc.listen.is_some(), &mut warnings);
-    let addresses = || config.rpc.listen.into_iter().chain([serve.listen]);
-    if serve.insecure && addresses().all(|listen| serve.access_keys().missing_for_the_public(listen, names).is_empty())
-    {
-        warnings.add(
-            key("insecure"),
-            format!(
-                "is true, but \"{}\" needs no exception: remove it, so that a later change is refused",
-                serve.listen
-            ),
-        );
-    }
+    let addresses = || [serve.listen].into_iter().chain(config.rpc.listen);
+    let ports = Vec::from_iter(addresses().map(|listen| serve.access_keys().port(SECTION, listen)));
+    warnings.found.extend(needless_insecure(SECTION, &ports));
     if serve.tokens.is_some() && serve.cert.is_none() && addresses().any(|listen| !listen.is_loopback()) {
         let (cert, tls_key) = (names.key("cert"), names.key("key"));
         let what = "are sent without encryption, and every reader of the network can use them";

@@ -8,6 +8,7 @@ use super::Findings;
 use super::ledger::warn_ledger;
 use crate::config::capture::Idle;
 use crate::config::finding::{Finding, KeyNames};
+use crate::config::listen::port::needless_insecure;
 use crate::config::ring::{Linger, Mirror, Serve};
 use crate::config::root::Config;
 use crate::values::Span;
@@ -30,6 +31,7 @@ pub fn warn(config: &Config, cpus: usize) -> Vec<Finding> {
     let spins = |core: &str| config.cores.iter().any(|c| c.name == core && c.idle == Idle::Spin);
     let mut rings: BTreeMap<&Path, &str> = BTreeMap::new();
     for serve in &config.ring.serves {
+        warnings.found.extend(needless_insecure(&format!("ring.serve \"{}\"", serve.name), &serve.ports()));
         if let Some(other) = rings.insert(&serve.ring, &serve.name) {
             warnings.add(
                 format!("ring.serve \"{}\": ring", serve.name),
@@ -82,6 +84,8 @@ fn check_serve(config: &Config, serve: &Serve, findings: &mut Findings) {
     if serve.ring.as_os_str().is_empty() {
         findings.add(key("ring"), NO_RING);
     }
+    let names = findings.names;
+    findings.found.extend(serve.ports().iter().filter_map(|port| port.check(names)));
     if let Some(group) = serve.multicast {
         if !group.ip().is_multicast() || group.port() == 0 {
             findings.add(
@@ -218,11 +222,13 @@ mod tests {
         bind = "0.0.0.0:7400"
         multicast = "239.255.0.1:7401"
         udp = 7403
+        insecure = true
         [[ring.serve]]
         name = "bars"
         core = "ring"
         ring = "/dev/shm/bars"
         bind = "0.0.0.0:7410"
+        key_file = "key"
         [[ring.mirror]]
         name = "book"
         core = "ring"
@@ -248,6 +254,9 @@ mod tests {
             ("239.255.0.1:7401", "10.0.0.1:7401", "ring.serve \"ticks\": multicast"),
             ("239.255.0.1:7401", "239.255.0.1:0", "ring.serve \"ticks\": multicast"),
             ("239.255.0.1:7401", "239.255.0.1:7403", "ring.serve \"ticks\": udp"),
+            ("insecure = true", "", "ring.serve \"ticks\": bind"),
+            ("insecure = true", "key_file = \"key\"", "ring.serve \"ticks\": multicast"),
+            ("key_file = \"key\"", "", "ring.serve \"bars\": bind"),
             ("udp = 7403", "udp = 0", "ring.serve \"ticks\": udp"),
             ("udp = 7403", "mtu = 23", "ring.serve \"ticks\": mtu"),
             ("udp = 7403", "mtu = 65508", "ring.serve \"ticks\": mtu"),

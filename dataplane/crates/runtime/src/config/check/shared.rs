@@ -8,6 +8,7 @@ use super::sides::check_groups;
 use crate::config::capture::Feed;
 use crate::config::ledger::LedgerSource;
 use crate::config::listen::Listen;
+use crate::config::listen::port::{Guard, Port};
 use crate::config::root::Config;
 use crate::config::sockets::sockets;
 
@@ -19,18 +20,14 @@ pub(super) fn check_shared(config: &Config, findings: &mut Findings) {
     check_groups(config, findings);
 }
 
+pub(super) fn control_port(config: &Config) -> Port {
+    let (address, insecure) = (Listen::Address(config.control.listen), config.control.insecure);
+    Port { key: "control: listen".into(), address, guard: Guard::None, insecure }
+}
+
 fn check_control(config: &Config, findings: &mut Findings) {
     let control = &config.control;
-    let listen = Listen::Address(control.listen);
-    if !listen.is_loopback() && !control.insecure {
-        findings.add(
-            "control: listen",
-            format!(
-                "is \"{listen}\", which other hosts reach, and the control server answers every client: listen on \"127.0.0.1:{}\" (and use a tunnel, or a proxy with a password), or set insecure = true",
-                listen.port()
-            ),
-        );
-    }
+    findings.found.extend(control_port(config).check(findings.names));
     for host in control.hosts.iter().filter(|host| !is_host_name(host)) {
         findings.add(
             "control: hosts",
@@ -229,6 +226,7 @@ mod tests {
         ring = "/dev/shm/x"
         bind = "0.0.0.0:7400"
         udp = 7403
+        insecure = true
         [[ring.mirror]]
         name = "m"
         core = "c"

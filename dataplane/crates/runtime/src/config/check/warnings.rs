@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use super::Findings;
+use super::shared::control_port;
 use crate::config::capture::side::{Side, SourceKind};
 use crate::config::capture::{Feed, Idle, Record, Stamp, Through};
 use crate::config::finding::Finding;
-use crate::config::listen::Listen;
+use crate::config::listen::port::needless_insecure;
 use crate::config::root::Config;
 
 /// All warnings about a configuration. `cpus` are the CPUs that this process may use. They matter only on the host that the file is for.
@@ -25,13 +26,7 @@ pub fn warn_whole(config: &Config, cpus: &[usize]) -> Vec<Finding> {
     if config.process.group.is_some() && config.process.user.is_none() {
         warnings.add("process: group", "has no effect without user: set the user, or remove it");
     }
-    let listen = Listen::Address(config.control.listen);
-    if config.control.insecure && listen.is_loopback() {
-        warnings.add(
-            "control: insecure",
-            format!("is true, but \"{listen}\" needs no exception: remove it, so that a later change is refused"),
-        );
-    }
+    warnings.found.extend(needless_insecure("control", &[control_port(config)]));
     warnings.found
 }
 
@@ -257,7 +252,7 @@ mod tests {
             ),
             (
                 more(
-                    "[[ring.serve]]\nname = \"s\"\ncore = \"c\"\nring = \"/r\"\nbind = \"127.0.0.1:1\"\nmulticast = \"239.1.1.1:1\"",
+                    "[[ring.serve]]\nname = \"s\"\ncore = \"c\"\nring = \"/r\"\nbind = \"127.0.0.1:1\"\nmulticast = \"239.1.1.1:1\"\ninsecure = true",
                 ),
                 "ring.serve \"s\": multicast: feed \"x\" also captures 239.1.1.1:1",
             ),

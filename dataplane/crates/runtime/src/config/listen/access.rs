@@ -4,6 +4,7 @@ use std::path::Path;
 
 use crate::config::finding::{Finding, KeyNames};
 use crate::config::listen::Listen;
+use crate::config::listen::port::{Guard, Port};
 
 /// The keys `cert`, `key`, `tokens` and `insecure` of a server.
 pub struct AccessKeys<'a> {
@@ -25,30 +26,14 @@ impl AccessKeys<'_> {
             key: format!("{section}: {lacking}"),
             what: format!("is missing, but {} is given: name the file with {content}", names.key(given)),
         });
-        unpaired.into_iter().chain(self.check_public(section, listen, names)).collect()
+        unpaired.into_iter().chain(self.port(section, listen).check(names)).collect()
     }
 
-    /// An address that other hosts reach needs TLS and tokens.
-    pub(in crate::config) fn check_public(&self, section: &str, listen: Listen, names: KeyNames) -> Option<Finding> {
-        let missing = self.missing_for_the_public(listen, names);
-        (!missing.is_empty() && !self.insecure).then(|| Finding {
-            key: format!("{section}: listen"),
-            what: format!(
-                "is \"{listen}\", which other hosts reach, without {}: give them, listen on \"127.0.0.1:{}\" only, or set {}",
-                missing.join(" and "),
-                listen.port(),
-                names.on("insecure")
-            ),
-        })
-    }
-
-    /// The missing protection of a server that other hosts can reach.
-    pub(in crate::config) fn missing_for_the_public(&self, listen: Listen, names: KeyNames) -> Vec<String> {
-        if listen.is_loopback() {
-            return Vec::new();
-        }
-        let tls = (self.cert.is_none() && self.key.is_none())
-            .then(|| format!("TLS ({} and {})", names.key("cert"), names.key("key")));
-        tls.into_iter().chain(self.tokens.is_none().then(|| "tokens".into())).collect()
+    /// The port of a server of this section at this address.
+    pub(in crate::config) fn port(&self, section: &str, address: Listen) -> Port {
+        // A certificate without its key has its own error.
+        let has_tls = self.cert.is_some() || self.key.is_some();
+        let guard = Guard::Tokens { has_tls, has_tokens: self.tokens.is_some() };
+        Port { key: format!("{section}: listen"), address, guard, insecure: self.insecure }
     }
 }

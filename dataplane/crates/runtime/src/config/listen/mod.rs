@@ -1,6 +1,7 @@
 //! The address on which a server listens.
 
 pub(super) mod access;
+pub(super) mod port;
 
 use std::fmt;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};

@@ -136,7 +136,7 @@ fn a_source_has_any_address_or_a_name() {
     source.push(100, 0);
     let port = tcp_address().rsplit(':').next().expect("a port").to_string();
     for way in Way::ALL {
-        let served = serve(&ring, &format!("[::]:{port}"), &way.serve());
+        let served = serve(&ring, &format!("[::]:{port}"), &[way.serve(), vec!["--insecure".into()]].concat());
         for from in [format!("[::1]:{port}"), format!("127.0.0.1:{port}"), format!("localhost:{port}")] {
             let copy = Shm::new("copy");
             let mut mirrored = mirror(&from, &copy, "oldest", way.mirror());

@@ -8,6 +8,7 @@ ring = "/dev/shm/opra/part-1-of-2"
 bind = "10.0.0.5:7400"
 multicast = "239.255.0.1:7401"
 interface = "10.0.0.5"
+insecure = true
 END
 install -d -o sluice -g sluice -m 750 /data/opra
 drop_in 20-capture

@@ -19,7 +19,7 @@ END
 sluice feed generate --protocol moldudp64 --messages $MESSAGES --out all.pcapng
 sluice feed split all.pcapng --out-dir lossy --loss-a 20%
 store_of $PWD/all.pcapng moldudp64 $PWD/all
-peer answer sluice feed answer all --listen 10.0.0.9:17000
+peer answer sluice feed answer all --listen 10.0.0.9:17000 --insecure
 start
 play lossy/a.pcap eth1
 stored /var/lib/sluice/main

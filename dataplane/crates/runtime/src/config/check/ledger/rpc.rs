@@ -21,7 +21,7 @@ pub(super) fn check_rpc(config: &Config, findings: &mut Findings) {
     let Some(serve) = &config.ledger.serve else {
         return findings.add(LISTEN, "is given, but there are no ledgers to serve: add [ledger.serve]");
     };
-    findings.found.extend(serve.access_keys().check_public("rpc", listen, names));
+    findings.found.extend(serve.access_keys().port("rpc", listen).check(names));
     if config.serves_only_stored_ledgers() {
         if serve.reset {
             let what =

@@ -75,7 +75,7 @@ fn each_refusal_says_what_is_wrong_and_what_to_do() {
             "listen: is \"127.0.0.1:9480\", but [control] already listens on 127.0.0.1:9480: set another port",
         ),
         (
-            "[[ring.serve]]\nname = \"r\"\ncore = \"fan\"\nring = \"/x\"\nbind = \"0.0.0.0:8462\"",
+            "[[ring.serve]]\nname = \"r\"\ncore = \"fan\"\nring = \"/x\"\nbind = \"0.0.0.0:8462\"\ninsecure = true",
             "listen: is \"127.0.0.1:8462\", but ring.serve \"r\" already listens on 0.0.0.0:8462: set another port",
         ),
         ("retention = 0", "retention: is 0, but must be at least 1"),
