@@ -525,6 +525,10 @@ mod tests {
                 &["--listen", ":8462"],
                 "--listen: is \":8462\", which other hosts reach, without TLS (--cert and --key) and tokens: give them, listen on \"127.0.0.1:8462\" only, or set --insecure",
             ),
+            (
+                &["--upstream", "ws://a"],
+                "--upstream: needs --source follow, but the server has --source synthetic: set --source follow, or remove --upstream",
+            ),
             (&["--cert", "c"], "--key: is missing, but --cert is given: name the file with the certificate's key"),
             (&["--subscribers-max", "0"], "--subscribers-max: is 0, but must be from 1 to 1000000"),
         ];

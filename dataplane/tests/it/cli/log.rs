@@ -10,13 +10,13 @@ use crate::support::command::command_in;
 use crate::support::ring::mirrors::tcp_address;
 use crate::support::{Process, control};
 
-/// A configuration with these lines in `[control]`. Its store has no feed, which is no reason not to run.
+/// A configuration with these lines in `[control]`. Its `insecure` is needless, so that the log has a warning.
 fn configuration(folder: &Path, lines: &str) -> PathBuf {
     let shown = folder.display();
     let control = control(&format!("listen = '127.0.0.1:0'\n{lines}"));
     let text = format!(
-        "[[core]]\nname = \"all\"\ncpu = 0\n[[store]]\nname = \"main\"\npath = \"{shown}/store\"\ncore = \"all\"\n\
-         segment = \"16MiB\"\ndirect = false\n[ledger.serve]\ncore = \"all\"\nlisten = \"{}\"\ndata_dir = \"{shown}/ledgers\"\n\
+        "[[core]]\nname = \"all\"\ncpu = 0\n\
+         [ledger.serve]\ncore = \"all\"\ninsecure = true\nlisten = \"{}\"\ndata_dir = \"{shown}/ledgers\"\n\
          segment_bytes = \"16MiB\"\n{control}",
         tcp_address()
     );
@@ -119,9 +119,18 @@ fn a_reload_reports_keys_that_the_environment_overrides() {
 fn a_reload_refuses_a_bound_that_the_disk_cannot_hold() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = configuration(folder.path(), "");
+    let (capture, store) =
+        (concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/deep-2000.pcapng.gz"), folder.path().join("store"));
+    let text = std::fs::read_to_string(&path).expect("reads")
+        + &format!(
+            "\n[[feed]]\nname = 'f'\nprotocol = 'iex-tp'\ncore = 'all'\nstore = 'main'\n\
+             side = [{{ name = 'A', source = 'file', file = {capture:?}, core = 'all' }}]\n\
+             [[store]]\nname = 'main'\npath = {store:?}\ncore = 'all'\nsegment = '16MiB'\ndirect = false\n"
+        );
+    std::fs::write(&path, &text).expect("writes");
+
     let mut running = Process::sluice(&["run", path.to_str().expect("ASCII")]);
     running.logs("running; stop with");
-    let text = std::fs::read_to_string(&path).expect("reads");
     let with = |bound: &str| text.replace("direct = false", &format!("direct = false\nfree_min = \"{bound}\""));
     std::fs::write(&path, with("1000TiB")).expect("writes");
     running.signal(Signal::SIGHUP);

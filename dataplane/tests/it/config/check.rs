@@ -116,6 +116,12 @@ fn captures() -> Vec<Broken> {
             &["interface \"eth1\": frame_bytes: is 3072, but must be 2048 or 4096, or 0 to let sluice choose"],
         ),
         broken(
+            "a feed that lacks its store",
+            CAPTURE,
+            &[("store = \"main\"", "record = \"both\"")],
+            &["feed \"deep\": record: is set, but the feed has no store", "store \"main\": no feed writes to it"],
+        ),
+        broken(
             "a capture with five mistakes",
             CAPTURE,
             &[
@@ -237,6 +243,12 @@ fn sources_of_ledgers() -> Vec<Broken> {
                 "ledger.serve: core_binary: DIR/none is not a program",
                 "ledger.serve: network_passphrase: is \"Another\", but DIR/core.cfg has NETWORK_PASSPHRASE = \"Made Up Network ; 2026\"",
             ],
+        ),
+        broken(
+            "a node's command without its source",
+            LEDGERS,
+            &[("data_dir", "pipe_cmd = \"true\"\ndata_dir")],
+            &["ledger.serve: pipe_cmd: needs source = \"pipe\", but the server has source = \"synthetic\""],
         ),
         broken(
             "a relay",
@@ -394,7 +406,7 @@ fn check_finds_files_that_block_a_directory_and_run_changes_nothing() {
         ),
         (
             "publish",
-            CAPTURE.replace("store = \"main\"", "publish = \"DIR/none/ring\""),
+            CAPTURE.replace("store = \"main\"", "store = \"main\"\npublish = \"DIR/none/ring\""),
             "feed \"deep\": publish: is \"DIR/none/ring\", but the directory \"DIR/none\" does not exist on this host",
         ),
     ] {

@@ -31,6 +31,7 @@ pub(super) fn check_ledger(config: &Config, findings: &mut Findings) {
         LedgerSource::Pipe => check_pipe(serve, findings),
         LedgerSource::Follow => check_follow(serve, findings),
     }
+    check_other_sources(serve, findings);
     if serve.network_passphrase.as_deref().is_some_and(|passphrase| passphrase.trim().is_empty()) {
         findings.add(key("network_passphrase"), "is empty: write the network's passphrase, or remove the setting");
     }
@@ -306,33 +307,67 @@ pub(crate) fn warn_ledger(config: &Config, cpus: usize) -> Vec<Finding> {
     warnings.found
 }
 
-/// Keys that the selected source does not use.
-fn warn_unused(serve: &LedgerServe, has_rpc: bool, warnings: &mut Findings) {
-    use LedgerSource::{Captive, File, Follow, Pipe};
-    let keys: [(&str, bool, &[LedgerSource]); 10] = [
-        ("core_binary", serve.core_binary.is_some(), &[Captive]),
-        ("core_config", serve.core_config.is_some(), &[Captive]),
-        ("history_archive_urls", !serve.history_archive_urls.is_empty(), &[Captive]),
-        ("storage_dir", serve.storage_dir.is_some(), &[Captive]),
-        ("file_dir", serve.file_dir.is_some(), &[File]),
-        ("pipe_cmd", serve.pipe_cmd.is_some(), &[Pipe]),
-        ("upstream", !serve.upstream.is_empty(), &[Follow]),
-        ("upstream_token_file", serve.upstream_token_file.is_some(), &[Follow]),
-        ("upstream_ca", serve.upstream_ca.is_some(), &[Follow]),
-        ("network_passphrase", serve.network_passphrase.is_some() && !has_rpc, &[Captive, File, Pipe]),
+/// A key that names the ledgers of another source, or tunes that source.
+struct KeyOfOtherSource {
+    name: &'static str,
+    source: LedgerSource,
+    /// The server would send other ledgers than the user has named.
+    is_error: bool,
+}
+
+fn keys_of_other_sources(serve: &LedgerServe) -> Vec<KeyOfOtherSource> {
+    use LedgerSource::{Captive, File, Follow, Pipe, Synthetic};
+    let origins = [
+        ("core_binary", serve.core_binary.is_some(), Captive),
+        ("core_config", serve.core_config.is_some(), Captive),
+        ("file_dir", serve.file_dir.is_some(), File),
+        ("pipe_cmd", serve.pipe_cmd.is_some(), Pipe),
+        ("upstream", !serve.upstream.is_empty(), Follow),
     ];
-    for (name, _, of) in keys.iter().filter(|(_, given, of)| *given && !of.contains(&serve.source)) {
-        let names = warnings.names;
-        let of: Vec<String> = of.iter().map(|source| names.with("source", source)).collect();
-        warnings.add(
-            key(name),
-            format!(
-                "has no effect: only {} uses it, but the configuration has {}",
-                of.join(" or "),
-                names.with("source", serve.source)
-            ),
-        );
+    let details = [
+        ("history_archive_urls", !serve.history_archive_urls.is_empty(), Captive),
+        ("storage_dir", serve.storage_dir.is_some(), Captive),
+        ("upstream_token_file", serve.upstream_token_file.is_some(), Follow),
+        ("upstream_ca", serve.upstream_ca.is_some(), Follow),
+    ];
+
+    // Generated ledgers are the default, so beside them even a detail shows that `source` was forgotten.
+    let mut keys = Vec::new();
+    for (table, is_error) in [(&origins[..], true), (&details[..], serve.source == Synthetic)] {
+        let unused = table.iter().filter(|(_, is_given, source)| *is_given && *source != serve.source);
+        keys.extend(unused.map(|&(name, _, source)| KeyOfOtherSource { name, source, is_error }));
     }
+    keys
+}
+
+fn check_other_sources(serve: &LedgerServe, findings: &mut Findings) {
+    let names = findings.names;
+    for other in keys_of_other_sources(serve).iter().filter(|other| other.is_error) {
+        let (needed, chosen) = (names.with("source", other.source), names.with("source", serve.source));
+        let what =
+            format!("needs {needed}, but the server has {chosen}: set {needed}, or remove {}", names.key(other.name));
+        findings.add(key(other.name), what);
+    }
+}
+
+/// Keys that the selected source does not use, and that do no harm.
+fn warn_unused(serve: &LedgerServe, has_rpc: bool, warnings: &mut Findings) {
+    use LedgerSource::{Captive, File, Pipe};
+    let names = warnings.names;
+    let mut unused = |name: &str, users: &[LedgerSource]| {
+        let users = Vec::from_iter(users.iter().map(|source| names.with("source", source))).join(" or ");
+        let chosen = names.with("source", serve.source);
+        warnings.add(key(name), format!("has no effect: only {users} uses it, but the configuration has {chosen}"));
+    };
+
+    for other in keys_of_other_sources(serve).iter().filter(|other| !other.is_error) {
+        unused(other.name, &[other.source]);
+    }
+    let with_passphrase = [Captive, File, Pipe];
+    if serve.network_passphrase.is_some() && !has_rpc && !with_passphrase.contains(&serve.source) {
+        unused("network_passphrase", &with_passphrase);
+    }
+
     if serve.source == Pipe && serve.start_ledger > 0 && !serve.renumber() {
         let captive = warnings.names.with("source", Captive);
         let what =

@@ -16,7 +16,7 @@ pub mod warnings;
 use std::collections::BTreeSet;
 
 use super::capture::side::SourceKind;
-use super::capture::{AttachMode, COPY_FRAME_BYTES, Feed, Idle, Interface, Store, Through, ZeroCopy};
+use super::capture::{AttachMode, COPY_FRAME_BYTES, Feed, Idle, Interface, Record, Store, Through, ZeroCopy};
 use super::check::cores::check_cores;
 use super::check::ledger::check_ledger;
 use super::check::protocols::{check_feed_protocol, check_protocols};
@@ -223,6 +223,12 @@ fn check_feed(config: &Config, feed: &Feed, findings: &mut Findings) {
     {
         findings.add(key("store"), format!("no [[store]] is named \"{store}\": add it, or remove the setting"));
     }
+    if feed.store.is_none() && feed.record != Record::Merged {
+        findings.add(
+            key("record"),
+            "is set, but the feed has no store, so nothing is recorded: set store, or remove record",
+        );
+    }
     if feed.sides.is_empty() || feed.sides.len() > SIDES_MAX {
         findings.add(key("side"), format!("there are {}, but a feed has 1 to {SIDES_MAX}", feed.sides.len()));
     }
@@ -393,6 +399,20 @@ fn check_store_feeds(config: &Config, store: &Store, findings: &mut Findings) {
     let feeds = config.feeds.iter().filter(|feed| feed.store.as_deref() == Some(store.name.as_str()));
     let (files, live): (Vec<&Feed>, Vec<&Feed>) =
         feeds.partition(|feed| feed.sides.iter().any(|side| side.source == SourceKind::File));
+
+    // A feed that misspells the store's name has its own error.
+    let is_unknown = |name: &String| config.stores.iter().all(|store| store.name != *name);
+    let is_misspelt = config.feeds.iter().filter_map(|feed| feed.store.as_ref()).any(is_unknown);
+    if files.is_empty() && live.is_empty() && !is_misspelt {
+        let name = &store.name;
+        findings.add(
+            format!("store \"{name}\""),
+            format!(
+                "no feed writes to it, so it would store nothing: set store = \"{name}\" in a [[feed]], or remove it"
+            ),
+        );
+    }
+
     if let (Some(file), Some(live)) = (files.first(), live.first()) {
         findings.add(
             key("name"),
@@ -492,6 +512,8 @@ mod tests {
             ("cpu = 1", "cpu = 0", "core \"disk\": cpu"),
             ("name = \"disk\"\n", "name = \"rx\"\n", "core \"rx\""),
             ("store = \"main\"", "store = \"other\"", "feed \"deep\": store"),
+            ("store = \"main\"", "", "store \"main\""),
+            ("store = \"main\"", "record = \"both\"", "feed \"deep\": record"),
             ("store = \"main\"", "store = \"main\"\nwindow = 0", "feed \"deep\": window"),
             ("interface = \"eth1\"", "interface = \"eth9\"", "feed \"deep\" side \"A\": interface"),
             ("233.215.21.4:10378", "233.215.21.4", "feed \"deep\" side \"A\": groups"),

@@ -207,6 +207,7 @@ mod tests {
         name = "y"
         protocol = "iex-tp"
         core = "c"
+        store = "two"
         publish = "/dev/shm/y"
         [[feed.side]]
         name = "A"

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use super::Findings;
 use super::shared::control_port;
 use crate::config::capture::side::{Side, SourceKind};
-use crate::config::capture::{Feed, Idle, Record, Stamp, Through};
+use crate::config::capture::{Feed, Idle, Stamp, Through};
 use crate::config::finding::Finding;
 use crate::config::listen::port::needless_insecure;
 use crate::config::root::Config;
@@ -105,12 +105,6 @@ fn warn_capture(config: &Config, warnings: &mut Findings) {
         warnings.add(format!("feed \"{}\": publish_arena", feed.name), format!("is {}, {what}", feed.publish_arena));
     }
     for store in &config.stores {
-        if !config.feeds.iter().any(|feed| feed.store.as_deref() == Some(store.name.as_str())) {
-            warnings.add(
-                format!("store \"{}\"", store.name),
-                "no feed writes to it: set it as store of a [[feed]], or remove it",
-            );
-        }
         if store.format == Some(1) {
             let key = format!("store \"{}\": format", store.name);
             warnings.add(key, "is 1, but format 2 is written, which needs readers of 0.7.0 or later: remove the key");
@@ -132,12 +126,6 @@ fn warn_capture(config: &Config, warnings: &mut Findings) {
         }
     }
     for feed in &config.feeds {
-        if feed.store.is_none() && feed.record != Record::Merged {
-            warnings.add(
-                format!("feed \"{}\": record", feed.name),
-                "has no effect, because the feed has no store: nothing is recorded",
-            );
-        }
         warn_side_order(feed, warnings);
         for side in &feed.sides {
             let keys = match side.source {
@@ -232,7 +220,6 @@ mod tests {
         let more = |text: &str| format!("{GOOD}\n{text}");
         for (text, message) in [
             (more("[[core]]\nname = \"e\"\ncpu = 2"), "core \"e\": has no worker"),
-            (more("[[store]]\nname = \"two\"\npath = \"/t\"\ncore = \"c\""), "store \"two\": no feed writes to it"),
             (
                 GOOD.replace("cores = [\"c\"]", "cores = [\"c\"]\nqueues = 1\n[[core]]\nname = \"e\"\ncpu = 2"),
                 "core \"e\": has no worker",
@@ -240,10 +227,6 @@ mod tests {
             (
                 GOOD.replace("interface = \"eth1\"", "interface = \"eth1\"\nfile = \"/x\""),
                 "feed \"x\" side \"A\": file: has no effect, because source is \"af_xdp\"",
-            ),
-            (
-                GOOD.replace("store = \"one\"", "record = \"raw\""),
-                "feed \"x\": record: has no effect, because the feed has no store",
             ),
             (more("[process]\ngroup = \"sluice\""), "process: group: has no effect without user"),
             (

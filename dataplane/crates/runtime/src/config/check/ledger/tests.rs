@@ -89,7 +89,9 @@ fn each_refusal_says_what_is_wrong_and_what_to_do() {
         ("sync = \"2h\"", "sync: is 2h, but must be at most 1h"),
         ("data_dir = \"\"", "data_dir: is empty: name the directory that keeps the ledgers"),
         (
-            "[[store]]\nname = \"s\"\npath = \"./sluice-data//ledgers\"\ncore = \"fan\"",
+            "[[store]]\nname = 's'\npath = './sluice-data//ledgers'\ncore = 'fan'\n\
+             [[feed]]\nname = 'f'\nprotocol = 'iex-tp'\ncore = 'fan'\nstore = 's'\n\
+             side = [{ name = 'A', source = 'file', file = 'a.pcap', core = 'fan' }]",
             "data_dir: is \"sluice-data/ledgers\", which is already the directory of store \"s\": set separate directories",
         ),
         ("chunk_size = 4095", "chunk_size: is 4095B, but must be from 4KiB to 8MiB"),
@@ -167,6 +169,22 @@ fn each_refusal_says_what_is_wrong_and_what_to_do() {
 }
 
 #[test]
+fn a_key_that_names_other_ledgers_needs_its_source() {
+    for (lines, key, needed, chosen) in [
+        ("pipe_cmd = 'x'", "pipe_cmd", "pipe", "synthetic"),
+        ("upstream = 'ws://a'", "upstream", "follow", "synthetic"),
+        ("core_config = 'c'", "core_config", "captive", "synthetic"),
+        ("file_dir = 'd'", "file_dir", "file", "synthetic"),
+        ("storage_dir = 's'", "storage_dir", "captive", "synthetic"),
+        ("source = 'file'\nfile_dir = 'd'\nupstream = 'ws://a'", "upstream", "follow", "file"),
+    ] {
+        let what = format!("needs source = \"{needed}\", but the server has source = \"{chosen}\"");
+        let error = format!("config ledger.serve: {key}: {what}: set source = \"{needed}\", or remove {key}");
+        assert_eq!((findings(lines), warnings(lines)), (vec![error], vec![]), "{lines}");
+    }
+}
+
+#[test]
 fn captive_needs_what_it_needs_and_all_is_told_at_once() {
     assert_eq!(
         findings("source = \"captive\"\nreset = true"),
@@ -213,8 +231,8 @@ fn what_changes_nothing_or_too_much_is_told() {
             "compress_workers: sets more than one encoder on core \"source\", which is not faster than one: name more cores in encoder_cores",
         ),
         (
-            "pipe_cmd = \"x\"",
-            "pipe_cmd: has no effect: only source = \"pipe\" uses it, but the configuration has source = \"synthetic\"",
+            "source = \"pipe\"\npipe_cmd = \"x\"\nstorage_dir = \"s\"",
+            "storage_dir: has no effect: only source = \"captive\" uses it, but the configuration has source = \"pipe\"",
         ),
         (
             "network_passphrase = \"x\"",
