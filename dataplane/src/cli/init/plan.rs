@@ -11,6 +11,8 @@ use super::host::Host;
 use super::notes::Notes;
 use crate::appliance::explain::cost;
 use crate::cli::Failure;
+use crate::config;
+use crate::config::limits::STREAMS_MAX;
 use crate::offline::sides::listed;
 use crate::wire::framing::segment::{Protocol, SessionKey};
 
@@ -18,6 +20,8 @@ use crate::wire::framing::segment::{Protocol, SessionKey};
 pub const CORE_RATE: u64 = 500_000_000 / (cost::XDP + cost::TOGETHER) as u64;
 /// Most cores of a feed, as in a configuration.
 const CORES_MAX: usize = 64;
+/// A session that starts again, or is replaced, keeps its old stream beside the new one for some seconds.
+const STREAMS_PER_SESSION: usize = 2;
 /// sluice.service can write here.
 const STORES: &str = "/var/lib/sluice";
 
@@ -36,7 +40,11 @@ pub struct Feed {
     pub name: String,
     pub protocol: Protocol,
     pub sides: Vec<Side>,
+    /// `None`: the default is enough.
+    pub streams_max: Option<u32>,
     sessions: BTreeSet<SessionKey>,
+    /// The number of sessions of each channel.
+    session_counts: Vec<usize>,
 }
 
 pub struct Side {
@@ -92,6 +100,8 @@ impl Plan {
             let what = format!("the capture has up to {peak_rate} packets a second, and the cores can be too slow");
             notes.warn(format!("{what}: \"sluice run FILE --explain\" shows their highest rate"));
         }
+
+        feeds.iter_mut().for_each(|feed| feed.choose_streams_max(cores, notes));
         Ok(Plan { feeds, store, cpus: host.cpus.choose(cores), has_parts: parts > 1, peak_rate })
     }
 
@@ -157,11 +167,12 @@ fn feeds(channels: Vec<Channel>, host: &Host, notes: &mut Notes) -> Vec<Feed> {
         let ports: Vec<Port> = lines.filter_map(|(side, line)| Some(port(side, line.as_ref()?))).collect();
         let at = feeds.iter().position(|feed| feed.takes(&channel, &ports)).unwrap_or_else(|| {
             let sides = ports.into_iter().map(|port| Side { port, lines: Vec::new() }).collect();
-            let (name, sessions) = Default::default();
-            feeds.push(Feed { name, protocol: channel.protocol, sides, sessions });
+            let (name, sessions, session_counts) = Default::default();
+            feeds.push(Feed { name, protocol: channel.protocol, sides, streams_max: None, sessions, session_counts });
             feeds.len() - 1
         });
         feeds[at].sides.iter_mut().zip(channel.sides()).for_each(|(side, line)| side.lines.push(line.clone()));
+        feeds[at].session_counts.push(channel.sessions.len());
         feeds[at].sessions.extend(channel.sessions);
     }
     feeds.sort_by_key(|feed| Reverse(feed.sides.len() * feed.channels()));
@@ -190,6 +201,23 @@ fn name_feeds(feeds: &mut [Feed]) {
 impl Feed {
     pub fn channels(&self) -> usize {
         self.sides[0].lines.len()
+    }
+
+    /// Makes room for the sessions of the arbiter that has the most. Each of the `parts` has its own limit.
+    fn choose_streams_max(&mut self, parts: usize, notes: &mut Notes) {
+        let of_part = |part: usize| self.session_counts.iter().skip(part).step_by(parts).sum::<usize>();
+        let sessions = (0..parts).map(of_part).max().unwrap_or(0);
+        if sessions > STREAMS_MAX as usize {
+            let what = format!(
+                "feed \"{}\" has more than {STREAMS_MAX} sessions, the most that can send at one time",
+                self.name
+            );
+            notes.warn(format!("{what}: if they do, split its groups between feeds"));
+        }
+
+        let wanted = (STREAMS_PER_SESSION * sessions).min(STREAMS_MAX as usize) as u32;
+        let of_groups = config::Feed::streams_of_groups(self.channels().div_ceil(parts));
+        self.streams_max = (wanted > config::Feed::streams_max_default().max(of_groups)).then_some(wanted);
     }
 
     fn takes(&self, channel: &Channel, ports: &[Port]) -> bool {

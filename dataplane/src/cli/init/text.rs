@@ -168,6 +168,9 @@ fn feed(text: &mut Text, plan: &Plan, host: &Host, feed: &Feed) {
         false => text.key("core", &string(&core_name(0)), ""),
     }
     text.key("store", &string(STORE_NAME), "");
+    if let Some(most) = feed.streams_max {
+        text.key("streams_max", &most.to_string(), "room for the sessions of the capture, and for their restarts");
+    }
     text.key("# record", &string("both"), "also stores the original frames, which no export can rebuild later");
     let is_looping = |channel: &usize| feed.sides.iter().any(|side| side.lines[*channel].is_looping);
     let looping = Vec::from_iter((0..feed.channels()).filter(is_looping).map(|index| feed.sides[0].lines[index].group));

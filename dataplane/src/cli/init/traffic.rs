@@ -7,6 +7,7 @@ use super::loops::Loops;
 use super::notes::Notes;
 use crate::capture::source::file::FilePacket;
 use crate::cli::{Exit, Failure};
+use crate::config::limits::STREAMS_MAX;
 use crate::feed::channels::{Named, Origin, Survey};
 use crate::feed::copies::{CopyScanner, Route};
 use crate::feed::groups::Groups;
@@ -29,9 +30,9 @@ use crate::wire::tri::RECORD_HEADER_BYTES;
 const GROUPS_MAX: usize = 8_192;
 /// Most unicast addresses that are named. They come from the feed or from other traffic, so a capture can have thousands.
 const UNICAST_MAX: usize = 16;
-/// Most paths and sessions of a group. Further ones change no choice.
+/// Most paths and sessions of a group. Further ones change no choice. One session shows that no `streams_max` is enough.
 const PATHS_MAX: usize = 64;
-const SESSIONS_MAX: usize = 256;
+const SESSIONS_MAX: usize = STREAMS_MAX as usize + 1;
 /// The first datagrams of a group show its protocol. A group keeps this many, or stops after this many bytes.
 const SAMPLES_MAX: usize = 32;
 const SAMPLE_BYTES_MAX: usize = 16 << 10;

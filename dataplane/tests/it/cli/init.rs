@@ -103,6 +103,22 @@ fn the_contents_pair_96_channels() {
 }
 
 #[test]
+fn the_limit_of_streams_has_room_for_the_sessions_of_the_capture() {
+    let folder = Folder::new();
+    for (sessions, streams_max) in [(32, 64), (100, 200), (300, 600)] {
+        let packet = |session: u32, number: u32| {
+            let mut packet = mold::packet(number.into(), 1, mold::body);
+            packet[..10].copy_from_slice(format!("SESSION{session:03}").as_bytes());
+            Udp::to([239, 1, 0, 1].into(), 14_310, &packet)
+        };
+        folder.capture("a.pcap", |number| (0..sessions).map(|session| packet(session, number)).collect());
+
+        let (config, ..) = folder.init("a.pcap");
+        assert_eq!((config.feeds.len(), config.feeds[0].streams_max), (1, streams_max), "{sessions} sessions");
+    }
+}
+
+#[test]
 fn the_store_is_sized_for_one_copy_of_the_peak_and_compresses_if_it_can() {
     let folder = Folder::new();
     // 80,000 records of 42 bytes in a tenth of a second.

@@ -9,7 +9,7 @@ pub(crate) const RING_MIN: u32 = 64;
 /// The largest UMEM that can be registered: 4 GiB (its length has 32 bits in the kernel), minus one huge page to round up to.
 pub const UMEM_BYTES_MAX: u64 = (1 << 32) - (2 << 20);
 /// The limit exists because each stream has histograms and a list of gaps.
-pub(crate) const STREAMS_MAX: u32 = 4_096;
+pub const STREAMS_MAX: u32 = 4_096;
 /// The smallest chunk of the ledger protocol.
 pub(crate) const CHUNK_MIN: Bytes = Bytes(4 << 10);
 /// The last ledger that can be streamed: the sequence number of the protocol does not start again.

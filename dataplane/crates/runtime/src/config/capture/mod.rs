@@ -462,9 +462,13 @@ impl Feed {
     /// The limit that is used: `streams_max`, or more if the feed has many groups. Each group has its own numbering, and
     /// can start it again.
     pub fn streams_max(&self) -> u32 {
+        self.streams_max.max(Feed::streams_of_groups(self.groups_of_an_arbiter()))
+    }
+
+    /// The least limit of an arbiter with this many groups.
+    pub fn streams_of_groups(groups: usize) -> u32 {
         const STREAMS_PER_GROUP: u32 = 8;
-        let groups = self.groups_of_an_arbiter() as u32;
-        self.streams_max.max((STREAMS_PER_GROUP * groups).min(super::limits::STREAMS_MAX))
+        (STREAMS_PER_GROUP * groups as u32).min(super::limits::STREAMS_MAX)
     }
 
     pub fn is_files(&self) -> bool {
@@ -539,7 +543,7 @@ impl Feed {
     fn start_default() -> StartAt {
         StartAt::First
     }
-    fn streams_max_default() -> u32 {
+    pub fn streams_max_default() -> u32 {
         64
     }
     fn runs_max_default() -> u32 {
