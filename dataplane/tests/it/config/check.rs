@@ -64,11 +64,13 @@ name = "a"
 core = "c"
 ring = "/dev/shm/a"
 bind = "0.0.0.0:7400"
+insecure = true
 [[ring.serve]]
 name = "b"
 core = "c"
 ring = "/dev/shm/b"
 bind = "[::]:7401"
+insecure = true
 [[ring.mirror]]
 name = "m"
 core = "c"
@@ -112,6 +114,12 @@ fn captures() -> Vec<Broken> {
             CAPTURE,
             &[("cores = [\"rx\"]", "cores = [\"rx\"]\nframe_bytes = 3072")],
             &["interface \"eth1\": frame_bytes: is 3072, but must be 2048 or 4096, or 0 to let sluice choose"],
+        ),
+        broken(
+            "a feed that lacks its store",
+            CAPTURE,
+            &[("store = \"main\"", "record = \"both\"")],
+            &["feed \"deep\": record: is set, but the feed has no store", "store \"main\": no feed writes to it"],
         ),
         broken(
             "a capture with five mistakes",
@@ -183,7 +191,7 @@ fn rings() -> Vec<Broken> {
         ],
         &[
             "ring.mirror \"m\": silence: is 1ms, but must be from 10ms to 5s",
-            "control: listen: is \"0.0.0.0:9480\", which other hosts reach, and the control server answers every client",
+            "control: listen: is \"0.0.0.0:9480\", which other hosts reach, and the server answers every client",
             "control: stall: is 1ms, but must be from 1s to 1h",
             "ring.serve \"a\": bind: is \"0.0.0.0:9480\", but [control] already listens on 0.0.0.0:9480",
             "ring.serve \"b\": bind: is \"[::]:9480\", but [control] already listens on 0.0.0.0:9480",
@@ -235,6 +243,12 @@ fn sources_of_ledgers() -> Vec<Broken> {
                 "ledger.serve: core_binary: DIR/none is not a program",
                 "ledger.serve: network_passphrase: is \"Another\", but DIR/core.cfg has NETWORK_PASSPHRASE = \"Made Up Network ; 2026\"",
             ],
+        ),
+        broken(
+            "a node's command without its source",
+            LEDGERS,
+            &[("data_dir", "pipe_cmd = \"true\"\ndata_dir")],
+            &["ledger.serve: pipe_cmd: needs source = \"pipe\", but the server has source = \"synthetic\""],
         ),
         broken(
             "a relay",
@@ -392,7 +406,7 @@ fn check_finds_files_that_block_a_directory_and_run_changes_nothing() {
         ),
         (
             "publish",
-            CAPTURE.replace("store = \"main\"", "publish = \"DIR/none/ring\""),
+            CAPTURE.replace("store = \"main\"", "store = \"main\"\npublish = \"DIR/none/ring\""),
             "feed \"deep\": publish: is \"DIR/none/ring\", but the directory \"DIR/none\" does not exist on this host",
         ),
     ] {

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use super::Findings;
+use super::shared::control_port;
 use crate::config::capture::side::{Side, SourceKind};
-use crate::config::capture::{Feed, Idle, Record, Stamp, Through};
+use crate::config::capture::{Feed, Idle, Stamp, Through};
 use crate::config::finding::Finding;
-use crate::config::listen::Listen;
+use crate::config::listen::port::needless_insecure;
 use crate::config::root::Config;
 
 /// All warnings about a configuration. `cpus` are the CPUs that this process may use. They matter only on the host that the file is for.
@@ -25,13 +26,7 @@ pub fn warn_whole(config: &Config, cpus: &[usize]) -> Vec<Finding> {
     if config.process.group.is_some() && config.process.user.is_none() {
         warnings.add("process: group", "has no effect without user: set the user, or remove it");
     }
-    let listen = Listen::Address(config.control.listen);
-    if config.control.insecure && listen.is_loopback() {
-        warnings.add(
-            "control: insecure",
-            format!("is true, but \"{listen}\" needs no exception: remove it, so that a later change is refused"),
-        );
-    }
+    warnings.found.extend(needless_insecure("control", &[control_port(config)]));
     warnings.found
 }
 
@@ -110,12 +105,6 @@ fn warn_capture(config: &Config, warnings: &mut Findings) {
         warnings.add(format!("feed \"{}\": publish_arena", feed.name), format!("is {}, {what}", feed.publish_arena));
     }
     for store in &config.stores {
-        if !config.feeds.iter().any(|feed| feed.store.as_deref() == Some(store.name.as_str())) {
-            warnings.add(
-                format!("store \"{}\"", store.name),
-                "no feed writes to it: set it as store of a [[feed]], or remove it",
-            );
-        }
         if store.format == Some(1) {
             let key = format!("store \"{}\": format", store.name);
             warnings.add(key, "is 1, but format 2 is written, which needs readers of 0.7.0 or later: remove the key");
@@ -137,12 +126,6 @@ fn warn_capture(config: &Config, warnings: &mut Findings) {
         }
     }
     for feed in &config.feeds {
-        if feed.store.is_none() && feed.record != Record::Merged {
-            warnings.add(
-                format!("feed \"{}\": record", feed.name),
-                "has no effect, because the feed has no store: nothing is recorded",
-            );
-        }
         warn_side_order(feed, warnings);
         for side in &feed.sides {
             let keys = match side.source {
@@ -237,7 +220,6 @@ mod tests {
         let more = |text: &str| format!("{GOOD}\n{text}");
         for (text, message) in [
             (more("[[core]]\nname = \"e\"\ncpu = 2"), "core \"e\": has no worker"),
-            (more("[[store]]\nname = \"two\"\npath = \"/t\"\ncore = \"c\""), "store \"two\": no feed writes to it"),
             (
                 GOOD.replace("cores = [\"c\"]", "cores = [\"c\"]\nqueues = 1\n[[core]]\nname = \"e\"\ncpu = 2"),
                 "core \"e\": has no worker",
@@ -246,10 +228,6 @@ mod tests {
                 GOOD.replace("interface = \"eth1\"", "interface = \"eth1\"\nfile = \"/x\""),
                 "feed \"x\" side \"A\": file: has no effect, because source is \"af_xdp\"",
             ),
-            (
-                GOOD.replace("store = \"one\"", "record = \"raw\""),
-                "feed \"x\": record: has no effect, because the feed has no store",
-            ),
             (more("[process]\ngroup = \"sluice\""), "process: group: has no effect without user"),
             (
                 more("[control]\ninsecure = true"),
@@ -257,7 +235,7 @@ mod tests {
             ),
             (
                 more(
-                    "[[ring.serve]]\nname = \"s\"\ncore = \"c\"\nring = \"/r\"\nbind = \"127.0.0.1:1\"\nmulticast = \"239.1.1.1:1\"",
+                    "[[ring.serve]]\nname = \"s\"\ncore = \"c\"\nring = \"/r\"\nbind = \"127.0.0.1:1\"\nmulticast = \"239.1.1.1:1\"\ninsecure = true",
                 ),
                 "ring.serve \"s\": multicast: feed \"x\" also captures 239.1.1.1:1",
             ),
