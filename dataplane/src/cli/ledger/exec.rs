@@ -2,13 +2,13 @@
 
 use std::io::{self, Write};
 use std::os::fd::AsFd;
-use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
+use std::process::{Child, ChildStdin, ExitStatus, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 
 use crate::cli::{Exit, Failure, Outcome};
 use crate::ledger::client::follow::Cancel;
 use crate::ledger::meta_stream;
-use crate::sys::process::child as process;
+use crate::sys::process::{child as process, spawn};
 
 /// Size of the pipe, as a ledger node's reader uses it. It is the kernel's limit without privileges.
 const PIPE_BYTES: usize = 1 << 20;
@@ -28,7 +28,7 @@ impl Consumer {
     /// ends the stream.
     pub fn start(command: &str, cancel: Cancel) -> Result<Consumer, Failure> {
         let failed = |error: io::Error| Failure::host(format!("--exec {command:?}: {error}"));
-        let mut shell = Command::new("/bin/sh");
+        let mut shell = spawn::command("/bin/sh");
         shell.arg("-c").arg(format!("{REDIRECT}\n{command}")).stdin(Stdio::piped());
         let mut child = shell.spawn().map_err(failed)?;
         let pipe = child

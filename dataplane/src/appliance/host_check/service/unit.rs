@@ -1,11 +1,12 @@
 //! The settings of a systemd unit with its drop-ins. systemd is asked for them. If it does not answer, its files are read: without
 //! D-Bus it answers only root.
 
+use crate::sys::process::spawn;
 use crate::text_file;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 /// The directories of system units, by falling priority (systemd.unit(5), "Unit File Load Path").
 const DIRECTORIES: [&str; 11] = [
@@ -174,7 +175,7 @@ impl Unit {
 
 /// `None` if systemd does not answer.
 fn ask(name: &str) -> Option<Unit> {
-    let mut systemctl = Command::new("systemctl");
+    let mut systemctl = spawn::command("systemctl");
     let output = systemctl.args(["show", "--no-pager", "--", name]).stdin(Stdio::null()).output().ok()?;
     let mut unit = Unit::of_shown(&String::from_utf8_lossy(&output.stdout));
     // systemctl leaves out empty values, and a unit always has this set.

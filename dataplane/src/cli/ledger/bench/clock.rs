@@ -2,7 +2,6 @@
 
 use std::io;
 use std::net::IpAddr;
-use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
@@ -12,6 +11,7 @@ use crate::ledger::bench::summary::Clock;
 use crate::ledger::client::url::Url;
 use crate::measure::clock_offset::Offset;
 use crate::sys::clock;
+use crate::sys::process::spawn;
 
 /// Round trips of one measurement. The shortest one gives the smallest error, and on a network that is not full one of 16 is short.
 const ROUND_TRIPS: usize = 16;
@@ -71,7 +71,7 @@ pub fn offset(url: &str) -> Clock {
 
 /// Without a measurement: the reason, and the state of chrony on this host.
 fn fallback(why: &str) -> Clock {
-    let output = Command::new("chronyc").args(["-c", "tracking"]).output().ok();
+    let output = spawn::command("chronyc").args(["-c", "tracking"]).output().ok();
     let tracking = output
         .filter(|output| output.status.success())
         .and_then(|output| tracking(&String::from_utf8_lossy(&output.stdout)));

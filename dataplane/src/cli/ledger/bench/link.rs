@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::cli::Failure;
 use crate::sys::net::namespace::Namespace;
+use crate::sys::process::spawn;
 
 /// The server's address. Its end of the link has the limit.
 const SERVER: &str = "10.93.0.1";
@@ -82,7 +83,7 @@ fn run(command: &str) -> Result<(), Failure> {
     let mut words = command.split(' ');
     let program = words.next().unwrap_or_default();
     let failed = |why: String| Failure::host(format!("--link: \"{command}\": {why}"));
-    match Command::new(program).args(words).output() {
+    match spawn::command(program).args(words).output() {
         Ok(done) if done.status.success() => Ok(()),
         Ok(done) => Err(failed(String::from_utf8_lossy(&done.stderr).trim().replace('\n', "; "))),
         Err(error) => Err(failed(format!("{error}; {program} is in the package iproute2"))),

@@ -3,7 +3,7 @@
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::process::{Child, ChildStdin, ChildStdout, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +19,7 @@ use crate::ledger::source::captive::{self, CaptiveSettings};
 use crate::ledger::source::pipe::{self, PipeSettings};
 use crate::sys::net::namespace::Namespace;
 use crate::sys::process::signal::{Signal, Signals};
+use crate::sys::process::spawn;
 use crate::sys::{clock, random};
 
 /// Longest time for a server to start or to end.
@@ -178,7 +179,7 @@ pub struct LinkedServer {
 impl LinkedServer {
     fn start(rate: &str) -> Result<LinkedServer, Failure> {
         let link = Link::new(rate)?;
-        let mut command = Command::new("/proc/self/exe");
+        let mut command = spawn::command("/proc/self/exe");
         command.args(std::env::args_os().skip(1)).arg("--as-server").arg(link.address().to_string());
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child =

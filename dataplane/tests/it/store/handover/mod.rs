@@ -212,6 +212,18 @@ fn a_command_has_no_blocked_signal() {
 }
 
 #[test]
+fn a_command_inherits_no_descriptor_and_is_the_first_victim_of_the_oom_killer() {
+    let script = "[ ! -e /proc/$$/fd/9 ] && grep -qx 1000 /proc/self/oom_score_adj";
+    let folder = folder(&format!(r#"on_seal = ["/bin/sh", "-c", "{script}"]"#));
+
+    // The shell leaves descriptor 9 open across an exec, as libxdp does with its sockets.
+    let mut shell = Command::new("/bin/sh");
+    shell.args(["-c", "exec \"$0\" run run.toml 9</dev/null"]).arg(command_in(folder.path(), &[]).get_program());
+    shell.current_dir(folder.path());
+    done(shell);
+}
+
+#[test]
 #[ignore = "half a minute: cargo xtask deep delivery"]
 fn a_command_that_hangs_ends_a_run_over_files_after_30_s() {
     let folder = folder(HANGS);

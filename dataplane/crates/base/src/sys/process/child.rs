@@ -5,22 +5,21 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
 use nix::fcntl::OFlag;
 use nix::unistd::pipe2;
 
+use super::guard::Guard;
+use super::spawn;
+
 /// The descriptor on which the command finds the pipe's writing end.
 pub const PIPE_FD: RawFd = 3;
 
 /// Most bytes of one move: the size of our own pipe.
 const MOVE_BYTES_MAX: usize = i32::MAX as usize;
-
-/// The guard's script. It reads the group's number, then waits for the end of its input. That comes when this process ends,
-/// for any reason. (`PR_SET_PDEATHSIG` would end only the command's first process, and not its children.)
-const GUARD: &str = r#"read -r group || exit 0; read -r _ && exit 0; kill -s KILL -- "-$group""#;
 
 /// How a process ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -60,7 +59,7 @@ pub struct Group {
     /// No process of the group is left; its number may be reused.
     empty: bool,
     watch: Option<OwnedFd>,
-    guard: Option<Child>,
+    guard: Option<Guard>,
 }
 
 /// The reading end of a command's pipe. It never waits.
@@ -90,28 +89,17 @@ pub fn start(command: &PipedCommand, errors: Stdio) -> io::Result<(Group, PipeRe
     let own = pipe2(OFlag::O_CLOEXEC | OFlag::O_NONBLOCK)?;
     // A smaller one only means more moves.
     let _ = enlarge(own.0.as_fd(), bytes);
-    let mut guard = start_guard()?;
-    let leader = match start_leader(command, writer.as_raw_fd(), errors) {
-        Ok(leader) => leader,
-        Err(error) => {
-            end(&mut guard);
-            return Err(error);
-        }
-    };
+    let guard = Guard::start()?;
+    let leader = start_leader(command, writer.as_raw_fd(), errors)?;
     drop(writer);
-    let mut group = Group { watch: watch(leader.id()).ok(), leader, exit: None, empty: false, guard: Some(guard) };
-    group.tell_guard()?;
+    let id = leader.id();
+    let mut group = Group { watch: watch(id).ok(), leader, exit: None, empty: false, guard: None };
+    group.guard.insert(guard).watch(id)?;
     Ok((group, PipeReader { fd: reader, own, moved: AtomicUsize::new(0), bytes, refused }))
 }
 
-pub(super) fn start_guard() -> io::Result<Child> {
-    let mut guard = Command::new("/bin/sh");
-    guard.arg("-c").arg(GUARD).process_group(0).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
-    guard.spawn()
-}
-
 fn start_leader(command: &PipedCommand, writer: RawFd, errors: Stdio) -> io::Result<Child> {
-    let mut leader = Command::new(&command.program);
+    let mut leader = spawn::command(&command.program);
     leader.args(&command.arguments).stdin(Stdio::null()).stderr(errors).process_group(0);
     if let Some(directory) = &command.directory {
         leader.current_dir(directory);
@@ -175,20 +163,7 @@ fn watch(pid: u32) -> io::Result<OwnedFd> {
     Ok(unsafe { OwnedFd::from_raw_fd(fd as RawFd) })
 }
 
-/// Kills and reaps a child of ours that is not reaped yet.
-pub(super) fn end(child: &mut Child) {
-    let _ = child.kill();
-    let _ = child.wait();
-}
-
 impl Group {
-    fn tell_guard(&mut self) -> io::Result<()> {
-        use std::io::Write;
-        let number = format!("{}\n", self.leader.id());
-        let guard = self.guard.as_mut().and_then(|guard| guard.stdin.as_mut());
-        guard.expect("started with its input as a pipe").write_all(number.as_bytes())
-    }
-
     /// The first process's number, which is the group's.
     pub fn id(&self) -> u32 {
         self.leader.id()
@@ -246,9 +221,7 @@ impl Group {
 
     /// Ends the guard: processes of the group that still run then stay.
     pub fn dismiss_guard(&mut self) {
-        if let Some(mut guard) = self.guard.take() {
-            end(&mut guard);
-        }
+        self.guard = None;
     }
 }
 
@@ -469,8 +442,7 @@ mod tests {
     #[test]
     fn the_guard_kills_the_group_when_its_owner_is_gone() {
         let (mut group, _pipe) = start(&command("trap '' TERM; sleep 100 & wait"), Stdio::inherit()).expect("starts");
-        // The kernel closes this descriptor in the same way when the process ends.
-        drop(group.guard.as_mut().expect("there").stdin.take());
+        group.guard.as_mut().expect("there").close_input();
         assert_eq!(until("its end", || group.exit()), Exit::Signal(9));
         until("the group's end", || (!group.is_alive()).then_some(()));
     }

@@ -10,12 +10,16 @@ pub mod child;
 pub mod cpu;
 #[cfg(any(feature = "capture", feature = "ledger"))]
 pub mod group;
+#[cfg(any(feature = "capture", feature = "ledger"))]
+mod guard;
 #[cfg(feature = "runtime")]
 pub mod host;
 #[cfg(feature = "runtime")]
 pub mod privilege;
 #[cfg(feature = "runtime")]
 pub mod signal;
+#[cfg(any(feature = "capture", feature = "ledger"))]
+pub mod spawn;
 #[cfg(feature = "runtime")]
 pub mod stop;
 #[cfg(feature = "runtime")]

@@ -14,6 +14,7 @@ use super::needs::{FROM_PROTOCOL_23, LOG_FILE, STATE_KEYS, path_of, with_event_k
 use crate::ledger::node::log_parser::{Line, RecentLines};
 use crate::sys::clock;
 use crate::sys::process::privilege::Identity;
+use crate::sys::process::spawn;
 use crate::units::NANOS_PER_SECOND;
 
 /// The real node took 0.1 s. It checks its settings first, so one that runs longer has accepted the file.
@@ -73,7 +74,7 @@ fn can_append(path: &Path, storage: &Path, user: Option<&Identity>) -> bool {
         return true;
     }
 
-    let mut test = Command::new("/bin/sh");
+    let mut test = spawn::command("/bin/sh");
     test.args(["-c", CAN_APPEND, "sh"]).arg(path).current_dir("/");
     as_user(&mut test, user).status().is_ok_and(|status| status.success())
 }
@@ -96,7 +97,7 @@ fn new_db(binary: &Path, table: &Table, directory: &Path, user: Option<&Identity
             std::os::unix::fs::chown(path, Some(identity.user.as_raw()), None)?;
         }
     }
-    let version = run(Command::new(binary).arg("version").current_dir(directory), &version_log, user)?;
+    let version = run(spawn::command(binary).arg("version").current_dir(directory), &version_log, user)?;
     // As in start.sh: an older node refuses these keys.
     let protocol = |line: &str| line.trim().strip_prefix("ledger protocol version:")?.trim().parse::<u32>().ok();
     let is_old = version.output.lines().find_map(protocol).is_some_and(|protocol| protocol < 23);
@@ -104,7 +105,7 @@ fn new_db(binary: &Path, table: &Table, directory: &Path, user: Option<&Identity
     for line in text.lines().filter(|line| !is_old || !line.ends_with(FROM_PROTOCOL_23)) {
         writeln!(config, "{line}")?;
     }
-    run(Command::new(binary).args(["new-db", "--conf", CONFIG, "--console"]).current_dir(directory), &log, user)
+    run(spawn::command(binary).args(["new-db", "--conf", CONFIG, "--console"]).current_dir(directory), &log, user)
 }
 
 /// The command's output passes through the empty file `log`.
