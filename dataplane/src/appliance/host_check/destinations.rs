@@ -14,7 +14,7 @@ use crate::appliance::delivery;
 use crate::appliance::directories::{self, OutputDirectory};
 use crate::appliance::exit::Exit;
 use crate::appliance::time_limit::TimeLimit;
-use crate::config::{Config, SourceKind, Store};
+use crate::config::{Config, Finding, SourceKind, Store};
 use crate::disk::location::Location;
 use crate::store::archive::delivery::has_worked;
 use crate::store::plan::parts::existing;
@@ -43,6 +43,12 @@ pub(super) fn check(config: &Config, start: &Start, writer: &Writer, before: Bef
         // The check of the file reports a wrong URL.
         let Ok(place) = store.upload.as_deref().map(Location::for_files).transpose() else { continue };
         let Ok(lake) = store.tables.as_deref().map(Location::for_files).transpose() else { continue };
+        for (kind, place) in [("upload", &place), ("tables", &lake)] {
+            let what = place.as_ref().and_then(|place| judge.blocks_start(place));
+            problems
+                .warnings
+                .extend(what.map(|what| Finding { key: format!("store \"{}\": {kind}", store.name), what }));
+        }
         // Each part has its own record, and its own directory in the destination.
         let (command, tables) =
             (usize::from(place.is_some()), usize::from(place.is_some()) + usize::from(!store.on_seal.is_empty()));
@@ -136,6 +142,11 @@ impl Judge<'_> {
         }
     }
 
+    /// Why systemd would not start the service while this destination is missing.
+    fn blocks_start(&self, place: &Location) -> Option<String> {
+        self.start.service()?.depends_on(place.directory()?, &directories::written(self.config))
+    }
+
     /// The process does not create the directory of an archive again.
     fn vanished(&self, archive: PathBuf) -> Option<(String, Exit)> {
         let what = delivery::vanished_text(&archive);
@@ -150,7 +161,7 @@ impl Judge<'_> {
             Err(what) => return Some(what),
         };
         if let Some(service) = self.start.service() {
-            return service.cannot_write(&service.output(String::new(), directory), (&user, &rights));
+            return service.cannot_deliver(directory, (&user, &rights));
         }
         let barrier = || rights.may_create(&nearest).err();
         directories::read_only(&nearest)

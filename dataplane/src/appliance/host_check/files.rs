@@ -20,9 +20,11 @@ pub(super) const ENTRIES_MAX: usize = 100_000;
 
 /// Checks who can read each file, and who uses each directory.
 pub(super) fn check(config: &Config, start: &Start, writer: &Writer, problems: &mut HostProblems) {
-    for (key, path) in read(config) {
-        if let Some(what) = refused(&path, Use::Read, start, writer) {
+    for (key, path, how) in read(config) {
+        if let Some(what) = refused(&path, how, start, writer) {
             problems.stop(key, what, Exit::Host);
+        } else if let Some(service) = start.service().filter(|_| how == Use::ReadSecret) {
+            problems.warnings.extend(service.shares_secret(&path, &writer.name()).map(|what| Finding { key, what }));
         }
     }
     programs(config, start, writer, problems);
@@ -51,14 +53,14 @@ pub(super) fn check(config: &Config, start: &Start, writer: &Writer, problems: &
 pub(super) fn refused(path: &Path, how: Use, start: &Start, writer: &Writer) -> Option<String> {
     let (user, rights) = (writer.name(), writer.rights());
     if let Some(service) = start.service() {
-        let opens_all = how == Use::Read && writer.rights_at_start().is_none() && service.hiding(path).is_none();
+        let opens_all = how != Use::Run && writer.rights_at_start().is_none() && service.hiding(path).is_none();
         return service.refuses(path, how, (&user, &rights)).filter(|_| !opens_all);
     }
     // The check of the file has opened it with the rights of this process.
-    let is_tried = matches!(writer, Writer::Own) && how == Use::Read;
+    let is_tried = matches!(writer, Writer::Own) && how != Use::Run;
     let barrier = how.barrier(&rights, path).filter(|_| !is_tried)?;
     let (owner, at) = (privilege::user_name(barrier.owner), barrier.path.display());
-    let remedy = match give_access(&user, &owner, "", "rX").filter(|_| how == Use::Read) {
+    let remedy = match give_access(&user, &owner, "", "rX").filter(|_| how != Use::Run) {
         Some(command) => format!("run \"{command} {}\"", quoted_path(&barrier.path)),
         None => "change its group or its mode".into(),
     };
@@ -193,21 +195,21 @@ pub(super) fn is_lock(path: &Path) -> bool {
 }
 
 /// Files that the process reads after it has changed its user.
-fn read(config: &Config) -> Vec<(String, PathBuf)> {
+fn read(config: &Config) -> Vec<(String, PathBuf, Use)> {
     let mut files = Vec::new();
-    let mut add = |key: String, path: Option<&Path>| {
-        files.extend(path.filter(|path| path.exists()).map(|path| (key, path.to_path_buf())));
+    let mut add = |key: String, path: Option<&Path>, how: Use| {
+        files.extend(path.filter(|path| path.exists()).map(|path| (key, path.to_path_buf(), how)));
     };
     for feed in &config.feeds {
         for side in feed.sides.iter().filter(|side| side.source == SourceKind::File) {
-            add(format!("feed \"{}\" side \"{}\": file", feed.name, side.name), side.file.as_deref());
+            add(format!("feed \"{}\" side \"{}\": file", feed.name, side.name), side.file.as_deref(), Use::Read);
         }
     }
     for serve in &config.ring.serves {
-        add(format!("ring.serve \"{}\": key_file", serve.name), serve.key_file.as_deref());
+        add(format!("ring.serve \"{}\": key_file", serve.name), serve.key_file.as_deref(), Use::ReadSecret);
     }
     for mirror in &config.ring.mirrors {
-        add(format!("ring.mirror \"{}\": key_file", mirror.name), mirror.key_file.as_deref());
+        add(format!("ring.mirror \"{}\": key_file", mirror.name), mirror.key_file.as_deref(), Use::ReadSecret);
     }
     if let Some(serve) = &config.ledger.serve {
         let follows = serve.source == LedgerSource::Follow;
@@ -220,7 +222,8 @@ fn read(config: &Config) -> Vec<(String, PathBuf)> {
             ("core_config", &serve.core_config.clone().filter(|_| serve.source == LedgerSource::Captive)),
             ("file_dir", &serve.file_dir.clone().filter(|_| serve.source == LedgerSource::File)),
         ] {
-            add(format!("ledger.serve: {key}"), path.as_deref());
+            let is_secret = matches!(key, "key" | "tokens" | "upstream_token_file");
+            add(format!("ledger.serve: {key}"), path.as_deref(), if is_secret { Use::ReadSecret } else { Use::Read });
         }
     }
     files

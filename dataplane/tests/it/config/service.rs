@@ -1,6 +1,7 @@
 //! `check` and `doctor` judge the start by sluice.service. These tests give them the unit's files. `cargo xtask install` compares
 //! their answers with a real systemd.
 
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Output;
 
@@ -101,6 +102,39 @@ fn drop_ins_change_the_answer_of_both_commands() {
             |text: &str, start: &str| text.lines().any(|l| l.starts_with(start) && l.contains(part.unwrap_or("")));
         let found = (has(&lines, "here: "), has(&report, "  FAIL  run.start"));
         assert_eq!(found, (part.is_some(), part.is_some()), "{drop_in}: {lines}{report}");
+    }
+}
+
+#[test]
+fn the_line_for_an_archive_lets_the_service_start_without_its_disk() {
+    let disk = tempfile::tempdir().expect("a folder");
+    let at = disk.path().display();
+    let jobs = format!(
+        "[[feed]]\nname = \"f\"\nprotocol = \"iex-tp\"\ncore = \"a\"\nstore = \"s\"\n\
+         [[feed.side]]\nname = \"A\"\nsource = \"file\"\nfile = \"{}/fixtures/tops-2000.pcapng.gz\"\ncore = \"a\"\n\
+         [[store]]\nname = \"s\"\ncore = \"a\"\npath = \"s\"\nupload = \"{at}\"\n",
+        env!("CARGO_MANIFEST_DIR")
+    );
+    let right = format!("ReadWritePaths=-{at}");
+
+    for (drop_in, advice) in [("", Some("here: ")), (&right.replacen('-', "", 1), Some("warning: ")), (&right, None)] {
+        let lines = text(&Host::new(drop_in, &jobs).ask(&["check", "sluice.toml"]).stdout);
+        let line = lines.lines().find(|line| line.contains(&format!("\"{right}\"")));
+        assert_eq!(line.and_then(|line| line.split_inclusive(' ').next()), advice, "{drop_in}: {lines}");
+    }
+}
+
+#[test]
+fn tokens_that_the_group_of_the_service_can_read_get_a_warning() {
+    let host = Host::new("", &(ledgers("ledgers") + "tokens = \"tokens\"\n"));
+    let set_mode = |name: &str, mode| std::fs::set_permissions(host.at(name), PermissionsExt::from_mode(mode));
+    std::fs::write(host.at("state/tokens"), "0123456789abcdef0123\n").expect("writes");
+    set_mode("", 0o750).and_then(|()| set_mode("state", 0o750)).expect("changes");
+
+    for (mode, warns) in [(0o640, true), (0o400, false)] {
+        set_mode("state/tokens", mode).expect("changes");
+        let lines = text(&host.ask(&["check", "sluice.toml"]).stdout);
+        assert_eq!(lines.contains("such as a reader of rings: run \"sudo chown"), warns, "{mode:o}: {lines}");
     }
 }
 

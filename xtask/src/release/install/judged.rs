@@ -87,7 +87,7 @@ const SITUATIONS: &[Situation] = &[
         .with("WorkingDirectory=/srv/judged")
         .after("install -d -o sluice /srv/judged"),
     ledgers("a configuration of root", "", Fails("its configuration")).after("chgrp root /etc/sluice/sluice.toml"),
-    ledgers("tokens of root", TOKENS, Fails("judged.tokens")).after("tokens /etc/sluice/judged.tokens"),
+    ledgers("tokens of root", TOKENS, Fails("sudo chown sluice /etc/sluice/judged.tokens")).after("tokens /etc/sluice/judged.tokens"),
     ledgers("tokens with an ACL for another user", TOKENS, Fails("judged.tokens"))
         .after("tokens /etc/sluice/judged.tokens; echo 'a+ /etc/sluice/judged.tokens - - - - u:nobody:r' | systemd-tmpfiles --create -"),
     ledgers("tokens with an ACL for the user", TOKENS, Works)

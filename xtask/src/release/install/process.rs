@@ -5,9 +5,9 @@ use crate::skipped;
 
 /// The limits that the service needs: the name in /proc/PID/limits, and the value. `None` means no limit.
 const LIMITS: [(&str, Option<u64>); 3] =
-    [("Max locked memory", None), ("Max open files", Some(65_536)), ("Max core file size", Some(0))];
+    [("Max locked memory", None), ("Max open files", Some(65_536)), ("Max core file size", Some(1))];
 /// The same limits in the words of `systemctl show`.
-const PROPERTIES: [&str; 3] = ["LimitMEMLOCK=infinity", "LimitNOFILE=65536", "LimitCORE=0"];
+const PROPERTIES: [&str; 3] = ["LimitMEMLOCK=infinity", "LimitNOFILE=65536", "LimitCORE=1"];
 /// CAP_SYS_RESOURCE: the right to raise a hard limit.
 const SYS_RESOURCE: u32 = 24;
 

@@ -6,6 +6,7 @@ use std::path::Path;
 use super::sandbox::Access;
 use super::{Service, UNIT};
 use crate::appliance::directories::{self, OutputDirectory};
+use crate::sys::file;
 use crate::sys::process::privilege::{self, Barrier, Rights};
 use crate::units::{quoted, quoted_path};
 
@@ -13,23 +14,31 @@ use crate::units::{quoted, quoted_path};
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Use {
     Read,
+    /// Reads a key or a token, which no other user may read.
+    ReadSecret,
     Run,
 }
 
 impl Use {
     pub fn barrier(self, rights: &Rights, path: &Path) -> Option<Barrier> {
         match self {
-            Use::Read => rights.may_read(path).err(),
+            Use::Read | Use::ReadSecret => rights.may_read(path).err(),
             Use::Run => rights.may_run(path).err(),
         }
     }
 
     pub fn verb(self) -> &'static str {
         match self {
-            Use::Read => "read",
+            Use::Read | Use::ReadSecret => "read",
             Use::Run => "run",
         }
     }
+}
+
+/// The advice that lets only this user read a file. The unit's sandbox keeps the service from changing it.
+fn keep_private(path: &Path, user: &str) -> String {
+    let word = quoted_path(path);
+    format!("run \"sudo chown {user} {word} && sudo chmod 400 {word}\"")
 }
 
 impl Service {
@@ -62,10 +71,27 @@ impl Service {
             return Some(format!("is \"{shown}\", which {UNIT} hides ({setting}): move it, for example to {place}"));
         }
         let barrier = how.barrier(user.1, path).filter(|_| !self.gets(path))?;
-        Some(format!("is \"{shown}\", which user {} may not {}{}", user.0, how.verb(), self.opened(&barrier, path)))
+        let remedy = match how == Use::ReadSecret && barrier.path == path {
+            true => format!(": {}", keep_private(path, user.0)),
+            false => self.opened(&barrier, path),
+        };
+        Some(format!("is \"{shown}\", which user {} may not {}{remedy}", user.0, how.verb()))
     }
 
-    /// The obstacle, and the command that opens it for the unit's group. The owner stays, so the service cannot change its keys.
+    /// A warning if the unit's group can read a key or a token. The check of the file reports one that all users can read.
+    pub(crate) fn shares_secret(&self, path: &Path, user: &str) -> Option<String> {
+        let is_shared = Rights::of_member(self.user.group.as_raw()).may_read(path).is_ok();
+        if !is_shared || file::open_to_all(path).is_some() {
+            return None;
+        }
+
+        let (shown, group, remedy) = (path.display(), self.group(), keep_private(path, user));
+        Some(format!(
+            "is \"{shown}\", which each member of the group {group} can read, such as a reader of rings: {remedy}"
+        ))
+    }
+
+    /// The obstacle, and the command that opens it for the unit's group. The owner stays, so the service cannot change the file.
     fn opened(&self, barrier: &Barrier, path: &Path) -> String {
         let word = quoted_path(&barrier.path);
         let (at, owner, mode) = (barrier.path.display(), privilege::user_name(barrier.owner), barrier.mode);
@@ -97,6 +123,38 @@ impl Service {
                 quoted(&shown.to_string())
             )),
         }
+    }
+
+    /// As [`Service::cannot_write`], for `upload` or `tables`. With `-`, systemd starts the capture also while that disk is missing.
+    pub(crate) fn cannot_deliver(&self, directory: &Path, user: (&str, &Rights)) -> Option<String> {
+        let place = self.output(String::new(), directory);
+        let Access::ReadOnly(setting) = self.sandbox.access(&place.directory) else {
+            return self.cannot_write(&place, user);
+        };
+
+        let shown = place.directory.display();
+        let line = format!("ReadWritePaths={}", quoted(&format!("-{shown}")));
+        Some(match place.directory.try_exists() {
+            // Then the line has no effect, so the unit may have it already.
+            Ok(false) => format!(
+                "\"{shown}\" does not exist, and its place is read-only in {UNIT} ({setting}): mount its disk or create it; the unit needs \"{line}\""
+            ),
+            _ => format!(
+                "\"{shown}\" is read-only in {UNIT} ({setting}): add \"{line}\" with \"sudo systemctl edit {UNIT}\""
+            ),
+        })
+    }
+
+    /// A warning if the unit cannot start without a destination, although none of the `needed` directories is in the same path.
+    pub(crate) fn depends_on(&self, destination: &Path, needed: &[OutputDirectory]) -> Option<String> {
+        let destination = self.directory.join(destination);
+        let is_needed = |path: &Path| needed.iter().any(|place| place.directory.starts_with(path));
+        let path = self.sandbox.required.iter().find(|path| destination.starts_with(path) && !is_needed(path))?;
+
+        let (shown, optional) = (path.display(), quoted(&format!("-{}", path.display())));
+        Some(format!(
+            "{UNIT} does not start while \"{shown}\" is missing, so nothing is captured: change its line to \"ReadWritePaths={optional}\""
+        ))
     }
 
     /// Why the service cannot create files in a directory. The unit's user creates a missing directory; `user` then writes there.

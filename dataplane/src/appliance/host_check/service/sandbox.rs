@@ -50,6 +50,8 @@ pub(super) struct Sandbox {
     pub managed: Vec<(PathBuf, &'static str)>,
     /// Paths that a setting requires but does not find. systemd then ends the start with status 226/NAMESPACE.
     pub missing: Vec<(&'static str, PathBuf)>,
+    /// The paths of `ReadWritePaths=` without a `-`. The unit starts only while they exist.
+    pub required: Vec<PathBuf>,
     /// The lines of `DeviceAllow=`; `None`: all devices are allowed.
     devices: Option<Vec<String>>,
 }
@@ -71,6 +73,8 @@ impl Sandbox {
         }
         let paths = sandbox.listed(unit, "ReadWritePaths");
         sandbox.read_only.add(paths, None);
+        let required = unit.words("ReadWritePaths").into_iter().filter(|word| !word.starts_with('-'));
+        sandbox.required = required.map(|word| word.trim_start_matches('+').into()).collect();
         let paths = sandbox.listed(unit, "ReadOnlyPaths");
         sandbox.read_only.add(paths, Some("ReadOnlyPaths="));
         let paths = sandbox.listed(unit, "InaccessiblePaths");

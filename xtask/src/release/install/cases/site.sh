@@ -58,8 +58,12 @@ example() { install -m 640 -g sluice $SITE/$1.toml $CONFIG; }
 # usage: drop_in NAME
 drop_in() { cp /usr/share/sluice/sluice.service.d/$1.conf.example $DROP_INS/$1.conf; }
 
-# usage: secret FILE NAME. The package's rule must make it readable for the service.
-secret() { install -m 600 $1 /etc/sluice/$2 && systemd-tmpfiles --create sluice.conf; }
+# usage: secret FILE NAME. The package's rule must make it readable for the service, and not for a reader of rings.
+secret() {
+    install -m 640 -g sluice $1 /etc/sluice/$2
+    systemd-tmpfiles --create sluice.conf
+    runuser -u nobody -g sluice -- test ! -r /etc/sluice/$2
+}
 
 start() {
     systemctl daemon-reload
