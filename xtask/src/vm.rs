@@ -28,6 +28,7 @@ mod service;
 mod situations;
 mod traffic;
 mod trials;
+mod unit;
 
 #[derive(clap::Args, Default)]
 pub struct Args {

@@ -5,7 +5,7 @@ use super::situations::complete;
 use super::trials::{contains, require};
 
 /// Runs a trial between two scripts. The second one runs after a failure too. `$a` and `$b` are the NICs.
-fn between(
+pub fn between(
     service: &mut Service<'_>,
     [before, after]: [&str; 2],
     trial: impl FnOnce(&mut Service<'_>) -> Result<String, String>,
@@ -18,7 +18,7 @@ fn between(
 }
 
 /// Waits until the health has this reason, or until it has ended.
-fn reason(service: &mut Service<'_>, label: &str, is_there: bool) -> Result<(), String> {
+pub fn reason(service: &mut Service<'_>, label: &str, is_there: bool) -> Result<(), String> {
     let line = format!("sluice_health_reasons{{reason=\"{label}\"}} {}", u8::from(is_there));
     service.metric_lines(&line).map(drop)
 }

@@ -4,7 +4,7 @@ use super::guest::Driver::{self, E1000e, Igb, Virtio, Vmxnet3};
 use super::parts::Kernel::{self, Newest, Oldest, Previous, Stable};
 use super::service::Service;
 use super::traffic::Frame;
-use super::{hosts, jobs, queues, situations, trials};
+use super::{hosts, jobs, queues, situations, trials, unit};
 
 /// The body of a trial. It gets the frames of the capture file.
 type Body = fn(&mut Service<'_>, &[Frame]) -> Result<String, String>;
@@ -89,9 +89,17 @@ const HOSTS: [Trial; 7] = [
     trial("host: the card of side B is unbound", |service, _| hosts::unbound(service)),
 ];
 
+/// The trials of the unit. No driver or kernel changes their result, so the table of drivers omits them.
+const UNIT: [Trial; 3] = [
+    trial("unit: a command runs out of memory", |service, _| unit::child_without_memory(service)),
+    trial("unit: a crash leaves no dump", |service, _| unit::crash(service)),
+    trial("unit: the archive's disk is missing", |service, _| unit::missing_archive(service)),
+];
+
 /// The guest of `cargo xtask verify`: igb with zero-copy.
 pub fn one() -> Vec<Boot> {
-    vec![Boot { kernel: Newest, words: "", cpus: 2, trials: vec![(Igb, FILE), (Igb, OPERATION), (Igb, PARTS)] }]
+    let trials = [FILE, OPERATION, PARTS].into_iter().chain(UNIT).map(|trial| (Igb, trial)).collect();
+    vec![Boot { kernel: Newest, words: "", cpus: 2, trials }]
 }
 
 pub fn all() -> Vec<Boot> {

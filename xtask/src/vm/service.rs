@@ -28,10 +28,11 @@ const HARMLESS: [&str; 4] = ["sides_silent", "side_silent", "core_slow", "generi
 #[derive(Clone, Copy)]
 pub struct Setup<'a> {
     pub mtu: usize,
-    /// More lines for the core, for each interface, and for each side.
+    /// More lines for the core, for each interface, for each side, and for the store.
     pub core: &'a str,
     pub interface: &'a str,
     pub side: &'a str,
+    pub store: &'a str,
     /// Groups besides those of [`Exchange`].
     pub groups: &'a [SocketAddrV4],
     /// The feed has a part on each CPU.
@@ -42,7 +43,7 @@ pub struct Setup<'a> {
 
 impl Default for Setup<'_> {
     fn default() -> Self {
-        Setup { mtu: 1_500, core: "", interface: "", side: "", groups: &[], has_parts: false, only: None }
+        Setup { mtu: 1_500, core: "", interface: "", side: "", store: "", groups: &[], has_parts: false, only: None }
     }
 }
 
@@ -70,7 +71,7 @@ impl<'a> Service<'a> {
 
     /// Stops the service, deletes its store and its log, and writes the configuration.
     pub fn configure(&mut self, setup: Setup<'_>) -> Result<(), String> {
-        let Setup { mtu, core, interface, side, groups, has_parts, only } = setup;
+        let Setup { mtu, core, interface, side, store, groups, has_parts, only } = setup;
         let nics = only.map_or(self.driver.nics().into(), |name| vec![name.to_string()]);
         let groups: Vec<String> = [&Exchange::groups(), groups].concat().iter().map(ToString::to_string).collect();
         // The two NICs have their cores in opposite order.
@@ -86,7 +87,7 @@ impl<'a> Service<'a> {
         // The time limits are long, because a busy host stops the guest for seconds.
         let mut config = format!(
             "[control]\ndrain = \"20s\"\nstall = \"25s\"\n[[core]]\nname = \"all\"\ncpu = 1\n{core}\n{second_core}\
-             [[store]]\nname = \"main\"\npath = \"{STORE}\"\n{store_core}\nsegment = \"32MiB\"\nflush = \"200ms\"\n\
+             [[store]]\nname = \"main\"\npath = \"{STORE}\"\n{store_core}\nsegment = \"32MiB\"\nflush = \"200ms\"\n{store}\n\
              [[feed]]\nname = \"iex\"\nprotocol = \"iex-tp\"\n{feed_cores}\nstore = \"main\"\nlink = {RING}\n\
              hold = \"5s\"\nside_timeout = \"5min\"\n"
         );
