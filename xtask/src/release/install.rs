@@ -24,6 +24,7 @@ mod judged;
 mod manual;
 mod process;
 mod root;
+mod upgrade;
 
 #[derive(clap::Args)]
 pub struct Args {
@@ -186,13 +187,17 @@ fn rpm_way(folder: &Path, checks: &mut Checks) -> Result<(), String> {
     let root = Root::new("rpm")?;
     let rpm = |args: [&str; 2]| {
         let mut rpm = shell::command("rpm");
-        shell::quiet(rpm.current_dir(folder).arg("--root").arg(root.path("")).args(args).arg("--nodeps"))
+        shell::output(rpm.current_dir(folder).arg("--root").arg(root.path("")).args(args).arg("--nodeps"))
     };
-    checks.hold("the RPM makes user, folders and files", rpm(["--install", &name]).and_then(|()| installed(&root)))?;
+    checks.hold("the RPM makes user, folders and files", rpm(["--install", &name]).and_then(|_| installed(&root)))?;
     checks.hold("the RPM runs the start page", file_commands(&root))?;
     root.shell("mkdir -p /var/lib/sluice/main; echo '#' >/etc/sluice/sluice.toml; systemctl enable sluice")?;
-    checks.hold("a new RPM leaves the service enabled", rpm(["--reinstall", &name]).and_then(|()| enabled(&root)))?;
-    checks.hold("recorded data remains without the RPM", rpm(["--erase", "sluice"]).and_then(|()| kept(&root)))?;
+    checks.hold("a new RPM leaves the service enabled", rpm(["--reinstall", &name]).and_then(|_| enabled(&root)))?;
+    checks.hold(
+        "a new RPM prints what the next start refuses",
+        upgrade::offline(&root, || rpm(["--reinstall", &name])),
+    )?;
+    checks.hold("recorded data remains without the RPM", rpm(["--erase", "sluice"]).and_then(|_| kept(&root)))?;
     checks.hold(
         "the removal of the RPM disables the service",
         root.shell("test ! -L /etc/systemd/system/multi-user.target.wants/sluice.service"),
@@ -234,6 +239,10 @@ fn package_way(folder: &Path, document: &Document, checks: &mut Checks) -> Resul
     checks.hold("a reload of a file with a mistake fails, and shows", refuses_a_mistake(&root))?;
     checks.hold("the service starts again after a kill", comes_back(&root))?;
     checks.hold("the service runs with the drop-in for ledgers", with_drop_in(&root).and_then(|()| active(&root)))?;
+    checks.hold(
+        "an upgrade prints what the next start refuses, and restarts nothing",
+        upgrade::beside_the_service(&root),
+    )?;
     follow(&root, document, &["Upgrading"], checks)?;
     checks.hold("the service is active after the upgrade", active(&root))?;
     stop(&root, checks)?;
@@ -339,6 +348,8 @@ fn units(root: &Root, checks: &mut Checks) -> Result<(), String> {
                   test ! -s /run/verify || { cat /run/verify; exit 1; }";
     let security =
         |most: u32| format!("systemd-analyze security --offline=true --no-pager --threshold={most} sluice.service");
+    let no_dumps = "for unit in sluice sluice-serve@ sluice-repair@; do grep -x LimitCORE=1 /usr/lib/systemd/system/$unit.service; done";
+    checks.hold("no unit with a secret allows a dump", root.shell(no_dumps))?;
     checks.hold("systemd-analyze verify", root.shell(verify))?;
     checks.hold("systemd-analyze security", root.shell(&security(EXPOSURE_MAX)))?;
     let of_the_job = "sluice-serve@a.service sluice-repair@a.service sluice-repair@a.timer";
