@@ -1,17 +1,18 @@
 //! Finds the process that uses a socket or a lock. /proc shows only processes that this user may see.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::fs;
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use crate::config::Transport;
 use crate::sys::process::privilege;
 
 /// A process that uses a socket or a lock.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) struct Holder {
+pub(crate) struct Holder {
     /// Its process id; 0 if only its user is known.
     pub process: u32,
     /// Its program's name.
@@ -71,48 +72,79 @@ pub(super) fn of_program(program: u32) -> Option<Holder> {
     processes().filter_map(Holder::of_process).filter(Holder::is_sluice).find(has)
 }
 
-/// The process that uses an address: from the tables of /proc/net and the descriptors of each process.
+/// A UDP socket with a port, or a TCP socket that listens.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct BoundSocket {
+    pub address: SocketAddr,
+    user: u32,
+    inode: u64,
+}
+
+/// The process that uses an address.
 pub(super) fn of_socket(address: &SocketAddr, transport: Transport) -> Option<Holder> {
-    let tables = match transport {
+    let uses_it = |socket: &BoundSocket| {
+        let is_wildcard = socket.address.ip().is_unspecified() || address.ip().is_unspecified();
+        socket.address.port() == address.port() && (is_wildcard || socket.address.ip() == address.ip().to_canonical())
+    };
+    let socket = bound_sockets(transport).into_iter().find(uses_it)?;
+    of_sockets(&[socket].into()).pop_first()
+}
+
+/// A process for each socket, from the descriptors of all processes.
+pub(crate) fn of_sockets(sockets: &BTreeSet<BoundSocket>) -> BTreeSet<Holder> {
+    let mut unknown: BTreeMap<PathBuf, u32> =
+        sockets.iter().map(|socket| (format!("socket:[{}]", socket.inode).into(), socket.user)).collect();
+    let mut holders = BTreeSet::new();
+    for process in processes() {
+        let descriptors = fs::read_dir(format!("/proc/{process}/fd")).into_iter().flatten().flatten();
+        for link in descriptors.filter_map(|entry| fs::read_link(entry.path()).ok()) {
+            if unknown.contains_key(&link)
+                && let Some(holder) = Holder::of_process(process)
+            {
+                unknown.remove(&link);
+                holders.insert(holder);
+            }
+        }
+        if unknown.is_empty() {
+            break;
+        }
+    }
+
+    holders.extend(unknown.into_values().map(|user| Holder { process: 0, program: String::new(), user }));
+    holders
+}
+
+/// The sockets of this network namespace, from the tables of /proc/net.
+pub(crate) fn bound_sockets(transport: Transport) -> Vec<BoundSocket> {
+    let names = match transport {
         Transport::Tcp => ["tcp", "tcp6"],
         Transport::Udp => ["udp", "udp6"],
     };
-    let tables = tables.into_iter().filter_map(|table| fs::read_to_string(format!("/proc/self/net/{table}")).ok());
-    let (user, inode) = tables.collect::<Vec<_>>().iter().find_map(|table| row_of(table, address, transport))?;
-    let link = format!("socket:[{inode}]");
-    let process = processes().find_map(|process| {
-        let mut descriptors = fs::read_dir(format!("/proc/{process}/fd")).ok()?.flatten();
-        let holds = |entry: fs::DirEntry| fs::read_link(entry.path()).is_ok_and(|to| *to == *Path::new(&link));
-        descriptors.any(holds).then_some(process)
-    });
-    let unknown = Holder { process: 0, program: String::new(), user };
-    Some(process.and_then(Holder::of_process).unwrap_or(unknown))
+    let tables = names.map(|name| fs::read_to_string(format!("/proc/thread-self/net/{name}")).unwrap_or_default());
+    tables.iter().flat_map(|table| table.lines()).filter_map(|line| socket_of(line, transport)).collect()
 }
 
-/// User and inode of the row that is bound to an address: `sl local_address rem_address st … uid timeout inode`
-/// (Documentation/networking/proc_net_tcp.rst).
-fn row_of(table: &str, address: &SocketAddr, transport: Transport) -> Option<(u32, u64)> {
+/// Reads a row: `sl local_address rem_address st … uid timeout inode` (Documentation/networking/proc_net_tcp.rst).
+fn socket_of(line: &str, transport: Transport) -> Option<BoundSocket> {
     /// `TCP_LISTEN` (include/net/tcp_states.h).
     const LISTENS: &str = "0A";
-    table.lines().skip(1).find_map(|line| {
-        let fields: Vec<&str> = line.split_whitespace().collect();
-        let (ip, port) = fields.get(1)?.split_once(':')?;
-        let same_port = u16::from_str_radix(port, 16) == Ok(address.port());
-        let wild = ip.bytes().all(|digit| digit == b'0') || address.ip().is_unspecified();
-        let listens = transport == Transport::Udp || *fields.get(3)? == LISTENS;
-        let ours = same_port && listens && (wild || ip.eq_ignore_ascii_case(&hex_of(&address.ip(), ip.len())));
-        ours.then(|| Some((fields.get(7)?.parse().ok()?, fields.get(9)?.parse().ok()?)))?
-    })
+    let fields: Vec<&str> = line.split_whitespace().collect();
+    if transport == Transport::Tcp && *fields.get(3)? != LISTENS {
+        return None;
+    }
+
+    let (ip, port) = fields.get(1)?.split_once(':')?;
+    let address = SocketAddr::new(ip_of(ip)?.to_canonical(), u16::from_str_radix(port, 16).ok()?);
+    Some(BoundSocket { address, user: fields.get(7)?.parse().ok()?, inode: fields.get(9)?.parse().ok()? })
 }
 
-/// An address in the format of /proc/net: words of 32 bits in the host's byte order, `digits` digits in total.
-fn hex_of(ip: &IpAddr, digits: usize) -> String {
-    let bytes: Vec<u8> = match (ip, digits) {
-        (IpAddr::V4(v4), 8) => v4.octets().to_vec(),
-        (IpAddr::V4(v4), _) => v4.to_ipv6_mapped().octets().to_vec(),
-        (IpAddr::V6(v6), _) => v6.octets().to_vec(),
-    };
-    bytes.as_chunks::<4>().0.iter().map(|word| format!("{:08X}", u32::from_ne_bytes(*word))).collect()
+/// Reads an address of /proc/net: words of 32 bits in the host's byte order.
+fn ip_of(hex: &str) -> Option<IpAddr> {
+    let word = |at: usize| u32::from_str_radix(hex.get(8 * at..8 * at + 8)?, 16).ok().map(u32::to_ne_bytes);
+    if hex.len() == 8 {
+        return word(0).map(IpAddr::from);
+    }
+    <[u8; 16]>::try_from([word(0)?, word(1)?, word(2)?, word(3)?].as_flattened()).ok().map(IpAddr::from)
 }
 
 /// The process that has locked a file or directory (flock), from /proc/locks:

@@ -6,7 +6,7 @@ mod destinations;
 mod files;
 mod frames;
 pub(crate) mod group_access;
-mod holder;
+pub(crate) mod holder;
 pub(crate) mod ledger_node;
 mod limits;
 mod rings;
@@ -20,7 +20,7 @@ use self::holder::Holder;
 use self::start::Start;
 use super::channel_keys::ChannelKeys;
 use super::groups;
-use super::interface::listeners::Listeners;
+use super::interface::listeners::{self, Listeners};
 use super::interface::{joins, queues, vlans};
 use crate::appliance::exit::{Exit, Failure};
 use crate::config::{self, Config, Finding, Through, Transport};
@@ -328,7 +328,10 @@ fn listeners(config: &Config, problems: &mut HostProblems) {
         let holder = || holder::of_socket(&config.control.listen, Transport::Tcp);
         let own =
             if interface.xdp.is_some() || holder().is_some() { joins::users_of(config) } else { joins::Users::new() };
-        problems.warnings.extend(Listeners::of(&groups(config, &settings.name)).warnings(&interface, &own));
+        match listeners::refusal(config, settings, |membership| own.get(&membership).copied().unwrap_or(0)) {
+            Some(finding) => problems.expected.push(finding),
+            None => problems.warnings.extend(Listeners::of(&groups(config, &settings.name)).warnings(&interface, &own)),
+        }
     }
 }
 

@@ -23,8 +23,10 @@ const SENDERS_MAX: usize = 10;
 
 /// Groups with their senders. `None`: any sender.
 pub(crate) type Groups = BTreeMap<IpAddr, BTreeSet<Option<IpAddr>>>;
-/// The number of sockets that have joined, by interface index and group.
-pub(crate) type Users = BTreeMap<(u32, IpAddr), usize>;
+/// An interface's index, and a group on it.
+pub(crate) type Membership = (u32, IpAddr);
+/// The number of sockets that have each membership.
+pub(crate) type Users = BTreeMap<Membership, usize>;
 
 /// The groups of all sides, by the interface that the configuration names for their joins.
 pub(crate) fn wanted(config: &Config) -> BTreeMap<&str, Groups> {

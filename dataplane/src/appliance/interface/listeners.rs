@@ -1,23 +1,112 @@
-//! Finds captured groups that other sockets have joined. The XDP program takes their packets away from these sockets.
+//! Finds the other programs that use the captured groups. The XDP program takes their packets away.
+//!
+//! The kernel counts the memberships of a group, and lists the bound sockets, but does not show which socket has joined.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use super::joins::Users;
-use crate::config::Finding;
+use super::groups;
+use super::joins::{Membership, Users};
+use crate::appliance::host_check::holder::{self, BoundSocket};
+use crate::config::{self, Config, Finding, Through, Transport};
 use crate::sys::net::interface::Interface;
+use crate::sys::process::host;
 
-/// The most groups that one warning names.
+/// The most groups or programs that one message names.
 const NAMED_MAX: usize = 8;
 /// The kernel itself joins these on each interface.
 const ALL_HOSTS: [IpAddr; 2] =
     [IpAddr::V4(Ipv4Addr::new(224, 0, 0, 1)), IpAddr::V6(Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1))];
+/// The manual's section that shows how to serve both programs.
+const MANUAL: &str = "docs/capture.md#beside-another-program";
 
-/// The other sockets of one captured interface.
+/// The UDP sockets that lose packets to the capture of one interface.
+#[derive(Default, PartialEq, Eq)]
+pub(crate) struct Receivers {
+    sockets: BTreeSet<BoundSocket>,
+    destinations: BTreeSet<SocketAddr>,
+}
+
+impl Receivers {
+    /// A socket receives a destination if it is bound to it, and the interface accepts that address without sluice
+    /// (`__udp_is_mcast_sock`, `ip_mc_sf_allow`). `own` counts the sockets of sluice that have a membership.
+    pub fn find(captured: &Interface, destinations: &[SocketAddr], own: impl Fn(Membership) -> usize) -> Receivers {
+        let ports: BTreeSet<u16> = destinations.iter().map(SocketAddr::port).collect();
+        let mut sockets = holder::bound_sockets(Transport::Udp);
+        sockets.retain(|socket| ports.contains(&socket.address.port()));
+        let mut found = Receivers::default();
+        if sockets.is_empty() {
+            return found;
+        }
+
+        let users = users();
+        let has_other_member = |membership| users.get(&membership).is_some_and(|count| *count > own(membership));
+        for on in captured.with_uppers() {
+            let addresses = host::addresses(&on.name).unwrap_or_default();
+            let accepts = |to: IpAddr| addresses.contains(&to) || has_other_member((on.index, to));
+            for &destination in destinations {
+                let mut bound = sockets.iter().filter(|socket| is_bound_to(socket.address, destination)).peekable();
+                if bound.peek().is_some() && accepts(destination.ip()) {
+                    found.sockets.extend(bound);
+                    found.destinations.insert(destination);
+                }
+            }
+        }
+        found
+    }
+
+    /// Names the programs and their groups. This searches the descriptors of all processes.
+    pub fn text(&self) -> Option<String> {
+        let destinations = named(self.destinations.iter())?;
+        let holders = holder::of_sockets(&self.sockets);
+        let hint = if holders.iter().any(|holder| holder.process == 0) { " (\"sudo ss -uanp\" names it)" } else { "" };
+        Some(format!("{destinations} from {}{hint}", named(holders.iter())?))
+    }
+
+    /// The reason against a capture. `force` is the setting or flag that overrides it.
+    pub fn refusal(&self, force: &str) -> Option<String> {
+        Some(format!(
+            "a capture would take the packets of {}: to serve both programs, capture a copy of the frames ({MANUAL}); {force} takes the packets anyway",
+            self.text()?
+        ))
+    }
+
+    /// The same for a running capture.
+    pub fn fault(&self) -> Option<String> {
+        let text = self.text()?;
+        Some(format!(
+            "sluice takes the packets of {text}: to serve both programs, capture a copy of the frames ({MANUAL})"
+        ))
+    }
+}
+
+/// An IPv6 socket on all addresses also receives IPv4, as Java's sockets do. /proc does not show `IPV6_V6ONLY`.
+fn is_bound_to(socket: SocketAddr, destination: SocketAddr) -> bool {
+    let is_wildcard = socket.ip().is_unspecified() && (socket.is_ipv6() || destination.is_ipv4());
+    socket.port() == destination.port() && (is_wildcard || socket.ip() == destination.ip())
+}
+
+/// Why `run` does not capture on this interface. libpcap only copies the frames.
+pub(crate) fn refusal(
+    config: &Config,
+    settings: &config::Interface,
+    own: impl Fn(Membership) -> usize,
+) -> Option<Finding> {
+    if settings.force || settings.through != Through::AfXdp {
+        return None;
+    }
+
+    let interface = Interface::find(&settings.name).ok()?;
+    let receivers = Receivers::find(&interface, &groups(config, &settings.name), own);
+    let what = receivers.refusal("force = true in [[interface]]")?;
+    Some(Finding { key: format!("interface \"{}\"", settings.name), what })
+}
+
+/// The other memberships of one captured interface. A membership alone loses nothing, but a program can read its group with libpcap.
 pub(crate) struct Listeners {
     groups: BTreeSet<IpAddr>,
     /// Their memberships at the last check, on any interface.
-    known: BTreeSet<(u32, IpAddr)>,
+    known: BTreeSet<Membership>,
 }
 
 impl Listeners {
@@ -28,30 +117,41 @@ impl Listeners {
 
     /// Warns of the memberships that are new since the last call. `own` are those of sluice.
     pub fn warnings(&mut self, captured: &Interface, own: &Users) -> Vec<Finding> {
-        let table = |name| std::fs::read(format!("/proc/thread-self/net/{name}")).unwrap_or_default();
-        let mut users = users_v4(&String::from_utf8_lossy(&table("igmp")));
-        users.extend(users_v6(&String::from_utf8_lossy(&table("igmp6"))));
+        let mut users = users();
         users.retain(|key, count| self.groups.contains(&key.1) && *count > own.get(key).copied().unwrap_or(0));
         let before = std::mem::replace(&mut self.known, users.into_keys().collect());
         if self.known.is_subset(&before) {
             return Vec::new();
         }
+
         let warning = |on: Interface| {
-            let mut new = self.known.difference(&before).filter(|(index, _)| *index == on.index);
-            let named: Vec<String> = new.by_ref().take(NAMED_MAX).map(|(_, group)| group.to_string()).collect();
-            let more = match new.count() {
-                0 => String::new(),
-                count => format!(" and {count} more"),
-            };
+            let new = self.known.difference(&before).filter(|(index, _)| *index == on.index);
             let what = format!(
-                "another socket has joined {}{more} on {}, but gets none of the packets that sluice captures: see docs/capture.md#beside-another-program",
-                named.join(", "),
+                "another socket has joined {} on {}, but gets none of the packets that sluice captures: see {MANUAL}",
+                named(new.map(|(_, group)| group))?,
                 on.name
             );
-            (!named.is_empty()).then(|| Finding { key: format!("interface \"{}\"", captured.name), what })
+            Some(Finding { key: format!("interface \"{}\"", captured.name), what })
         };
         captured.with_uppers().into_iter().filter_map(warning).collect()
     }
+}
+
+/// The first names, and the number of the others.
+fn named(mut names: impl Iterator<Item = impl ToString>) -> Option<String> {
+    let first = names.by_ref().take(NAMED_MAX).map(|name| name.to_string()).reduce(|a, b| format!("{a}, {b}"))?;
+    Some(match names.count() {
+        0 => first,
+        more => format!("{first} and {more} more"),
+    })
+}
+
+/// The memberships of all sockets of this network namespace.
+fn users() -> Users {
+    let table = |name| std::fs::read(format!("/proc/thread-self/net/{name}")).unwrap_or_default();
+    let mut users = users_v4(&String::from_utf8_lossy(&table("igmp")));
+    users.extend(users_v6(&String::from_utf8_lossy(&table("igmp6"))));
+    users
 }
 
 /// A line with the index of each interface, then an indented one for each group: `030201EF 2 …` (`igmp_mc_seq_show`).

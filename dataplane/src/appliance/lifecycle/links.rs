@@ -4,20 +4,47 @@ use std::sync::MutexGuard;
 
 use super::Appliance;
 use crate::appliance::interface::HostInterface;
-use crate::appliance::interface::joins::Joins;
-use crate::appliance::interface::listeners::Listeners;
+use crate::appliance::interface::joins::{Joins, Users};
+use crate::appliance::interface::listeners::{Listeners, Receivers};
+use crate::metrics::health_sign::{HealthReason, Sign, SignRule};
 use crate::sys::net::interface::NicError;
 use crate::sys::net::multicast::{LinkEvent, LinkWatcher};
 
 /// Time for the service manager to close the sockets of the earlier process. Until then they would look like another program's.
 const OLD_JOINS_NS: i64 = 5 * crate::units::NANOS_PER_SECOND;
 
+/// The other programs on an interface with an XDP program.
+struct OtherPrograms<'a> {
+    host: &'a HostInterface,
+    listeners: Listeners,
+    /// Those of the last check, and their sign. To name their processes is too slow for each check.
+    receivers: Receivers,
+    sign: Option<Sign>,
+}
+
+impl OtherPrograms<'_> {
+    fn check(&mut self, own: &Users) {
+        let HostInterface { config, interface, groups, .. } = self.host;
+        self.listeners.warnings(interface, own).iter().for_each(|warning| tracing::warn!("{warning}"));
+        if config.force {
+            return;
+        }
+
+        let receivers = Receivers::find(interface, groups, |membership| own.get(&membership).copied().unwrap_or(0));
+        if receivers != self.receivers {
+            let name = &config.name;
+            let what = receivers.fault().map(|fault| format!("interface \"{name}\": {fault}"));
+            self.sign = what.map(|what| Sign::new(HealthReason::OtherProgram, SignRule::Holds, name, what));
+            self.receivers = receivers;
+        }
+    }
+}
+
 pub(super) struct LinkWatch<'a> {
     appliance: &'a Appliance,
     events: Option<LinkWatcher>,
     joins: MutexGuard<'a, Joins>,
-    /// For each interface with an XDP program.
-    listeners: Vec<(&'a HostInterface, Listeners)>,
+    others: Vec<OtherPrograms<'a>>,
     /// When the search for other sockets begins.
     listeners_from_ns: i64,
 }
@@ -27,11 +54,18 @@ impl<'a> LinkWatch<'a> {
         let mut joins = appliance.guards.joins();
         joins.begin(now_ns);
         let with_program = appliance.interfaces.iter().filter(|host| host.program.is_some());
-        let listeners = with_program.map(|host| (host, Listeners::of(&host.groups))).collect();
+        let others = with_program
+            .map(|host| OtherPrograms {
+                host,
+                listeners: Listeners::of(&host.groups),
+                receivers: Receivers::default(),
+                sign: None,
+            })
+            .collect();
         let listeners_from_ns = if appliance.replaces_joins { now_ns + OLD_JOINS_NS } else { now_ns };
-        let mut watch = LinkWatch { appliance, events: LinkWatcher::open().ok(), joins, listeners, listeners_from_ns };
+        let mut watch = LinkWatch { appliance, events: LinkWatcher::open().ok(), joins, others, listeners_from_ns };
         watch.refresh_links();
-        watch.warn_of_listeners(now_ns);
+        watch.check_other_programs(now_ns);
         watch
     }
 
@@ -47,7 +81,7 @@ impl<'a> LinkWatch<'a> {
             presence.show(interfaces, &self.joins, &monitors.links);
         }
         if is_due {
-            self.warn_of_listeners(now_ns);
+            self.check_other_programs(now_ns);
         }
         self.joins.send(now_ns);
         presence.nothing_left(interfaces).or_else(|| self.open().filter(|_| is_due).find_map(HostInterface::changed))
@@ -101,14 +135,15 @@ impl<'a> LinkWatch<'a> {
         }
     }
 
-    fn warn_of_listeners(&mut self, now_ns: i64) {
+    fn check_other_programs(&mut self, now_ns: i64) {
         if now_ns < self.listeners_from_ns {
             return;
         }
 
         let own = self.joins.users();
-        for (host, listeners) in self.listeners.iter_mut().filter(|(host, _)| !host.is_lost()) {
-            listeners.warnings(&host.interface, &own).iter().for_each(|warning| tracing::warn!("{warning}"));
-        }
+        self.others.retain(|others| !others.host.is_lost());
+        self.others.iter_mut().for_each(|others| others.check(&own));
+        let signs = self.others.iter().filter_map(|others| others.sign.clone());
+        self.appliance.monitors.links.set_other_programs(signs.collect());
     }
 }

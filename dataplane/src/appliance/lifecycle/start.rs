@@ -11,7 +11,7 @@ use crate::appliance::exit::Failure;
 use crate::appliance::interface::attach::{attach, detach};
 use crate::appliance::interface::open::{hold, look_up};
 use crate::appliance::interface::presence::Presence;
-use crate::appliance::interface::vlans;
+use crate::appliance::interface::{listeners, vlans};
 use crate::appliance::topology::Topology;
 use crate::appliance::{host_check, privileges};
 use crate::capture::plan::QueueCounts;
@@ -29,6 +29,8 @@ impl Appliance {
     pub fn start(config: &Config) -> Result<Appliance, Failure> {
         // First, because every other thread would inherit them.
         let mut kept = KeptLinks::received();
+        // Before the change of user, because only root can name the process of another user.
+        refuse_to_take_packets(config, &kept)?;
         privileges::prepare(config)?;
         host_check::check_destinations(config)?;
         let numbered = vlans::numbered(config).map_err(|finding| Failure::usage(finding.to_string()))?;
@@ -108,6 +110,13 @@ impl Appliance {
             stall: config.control.stall.0,
         })
     }
+}
+
+/// Fails if another program would lose packets. The memberships of the earlier process are no other program's.
+fn refuse_to_take_packets(config: &Config, kept: &KeptLinks) -> Result<(), Failure> {
+    let refusal = |settings| listeners::refusal(config, settings, |(index, group)| kept.members(index, group));
+    let lines: Vec<String> = config.interfaces.iter().filter_map(refusal).map(|finding| finding.to_string()).collect();
+    if lines.is_empty() { Ok(()) } else { Err(Failure::host(lines.join("\nsluice: "))) }
 }
 
 /// The CPUs without a core, for the control threads, the threads for files, and the kernel's io workers.

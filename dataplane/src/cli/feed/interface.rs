@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use crate::appliance::interface::attach::possible_mode;
 use crate::appliance::interface::joins::Joins;
-use crate::appliance::interface::listeners::Listeners;
+use crate::appliance::interface::listeners::{Listeners, Receivers};
 use crate::cli::{Exit, Failure, take_signals};
 use crate::config::{self, Span};
 use crate::sys::clock;
@@ -68,7 +68,7 @@ pub struct LiveArgs {
     /// Replace the XDP program of another process.
     #[arg(long, requires = "interface")]
     pub replace: bool,
-    /// Allow the interface with the default route.
+    /// Capture even if the interface has the default route, or another program would lose its packets.
     #[arg(long, requires = "interface")]
     pub force: bool,
 }
@@ -208,7 +208,16 @@ fn read_af_xdp(
             interface.name
         )));
     }
-    let warnings = Listeners::of(&args.groups).warnings(interface, &watch.joins.users());
+
+    let own = watch.joins.users();
+    let receivers = Receivers::find(interface, &args.groups, |membership| own.get(&membership).copied().unwrap_or(0));
+    if !args.force
+        && let Some(refusal) = receivers.refusal("--force")
+    {
+        return Err(Failure::host(format!("interface \"{}\": {refusal}", interface.name)));
+    }
+
+    let warnings = Listeners::of(&args.groups).warnings(interface, &own);
     let mut rig = Rig::open(args, interface)?;
     rig.program.begin(&mut KeptLinks::default(), false).map_err(attach_failure)?;
     warnings.iter().for_each(|warning| eprintln!("sluice: warning: {warning}"));

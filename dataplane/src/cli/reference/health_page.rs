@@ -50,6 +50,7 @@ fn section(reason: HealthReason) -> Option<&'static str> {
         R::SidesSilent | R::SideSilent => "no-packets",
         R::GroupSilent => "silent-group",
         R::InterfaceMissing | R::RestartNeeded | R::NoInterface => "a-lost-interface",
+        R::OtherProgram => "another-program",
         R::RecoverFails => "lost-on-every-side",
         R::FramesLost => "lost-on-this-host",
         R::Unplaced | R::CopiesDiffer => "unplaced-packets",
@@ -93,6 +94,9 @@ fn cause(reason: HealthReason) -> &'static str {
         }
         R::ReloadIncomplete => "The last [reload](service.md#reloading) found changes that need a restart.",
         R::NoInterface => "The interfaces of all lines of a feed are missing.",
+        R::OtherProgram => {
+            "Another program has begun to receive a captured group, and gets no packets. The capture continues, but the next start would refuse."
+        }
         R::RecoverFails => {
             "A feed's request server sends none of the requested messages. The reason's text names the server and the cause."
         }

@@ -21,7 +21,7 @@ fn start(directory: &Path, text: &str) -> Run {
     Run::spawn(directory, tied_in(directory, &["run", "config.toml", "--report", "report.json"]))
 }
 
-fn has(status: &Value, reason: &str, subject: &str) -> bool {
+pub fn has(status: &Value, reason: &str, subject: &str) -> bool {
     let reasons = status["health"]["reasons"].as_array().expect("a list");
     reasons.iter().any(|one| one["reason"] == reason && one["subject"] == subject)
 }

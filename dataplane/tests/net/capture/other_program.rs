@@ -1,12 +1,12 @@
 //! Other sockets of the host that have joined a captured group.
 
-use std::net::{IpAddr, Ipv4Addr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 
 use sluice::internal::sys::net::interface::Interface;
 use sluice::internal::sys::net::multicast::Memberships;
 
-use super::lost_interface::answer;
-use crate::appliance::{Config, GROUP, PORT, Publisher, Run, emitted, workspace};
+use super::lost_interface::{answer, has};
+use crate::appliance::{Config, GROUP, PORT, Publisher, Run, emitted, get, workspace};
 use crate::support::netns::{self, Raw, Veth, command, ip};
 use crate::support::wait::until;
 
@@ -48,6 +48,104 @@ fn only_the_joins_of_other_sockets_are_warned_of() {
         let _socket = join("ff3e::1", "upper");
         assert_eq!(of(&["check", "--here", file]), [first, later]);
         assert_eq!(until("both are logged", || Some(warned(&run.log())).filter(|all| all.len() > 1)), [first, later]);
+    });
+}
+
+/// A feed handler on the interface with the address 10.9.0.2.
+fn handler() -> UdpSocket {
+    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, PORT)).expect("a free port");
+    socket.join_multicast_v4(&GROUP, &Ipv4Addr::new(10, 9, 0, 2)).expect("it joins");
+    socket
+}
+
+/// The name that the messages give to the test's process.
+fn this_process() -> String {
+    format!("from process {} (", std::process::id())
+}
+
+#[test]
+fn no_command_takes_the_packets_of_another_program_without_force() {
+    netns::run(|| {
+        let (folder, veth) = (workspace(), Veth::new("a", 1, 1500));
+        veth.address("10.9.0.2/24");
+        let _handler = handler();
+        let config = Config { sides: vec!["ai"], ..Config::default() };
+        let (file, group) = (config.write(folder.path()), format!("{GROUP}:{PORT}"));
+        let look = |command| vec!["feed", command, "--interface", "ai", "--group", &group, "--for", "1ms"];
+
+        for (args, exit, force) in [
+            (vec!["check", "--here", file], 2, "force = true"),
+            (vec!["run", file, "--for", "1ms"], 4, "force = true"),
+            (look("gaps"), 4, "--force"),
+            (look("decode"), 4, "--force"),
+        ] {
+            let (code, text) = answer(folder.path(), &args);
+            let parts = [&group, &this_process(), "capture.md#beside-another-program", force];
+            assert!(code == Some(exit) && parts.iter().all(|part| text.contains(part)), "{args:?}: {code:?}: {text}");
+        }
+
+        let (code, text) = answer(folder.path(), &[look("gaps"), vec!["--force"]].concat());
+        assert_eq!(code, Some(6), "{text}");
+        let interface = &format!("{}\nforce = true", config.interface);
+        let mut run = Run::start(folder.path(), &Config { interface, ..config });
+        run.logs("another socket has joined");
+        assert!(!has(&run.stop(), "other_program", "ai"));
+    });
+}
+
+#[test]
+fn only_a_socket_that_would_lose_packets_is_refused() {
+    netns::run(|| {
+        let (folder, [veth, _other]) = (workspace(), ["a", "b"].map(|name| Veth::new(name, 1, 1500)));
+        veth.address("10.9.0.2/24");
+        ip("link add link ai name upper up type macvlan");
+
+        // The captured destination, the address of the other socket, the interface of another membership, and the result.
+        for (captured, bound, joined_on, is_refused) in [
+            ("239.1.1.1:5000", "239.1.1.1:5000", Some("ai"), true),
+            ("239.1.1.1:5000", "0.0.0.0:5000", Some("upper"), true),
+            ("239.1.1.1:5000", "[::]:5000", Some("ai"), true),
+            ("[ff3e::1]:5000", "[ff3e::1]:5000", Some("ai"), true),
+            ("10.9.0.2:5000", "0.0.0.0:5000", None, true),
+            ("239.1.1.1:5000", "0.0.0.0:5000", None, false),
+            ("239.1.1.1:5000", "239.1.1.1:5000", Some("bi"), false),
+            ("239.1.1.1:5000", "0.0.0.0:5001", Some("ai"), false),
+            ("239.1.1.1:5000", "239.1.1.2:5000", Some("ai"), false),
+            ("239.1.1.1:5000", "10.9.0.2:5000", Some("ai"), false),
+            ("[ff3e::1]:5000", "0.0.0.0:5000", Some("ai"), false),
+            ("10.9.0.77:5000", "0.0.0.0:5000", None, false),
+        ] {
+            let group = captured.parse::<SocketAddr>().expect("an address").ip().to_string();
+            let _membership = joined_on.map(|interface| join(&group, interface));
+            // A program that another test starts can hold the last socket for a moment.
+            let _socket = until("the port is free", || UdpSocket::bind(bound).ok());
+
+            let look = ["feed", "gaps", "--interface", "ai", "--group", captured, "--for", "1ms"];
+            let (code, text) = answer(folder.path(), &look);
+            let found = (code, text.contains(&this_process()));
+            assert_eq!(found, (Some(if is_refused { 4 } else { 6 }), is_refused), "{bound}, {joined_on:?}: {text}");
+        }
+    });
+}
+
+#[test]
+fn a_program_that_joins_later_fails_the_health_and_the_capture_continues() {
+    netns::run(|| {
+        let (folder, veth) = (workspace(), Veth::new("a", 1, 1500));
+        veth.address("10.9.0.2/24");
+        let feed = "link = 1024\nhold = \"10ms\"\nside_timeout = \"1h\"";
+        let run = Run::start(folder.path(), &Config { sides: vec!["ai"], feed, ..Config::default() });
+
+        let handler = handler();
+        let status = run.until("the health names it", |status| has(status, "other_program", "ai"));
+        let verdict = status["overview"]["verdict"].as_str().expect("a line");
+        assert!(verdict.contains(&format!("takes the packets of {GROUP}:{PORT} from")), "{verdict}");
+        assert!(get("/healthz").is_err());
+
+        Raw::sender(&veth.outside).send(&Publisher::new(7, 60).frame(3));
+        drop(handler);
+        run.until("the reason ends", |status| emitted(status) == 3 && status["health"]["healthy"] == true);
+        run.stop();
     });
 }
 

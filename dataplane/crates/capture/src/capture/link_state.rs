@@ -89,7 +89,7 @@ struct Lost {
 }
 
 /// The captured interfaces' links.
-pub struct Links(Vec<Link>, Mutex<Lost>);
+pub struct Links(Vec<Link>, Mutex<Lost>, Mutex<Vec<Sign>>);
 
 impl Links {
     /// One item for each link: (interface as configured, up).
@@ -104,13 +104,23 @@ impl Links {
             generic_path: OnceLock::new(),
             spare_use: Mutex::default(),
         };
-        Links(interfaces.into_iter().map(link).collect(), Mutex::default())
+        Links(interfaces.into_iter().map(link).collect(), Mutex::default(), Mutex::default())
     }
 
     /// Sets whether each interface of a side is lost, and the signs for that.
     #[cfg(feature = "cli")]
     pub fn set_lost(&self, interfaces: BTreeMap<String, bool>, signs: Vec<Sign>) {
         *self.lost() = Lost { interfaces, signs };
+    }
+
+    /// Sets the signs for the other programs that lose packets to the capture.
+    #[cfg(feature = "cli")]
+    pub fn set_other_programs(&self, signs: Vec<Sign>) {
+        *self.other_programs() = signs;
+    }
+
+    fn other_programs(&self) -> MutexGuard<'_, Vec<Sign>> {
+        self.2.lock().expect("no thread panics while it holds this lock")
     }
 
     fn lost(&self) -> MutexGuard<'_, Lost> {
@@ -200,6 +210,7 @@ impl Source for Links {
 
     fn health(&self, _now: i64, out: &mut Vec<Sign>) {
         out.extend_from_slice(&self.lost().signs);
+        out.extend_from_slice(&self.other_programs());
         for link in &self.0 {
             if let Some((frames, what)) = &*link.spare_use.lock().expect("no thread panics while it holds this lock") {
                 out.push(Sign::new(HealthReason::SpareQueue, SignRule::Grows(*frames), &link.interface, what));

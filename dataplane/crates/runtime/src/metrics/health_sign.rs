@@ -127,6 +127,8 @@ reasons! {
     RestartNeeded: "restart_needed", Shown, 0;
     /// Each side of a feed lacks an interface.
     NoInterface: "no_interface", Unhealthy, 0;
+    /// A socket of another program loses its packets to the capture.
+    OtherProgram: "other_program", Unhealthy, 0;
     /// A mirror's copy lacks a record of its source for too long. The sign comes after 3 s.
     MirrorBehind: "mirror_behind", Unhealthy, 2;
     /// The same, as the source sees it. The source itself works.

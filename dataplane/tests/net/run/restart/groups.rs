@@ -1,12 +1,13 @@
 //! The host stays in its multicast groups while no process runs.
 
 use std::collections::BTreeSet;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr, UdpSocket};
 
 use nix::sys::signal::Signal;
 
 use super::Manager;
 use crate::appliance::{Config, PORT, workspace};
+use crate::support::Process;
 use crate::support::netns::{self, Raw, Veth, command, ip};
 use crate::support::wait::wait;
 
@@ -70,6 +71,37 @@ fn only_a_stop_or_the_file_makes_the_host_leave_a_group() {
         assert_eq!(names.len(), 101, "{names:?}");
         manager.release();
         wait("a stop ends all memberships", || joined(&port.inside) == 0);
+    });
+}
+
+#[test]
+fn a_restart_tells_its_own_memberships_from_those_of_another_program() {
+    netns::run(|| {
+        let (folder, port) = (workspace(), Veth::new("a", 1, 1500));
+        port.address("10.9.0.2/24");
+        let manager = Manager::new(folder.path());
+        let with_ipv6 = |numbers| {
+            let mut config = config(&port, numbers);
+            config.groups.push(format!("[ff05::1:1]:{PORT}"));
+            config
+        };
+
+        // The other program uses the same port, for a group that sluice does not capture yet.
+        let other = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, PORT)).expect("a free port");
+        other.join_multicast_v4(&group(30), &Ipv4Addr::new(10, 9, 0, 2)).expect("it joins");
+        manager.start(&with_ipv6(0..30)).stop_by(Signal::SIGINT);
+        manager.start(&with_ipv6(0..30)).process.kill();
+
+        // The file gains that group, and the other program joins one of the kept groups.
+        other.join_multicast_v4(&group(25), &Ipv4Addr::new(10, 9, 0, 2)).expect("it joins");
+        let refused = Process::run(&mut manager.command(&with_ipv6(0..31)));
+        let text = String::from_utf8_lossy(&refused.stderr);
+        let groups = format!("the packets of {}:{PORT}, {}:{PORT} from", group(25), group(30));
+        assert!(refused.status.code() == Some(4) && text.contains(&groups), "{text}");
+        assert_eq!(joined(&port.inside), 31, "the refused start leaves no group");
+
+        drop(other);
+        manager.start(&with_ipv6(0..31)).stop();
     });
 }
 

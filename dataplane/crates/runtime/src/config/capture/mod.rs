@@ -254,7 +254,7 @@ pub struct Interface {
     /// Replace the XDP program of another process.
     #[serde(default)]
     pub replace: bool,
-    /// Use the interface even if it has the default route.
+    /// Use the interface even if it has the default route, or another program would lose its packets.
     #[serde(default)]
     pub force: bool,
 }

@@ -7,7 +7,7 @@ pub mod mld;
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 
 use super::netlink::{self, Netlink};
 use super::socket_calls::{address_bytes, open_socket, set_option};
@@ -193,6 +193,27 @@ fn join(fd: BorrowedFd<'_>, group: IpAddr, interface: u32, source: Option<IpAddr
             let request = libc::ipv6_mreq { ipv6mr_multiaddr: group, ipv6mr_interface: interface };
             set_option(fd, level, libc::IPV6_ADD_MEMBERSHIP, &request)
         }
+    }
+}
+
+/// Whether a socket has joined `group` on the interface with index `interface`. The kernel gives a source filter only to a
+/// member (`ip_mc_gsfget`, `ip6_mc_msfget`).
+pub(crate) fn has_joined(socket: BorrowedFd<'_>, group: IpAddr, interface: u32) -> bool {
+    /// `struct group_filter` of linux/in.h, without sources. It begins as a `group_req` does.
+    #[repr(C)]
+    struct GroupFilter {
+        request: libc::group_req,
+        mode: u32,
+        sources: u32,
+    }
+
+    let request = libc::group_req { gr_interface: interface, gr_group: address_bytes(&(group, 0).into()).0 };
+    let mut filter = GroupFilter { request, mode: 0, sources: 0 };
+    let mut bytes = size_of::<GroupFilter>() as libc::socklen_t;
+    let level = if group.is_ipv4() { SOL_IP } else { libc::IPPROTO_IPV6 };
+    // SAFETY: `filter` is readable and writable for `bytes` bytes. It has room for no source, so the kernel writes none.
+    unsafe {
+        libc::getsockopt(socket.as_raw_fd(), level, libc::MCAST_MSFILTER, (&raw mut filter).cast(), &mut bytes) == 0
     }
 }
 

@@ -4,6 +4,7 @@
 //!
 //! It also keeps the sockets that have joined the multicast groups, so that no switch prunes the feed meanwhile.
 
+use std::net::IpAddr;
 use std::os::fd::{AsFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,6 +13,7 @@ use sd_notify::NotifyState;
 
 use super::{BpfError, Reason, XdpMode, XdpProgram, link};
 use crate::sys::net::interface::{Interface, XdpAttached};
+use crate::sys::net::multicast;
 
 /// Start of our descriptors' names in the service manager's store: `xdp-3`, `xdp-3-frags`.
 const NAME_START: &str = "xdp-";
@@ -58,6 +60,12 @@ impl KeptLinks {
     /// Detaches all remaining links: sluice no longer captures their interfaces.
     pub fn remove(self) {
         self.0.into_iter().for_each(KeptLink::remove);
+    }
+
+    /// The number of the earlier process's sockets that have joined `group` on the interface with this index.
+    pub fn members(&self, interface: u32, group: IpAddr) -> usize {
+        let sockets = self.0.iter().filter(|kept| kept.name == NAME_JOINS);
+        sockets.filter(|kept| multicast::has_joined(kept.fd.as_fd(), group, interface)).count()
     }
 
     /// Ends the memberships of the earlier process. Call it after this one has joined. Returns whether there were any.
