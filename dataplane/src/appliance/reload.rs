@@ -83,9 +83,7 @@ impl Reloader {
     /// Reads the file, applies the possible changes, and logs each change with its result. A file with errors changes nothing. Certificates
     /// and tokens are read again in any case.
     pub fn reload(&mut self, stores: &[Arc<StoreView>], ledger: Option<&Reload>) {
-        let path = self.path.clone();
-        let stalled = || Err(vec!["the disk of the file, or of a directory in it, does not answer".into()]);
-        match self.reading.run(READ_LIMIT, move || Reloader::read(&path)).unwrap_or_else(stalled) {
+        match self.read_in_time() {
             Ok(mut config) => {
                 self.keep_fitted_capacities(&mut config);
                 self.take(&config, stores, ledger);
@@ -109,6 +107,18 @@ impl Reloader {
         self.warning.clone()
     }
 
+    pub(crate) fn running(&self) -> &Config {
+        &self.running
+    }
+
+    /// The first reason why a start would refuse the file or its interfaces, as they are now.
+    pub(crate) fn refusal_of_next_start(&mut self) -> Option<String> {
+        match self.read_in_time() {
+            Ok(config) => host_check::refused_interfaces(&config).next().map(|finding| finding.to_string()),
+            Err(refusals) => Some(refusals.into_iter().next().unwrap_or_default()),
+        }
+    }
+
     /// The default capacity of a ring depends on the free memory of the moment. Another result is no change of the file.
     fn keep_fitted_capacities(&self, config: &mut Config) {
         for running in self.running.feeds.iter().filter(|feed| feed.is_capacity_fitted) {
@@ -118,6 +128,12 @@ impl Reloader {
                 feed.publish_capacity = running.publish_capacity;
             }
         }
+    }
+
+    fn read_in_time(&mut self) -> Result<Config, Vec<String>> {
+        let path = self.path.clone();
+        let stalled = || Err(vec!["the disk of the file, or of a directory in it, does not answer".into()]);
+        self.reading.run(READ_LIMIT, move || Reloader::read(&path)).unwrap_or_else(stalled)
     }
 
     fn read(path: &Path) -> Result<Config, Vec<String>> {

@@ -185,6 +185,16 @@ pub(crate) fn missing_hardware(config: &Config) -> impl Iterator<Item = Finding>
     problems.stops.into_iter().map(|(finding, _)| finding)
 }
 
+/// The reasons why a start would refuse the interfaces. It needs no privilege, so a running process can ask.
+pub(crate) fn refused_interfaces(config: &Config) -> impl Iterator<Item = Finding> {
+    let mut problems = HostProblems::default();
+    interfaces(config, &mut problems);
+    listeners(config, &mut problems);
+    problems.expected.retain(|finding| !problems.missing.contains(finding));
+    let stops = problems.stops.into_iter().map(|(finding, _)| finding);
+    stops.chain(problems.expected).chain(vlans::numbered(config).err())
+}
+
 /// Logs a shortage of memory or CPU time, for a server that has flags instead of a file.
 pub(crate) fn log_shortages(config: &Config) {
     let mut problems = HostProblems::default();

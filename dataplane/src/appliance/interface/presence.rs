@@ -35,7 +35,7 @@ impl Lack {
         match self {
             Lack::Gone => format!("interface \"{interface}\" is gone"),
             Lack::Down => format!("interface \"{interface}\" is down"),
-            Lack::Back => format!("interface \"{interface}\" is back: restart sluice"),
+            Lack::Back => format!("interface \"{interface}\" is back, but only a restart can open it"),
             Lack::Refused(error) => error.clone(),
         }
     }
@@ -97,6 +97,16 @@ impl Presence {
         self.feeds().find_map(|sides| all_gone(sides, interfaces))
     }
 
+    /// Each feed with an interface that is back and has a link.
+    pub fn returned(&self, interfaces: &[HostInterface], joins: &Joins) -> Vec<(&str, Interface)> {
+        let returned = self.0.iter().filter_map(|side| {
+            let (name, Lack::Back) = side.lack(interfaces, joins)? else { return None };
+            let interface = Interface::find(name).ok().filter(|interface| interface.carrier)?;
+            Some((side.feed.as_str(), interface))
+        });
+        returned.collect()
+    }
+
     /// Gives the present state to the health and the metrics.
     pub fn show(&self, interfaces: &[HostInterface], joins: &Joins, links: &Links) {
         // By this rule a reason ends at once, so no interface is both gone and back.
@@ -120,10 +130,8 @@ impl Presence {
         for ((name, lack), sides) in lacking {
             let (cause, get, sides) =
                 (lack.cause(name), if sides.len() == 1 { "gets" } else { "get" }, sides.join(", "));
-            signs.push(match lack {
-                Lack::Back => sign(HealthReason::RestartNeeded, name, format!("{cause} to capture {sides} again")),
-                _ => sign(HealthReason::InterfaceMissing, name, format!("{cause}: {sides} {get} no packets")),
-            });
+            let reason = if lack == Lack::Back { HealthReason::RestartNeeded } else { HealthReason::InterfaceMissing };
+            signs.push(sign(reason, name, format!("{cause}: {sides} {get} no packets")));
             lost.insert(name.into(), true);
         }
         links.set_lost(lost, signs);

@@ -7,7 +7,7 @@ use crate::appliance::interface::HostInterface;
 use crate::appliance::interface::joins::{Joins, Users};
 use crate::appliance::interface::listeners::{Listeners, Receivers};
 use crate::metrics::health_sign::{HealthReason, Sign, SignRule};
-use crate::sys::net::interface::NicError;
+use crate::sys::net::interface::{Interface, NicError};
 use crate::sys::net::multicast::{LinkEvent, LinkWatcher};
 
 /// Time for the service manager to close the sockets of the earlier process. Until then they would look like another program's.
@@ -85,6 +85,11 @@ impl<'a> LinkWatch<'a> {
         }
         self.joins.send(now_ns);
         presence.nothing_left(interfaces).or_else(|| self.open().filter(|_| is_due).find_map(HostInterface::changed))
+    }
+
+    /// Each feed with an interface that is back and has a link, but that only a start can open.
+    pub fn returned(&self) -> Vec<(&'a str, Interface)> {
+        self.appliance.presence.returned(&self.appliance.interfaces, &self.joins)
     }
 
     fn open(&self) -> impl Iterator<Item = &HostInterface> {

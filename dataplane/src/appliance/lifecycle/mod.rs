@@ -5,6 +5,7 @@ mod jobs;
 mod links;
 mod monitors;
 mod nic_drops;
+mod reopen;
 mod run;
 pub(crate) mod start;
 pub mod stop;

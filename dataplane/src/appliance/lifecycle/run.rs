@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::Appliance;
 use super::links::LinkWatch;
+use super::reopen::Reopen;
 use super::stop::Ending;
 use super::watchdog::{CHECK_EVERY, Watchdog};
 use crate::appliance::interface::timestamps::TimestampWarnings;
@@ -22,6 +23,7 @@ impl Appliance {
         let end = bound.map(|bound| clock::monotonic_ns() + bound.as_nanos() as i64);
         let mut watchdog = Watchdog::new(self.stall, clock::monotonic_ns());
         let mut links = LinkWatch::begin(self, clock::monotonic_ns());
+        let mut reopen = Reopen::new(reloader.running());
         let mut sides: Vec<bool> = Vec::new();
         let mut timestamps = TimestampWarnings::default();
         let mut nics_at = 0;
@@ -62,6 +64,9 @@ impl Appliance {
                 return Ending::Fault(reason);
             }
             if is_due {
+                if let Some(reason) = reopen.check(&links.returned(), &self.capture, reloader, clock::monotonic_ns()) {
+                    return Ending::Fault(reason);
+                }
                 nics_at = clock::monotonic_ns() + NICS_EVERY_NS;
                 timestamps.look(&self.interfaces, &self.capture);
                 super::monitors::read_clocks(&self.interfaces, &self.monitors.nic_clocks);

@@ -1,5 +1,6 @@
 //! Interfaces that are missing, disappear and return.
 
+use std::net::{Ipv4Addr, UdpSocket};
 use std::path::Path;
 
 use serde_json::Value;
@@ -79,6 +80,74 @@ fn one_side_is_enough_to_run_and_to_start() {
             let counts: Vec<usize> = stored(folder.path(), "store").values().map(|stream| stream.len()).collect();
             assert_eq!(counts, [20], "the channel has one stream");
         });
+    });
+}
+
+/// Starts a capture of two sides, and lets the interface of side A vanish and return while side B is live.
+fn with_returned_interface(
+    directory: &Path,
+    variables: &[(&str, &str)],
+    before_return: impl FnOnce(),
+) -> (Run, Veth, Publisher) {
+    let [_, b] = ["a", "b"].map(|name| Veth::new(name, 1, 1500));
+    let run = Run::start_in(directory, &Config { sides: vec!["ai", "bi"], ..Config::default() }, variables);
+    let (sender, mut publisher) = (Raw::sender(&b.outside), Publisher::new(7, 60));
+    let mut send_until = |reason| {
+        wait(reason, || {
+            sender.send(&publisher.frame(1));
+            has(&run.status(), reason, "ai")
+        });
+    };
+
+    ip("link del ai");
+    send_until("interface_missing");
+    before_return();
+    let a = Veth::new("a", 1, 1500);
+    send_until("restart_needed");
+    (run, a, publisher)
+}
+
+#[test]
+fn a_returned_interface_ends_the_process_when_it_alone_has_the_feed() {
+    netns::run(|| {
+        let folder = workspace();
+        let (mut run, a, mut publisher) = with_returned_interface(folder.path(), &[], || ());
+        // Without a service manager, a pause of the feed is no reason to end.
+        run.until("the feed pauses", |status| {
+            let mut reasons = status["health"]["reasons"].as_array().expect("a list").iter();
+            reasons.any(|one| one["reason"] == "sides_silent" && one["for_seconds"].as_f64() > Some(3.0))
+        });
+
+        let sender = Raw::sender(&a.outside);
+        wait("it ends", || {
+            (0..20).for_each(|_| sender.send(&publisher.frame(1)));
+            run.ended().is_some()
+        });
+        assert_eq!(run.wait().code(), Some(4));
+        run.logs("has no live side: start again");
+    });
+}
+
+#[test]
+fn a_service_restarts_for_a_returned_interface_unless_the_start_would_fail() {
+    netns::run(|| {
+        let folder = workspace();
+        let notify = folder.path().join("notify");
+        let variables = [("NOTIFY_SOCKET", notify.to_str().expect("text"))];
+        let (file, moved) = (folder.path().join("config.toml"), folder.path().join("moved.toml"));
+        let move_file = || std::fs::rename(&file, &moved).expect("it is there");
+        let (mut run, a, _) = with_returned_interface(folder.path(), &variables, move_file);
+        run.logs("stays closed because a restart would fail");
+
+        a.address("10.9.0.2/24");
+        let handler = UdpSocket::bind((GROUP, PORT)).expect("a free port");
+        handler.join_multicast_v4(&GROUP, &Ipv4Addr::new(10, 9, 0, 2)).expect("it joins");
+        std::fs::rename(&moved, &file).expect("it is there");
+        run.logs("a capture would take the packets");
+
+        drop(handler);
+        assert_eq!(run.wait().code(), Some(4));
+        run.logs("has no live side: start again");
     });
 }
 
