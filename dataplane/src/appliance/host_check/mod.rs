@@ -9,6 +9,7 @@ pub(crate) mod group_access;
 pub(crate) mod holder;
 pub(crate) mod ledger_node;
 mod limits;
+mod other_programs;
 mod rings;
 pub(crate) mod service;
 mod sockets;
@@ -20,10 +21,9 @@ use self::holder::Holder;
 use self::start::Start;
 use super::channel_keys::ChannelKeys;
 use super::groups;
-use super::interface::listeners::{self, Listeners};
-use super::interface::{joins, queues, vlans};
+use super::interface::{queues, vlans};
 use crate::appliance::exit::{Exit, Failure};
-use crate::config::{self, Config, Finding, Through, Transport};
+use crate::config::{self, Config, Finding, Through};
 use crate::needs::ports::{OnlyGeneric, only_generic};
 use crate::sys::net::interface::{Interface, NicError};
 use crate::sys::process::privilege::{Identity, Rights};
@@ -165,7 +165,7 @@ pub(crate) fn check_for(config: &Config, start: &Start, cpus: &[usize], before: 
     }
     files::check(config, start, &writer, &mut problems);
     if before == Before::Answer {
-        listeners(config, &mut problems);
+        other_programs::check(config, &mut problems);
         destinations::check(config, start, &writer, before, &mut problems);
         // The start logs these itself. This process may lack the rights to read a store.
         problems.warnings.extend(ChannelKeys::find(config).map(|keys| keys.warnings).unwrap_or_default());
@@ -189,7 +189,7 @@ pub(crate) fn missing_hardware(config: &Config) -> impl Iterator<Item = Finding>
 pub(crate) fn refused_interfaces(config: &Config) -> impl Iterator<Item = Finding> {
     let mut problems = HostProblems::default();
     interfaces(config, &mut problems);
-    listeners(config, &mut problems);
+    other_programs::check(config, &mut problems);
     problems.expected.retain(|finding| !problems.missing.contains(finding));
     let stops = problems.stops.into_iter().map(|(finding, _)| finding);
     stops.chain(problems.expected).chain(vlans::numbered(config).err())
@@ -327,20 +327,6 @@ fn interfaces(config: &Config, problems: &mut HostProblems) {
             problems.expected.push(finding);
         } else {
             problems.stops.push((finding, Exit::Host));
-        }
-    }
-}
-
-/// The groups of other sockets. The kernel only counts a group's users, so a running sluice counts with the joins of this file.
-fn listeners(config: &Config, problems: &mut HostProblems) {
-    for settings in config.interfaces.iter().filter(|settings| settings.through == Through::AfXdp) {
-        let Ok(interface) = Interface::find(&settings.name) else { continue };
-        let holder = || holder::of_socket(&config.control.listen, Transport::Tcp);
-        let own =
-            if interface.xdp.is_some() || holder().is_some() { joins::users_of(config) } else { joins::Users::new() };
-        match listeners::refusal(config, settings, |membership| own.get(&membership).copied().unwrap_or(0)) {
-            Some(finding) => problems.expected.push(finding),
-            None => problems.warnings.extend(Listeners::of(&groups(config, &settings.name)).warnings(&interface, &own)),
         }
     }
 }

@@ -150,6 +150,24 @@ fn a_program_that_joins_later_fails_the_health_and_the_capture_continues() {
 }
 
 #[test]
+fn check_finds_the_program_of_a_group_that_the_next_start_adds() {
+    netns::run(|| {
+        let (folder, veth) = (workspace(), Veth::new("a", 1, 1500));
+        veth.address("10.9.0.2/24");
+        let _handler = handler();
+        let mut config = Config { sides: vec!["ai"], groups: vec![format!("239.1.1.1:{PORT}")], ..Config::default() };
+        let _run = Run::start(folder.path(), &config);
+        let check = |config: &Config| answer(folder.path(), &["check", "--here", config.write(folder.path())]).1;
+
+        let text = check(&config);
+        assert!(!text.contains("take the packets"), "{text}");
+        config.groups.push(format!("{GROUP}:{PORT}"));
+        let text = check(&config);
+        assert!(text.contains(&format!("take the packets of {GROUP}:{PORT} {}", this_process())), "{text}");
+    });
+}
+
+#[test]
 fn the_manual_captures_beside_another_program() {
     netns::run(|| {
         let manual = include_str!("../../../../docs/capture.md").replace("eth1", "ai");
