@@ -12,6 +12,7 @@ pub(crate) mod delivery;
 pub mod directories;
 pub mod exit;
 pub mod explain;
+mod holder;
 pub mod host_check;
 pub(crate) mod import_inputs;
 pub mod interface;

@@ -6,7 +6,6 @@ mod destinations;
 mod files;
 mod frames;
 pub(crate) mod group_access;
-pub(crate) mod holder;
 pub(crate) mod ledger_node;
 mod limits;
 mod other_programs;
@@ -17,10 +16,10 @@ pub(crate) mod start;
 
 use std::collections::BTreeMap;
 
-use self::holder::Holder;
 use self::start::Start;
 use super::channel_keys::ChannelKeys;
 use super::groups;
+use super::holder::{self, Holder};
 use super::interface::{queues, vlans};
 use crate::appliance::exit::{Exit, Failure};
 use crate::config::{self, Config, Finding, Through};

@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use super::groups;
 use super::joins::{Membership, Users};
-use crate::appliance::host_check::holder::{self, BoundSocket};
+use crate::appliance::holder::{self, BoundSocket};
 use crate::config::{self, Config, Finding, Through, Transport};
 use crate::sys::net::interface::Interface;
 use crate::sys::process::host;

@@ -12,7 +12,7 @@ use crate::sys::process::privilege;
 
 /// A process that uses a socket or a lock.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct Holder {
+pub(super) struct Holder {
     /// Its process id; 0 if only its user is known.
     pub process: u32,
     /// Its program's name.
@@ -74,7 +74,7 @@ pub(super) fn of_program(program: u32) -> Option<Holder> {
 
 /// A UDP socket with a port, or a TCP socket that listens.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct BoundSocket {
+pub(super) struct BoundSocket {
     pub address: SocketAddr,
     user: u32,
     inode: u64,
@@ -91,7 +91,7 @@ pub(super) fn of_socket(address: &SocketAddr, transport: Transport) -> Option<Ho
 }
 
 /// A process for each socket, from the descriptors of all processes.
-pub(crate) fn of_sockets(sockets: &BTreeSet<BoundSocket>) -> BTreeSet<Holder> {
+pub(super) fn of_sockets(sockets: &BTreeSet<BoundSocket>) -> BTreeSet<Holder> {
     let mut unknown: BTreeMap<PathBuf, u32> =
         sockets.iter().map(|socket| (format!("socket:[{}]", socket.inode).into(), socket.user)).collect();
     let mut holders = BTreeSet::new();
@@ -115,7 +115,7 @@ pub(crate) fn of_sockets(sockets: &BTreeSet<BoundSocket>) -> BTreeSet<Holder> {
 }
 
 /// The sockets of this network namespace, from the tables of /proc/net.
-pub(crate) fn bound_sockets(transport: Transport) -> Vec<BoundSocket> {
+pub(super) fn bound_sockets(transport: Transport) -> Vec<BoundSocket> {
     let names = match transport {
         Transport::Tcp => ["tcp", "tcp6"],
         Transport::Udp => ["udp", "udp6"],
