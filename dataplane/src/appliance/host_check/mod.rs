@@ -6,9 +6,9 @@ mod destinations;
 mod files;
 mod frames;
 pub(crate) mod group_access;
-mod holder;
 pub(crate) mod ledger_node;
 mod limits;
+mod other_programs;
 mod rings;
 pub(crate) mod service;
 mod sockets;
@@ -16,14 +16,13 @@ pub(crate) mod start;
 
 use std::collections::BTreeMap;
 
-use self::holder::Holder;
 use self::start::Start;
 use super::channel_keys::ChannelKeys;
 use super::groups;
-use super::interface::listeners::Listeners;
-use super::interface::{joins, queues, vlans};
+use super::holder::{self, Holder};
+use super::interface::{queues, vlans};
 use crate::appliance::exit::{Exit, Failure};
-use crate::config::{self, Config, Finding, Through, Transport};
+use crate::config::{self, Config, Finding, Through};
 use crate::needs::ports::{OnlyGeneric, only_generic};
 use crate::sys::net::interface::{Interface, NicError};
 use crate::sys::process::privilege::{Identity, Rights};
@@ -165,7 +164,7 @@ pub(crate) fn check_for(config: &Config, start: &Start, cpus: &[usize], before: 
     }
     files::check(config, start, &writer, &mut problems);
     if before == Before::Answer {
-        listeners(config, &mut problems);
+        other_programs::check(config, &mut problems);
         destinations::check(config, start, &writer, before, &mut problems);
         // The start logs these itself. This process may lack the rights to read a store.
         problems.warnings.extend(ChannelKeys::find(config).map(|keys| keys.warnings).unwrap_or_default());
@@ -183,6 +182,16 @@ pub(crate) fn missing_hardware(config: &Config) -> impl Iterator<Item = Finding>
     cores(config, &Start::Caller, &Start::Caller.cpuset(), &mut problems);
     nodes(config, &mut problems);
     problems.stops.into_iter().map(|(finding, _)| finding)
+}
+
+/// The reasons why a start would refuse the interfaces. It needs no privilege, so a running process can ask.
+pub(crate) fn refused_interfaces(config: &Config) -> impl Iterator<Item = Finding> {
+    let mut problems = HostProblems::default();
+    interfaces(config, &mut problems);
+    other_programs::check(config, &mut problems);
+    problems.expected.retain(|finding| !problems.missing.contains(finding));
+    let stops = problems.stops.into_iter().map(|(finding, _)| finding);
+    stops.chain(problems.expected).chain(vlans::numbered(config).err())
 }
 
 /// Logs a shortage of memory or CPU time, for a server that has flags instead of a file.
@@ -318,17 +327,6 @@ fn interfaces(config: &Config, problems: &mut HostProblems) {
         } else {
             problems.stops.push((finding, Exit::Host));
         }
-    }
-}
-
-/// The groups of other sockets. The kernel only counts a group's users, so a running sluice counts with the joins of this file.
-fn listeners(config: &Config, problems: &mut HostProblems) {
-    for settings in config.interfaces.iter().filter(|settings| settings.through == Through::AfXdp) {
-        let Ok(interface) = Interface::find(&settings.name) else { continue };
-        let holder = || holder::of_socket(&config.control.listen, Transport::Tcp);
-        let own =
-            if interface.xdp.is_some() || holder().is_some() { joins::users_of(config) } else { joins::Users::new() };
-        problems.warnings.extend(Listeners::of(&groups(config, &settings.name)).warnings(&interface, &own));
     }
 }
 
