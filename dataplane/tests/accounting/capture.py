@@ -76,7 +76,7 @@ class Settings:
             zstd=self.zstd,
             **one_core,
             **({} if self.retains_all else {"retain_age": f"{self.retain_seconds}s"}),
-            **({"upload": UPLOAD, "upload_manifest": True} if self.uploads else {}),
+            **({"upload": UPLOAD} if self.uploads else {}),
         )
         if self.has_feed_per_channel:
             text += "".join(self._feed(f"feed{channel}", (channel,), list(cores)) for channel in self.channels)

@@ -43,7 +43,7 @@ impl Site {
     }
 }
 
-const WHOLE: &str = "upload = \"up\"\nupload_manifest = true";
+const WHOLE: &str = "upload = \"up\"";
 const SHORT: &str = "--messages 200";
 
 #[test]
@@ -148,7 +148,7 @@ fn a_missing_part_is_missing_in_the_copy_too() {
 fn segments_without_facts_are_not_judged_but_restored() {
     let site = Site::new();
     (1..=2).for_each(|day| import(site.0.path(), day));
-    site.upload(3, SHORT, "upload = \"up\"");
+    site.upload(3, SHORT, "upload = \"up\"\nupload_manifest = false");
     assert!(site.run(3, "URL --time 2024-03-01").contains("3 segments without a manifest"));
     assert!(site.run(0, "store restore URL --time 2024-03-01 --out copy").contains("fetched 2 segments"));
     assert_eq!(site.run(0, "store query copy --time 2024-03-01").matches(",message,").count(), 200);

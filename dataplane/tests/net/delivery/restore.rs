@@ -46,7 +46,7 @@ pub(super) fn judge_and_restore_a_day() {
     (1..=5).for_each(|day| import(folder, day));
     // Its segment is fetched in two pieces.
     generate(folder, 6, "--messages 145000");
-    configure(folder, 6, "segment = \"16MiB\"\nupload = \"s3://lake/feed\"\nupload_manifest = true");
+    configure(folder, 6, "segment = \"16MiB\"\nupload = \"s3://lake/feed\"");
     run(0, "run run.toml");
 
     link.reads.lock().expect("no panic").clear();
@@ -70,7 +70,7 @@ pub(super) fn judge_and_restore_a_day() {
     assert!(run(1, JUDGE).contains("segment 3 is missing"));
 
     generate(folder, 7, "--messages 200");
-    configure(folder, 7, "upload = \"s3://lake/feed\"\nupload_manifest = true");
+    configure(folder, 7, "upload = \"s3://lake/feed\"");
     let status: serde_json::Value = serde_json::from_str(&run(0, "run run.toml --json")).expect("JSON");
     let upload = super::destination(&status);
     assert_eq!((&upload["lost_segments"], &upload["delivered_segments"]), (&1.into(), &2.into()));

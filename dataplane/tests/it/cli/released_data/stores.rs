@@ -133,7 +133,8 @@ fn released_keys_of_groups_select_the_same_records() {
 fn a_segment_that_a_release_has_handed_over_is_not_uploaded_again() {
     let Some(released) = Released::copy(SECOND) else { return };
     let old = released.names("store-zstd", ".tri");
-    released.capture_into("store-zstd", &format!("upload = {:?}\n", released.path("uploaded")));
+    released
+        .capture_into("store-zstd", &format!("upload = {:?}\nupload_manifest = false\n", released.path("uploaded")));
     let mut new = released.names("store-zstd", ".tri");
     new.retain(|name| !old.contains(name));
     assert_eq!((old.len(), new.len()), (1, 1));
@@ -312,7 +313,8 @@ fn segments_that_a_release_has_delivered_are_not_delivered_again() {
     if !released.has_own_srv() {
         return;
     }
-    released.prepare_run("store-parts", "upload = \"/srv/archive\"\n");
+    // With the manifest, the empty archive would get its lost segments again.
+    released.prepare_run("store-parts", "upload = \"/srv/archive\"\nupload_manifest = false\n");
     let delivered_by_a_run = || {
         released.run_with_own_srv();
         let segments = |part: &str| if released.path(part).exists() { released.names(part, ".tri").len() } else { 0 };

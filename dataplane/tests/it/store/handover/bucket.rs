@@ -105,7 +105,8 @@ fn client(folder: &Path, words: &[&str], endpoint: &str) -> Command {
 }
 
 const RUN: &[&str] = &["run", "run.toml"];
-const UPLOAD: &str = "upload = \"s3://bucket/day\"";
+/// The stand-in lists nothing and returns no object, so it cannot keep a manifest.
+const UPLOAD: &str = "upload = \"s3://bucket/day\"\nupload_manifest = false";
 
 /// The objects below the prefix. A part that came twice is in its object twice.
 fn objects(parts: &Parts) -> BTreeMap<String, Vec<u8>> {
@@ -215,7 +216,7 @@ fn a_key_that_may_only_write_delivers_the_manifest_and_spares_that_of_another_st
         folder.path(),
         &["feed", "generate", "--protocol", "deep", "--messages", "200", "--out", "a.pcapng"],
     ));
-    configure(folder.path(), &format!("{UPLOAD}\nupload_manifest = true"));
+    configure(folder.path(), "upload = \"s3://bucket/day\"");
     let (url, parts) = server(|request| match request.starts_with("GET") {
         true => Answer::Error(403, "AccessDenied"),
         false => Answer::Normal,

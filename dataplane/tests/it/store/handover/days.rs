@@ -1,4 +1,4 @@
-//! An upload with `upload_manifest` keeps the proof of each day, whatever happens to the local store.
+//! An upload keeps the proof of each day, whatever happens to the local store.
 
 use std::os::unix::fs::MetadataExt;
 
@@ -10,7 +10,7 @@ struct Site(tempfile::TempDir);
 impl Site {
     fn new() -> Site {
         let site = Site(tempfile::tempdir().expect("a folder"));
-        configure(site.0.path(), "upload = \"up\"\nupload_manifest = true");
+        configure(site.0.path(), "upload = \"up\"");
         site
     }
 

@@ -4,7 +4,7 @@ use super::*;
 use crate::support::command::{SLUICE, found, with_service_umask};
 use crate::support::{may_change_user, skip};
 
-const KEYS: &str = "upload = \"far/up\"\nupload_manifest = true\n[report]\ndir = \"reports\"";
+const KEYS: &str = "upload = \"far/up\"\n[report]\ndir = \"reports\"";
 
 #[track_caller]
 fn shell(folder: &Path, line: &str) {

@@ -75,9 +75,9 @@ pub struct Store {
     /// Copy each sealed segment to this archive: a directory, or `s3://BUCKET/PREFIX`, `gs://…`, `az://…`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upload: Option<String>,
-    /// Also upload the manifest of each day, so that the archive is a complete store. sluice then needs permission to read and to list
-    /// the destination.
-    #[serde(default)]
+    /// Also upload the manifest of each day, so that the archive is a complete store. Turn it off only for a bucket that cannot
+    /// replace objects, or for a directory from which a job collects each file.
+    #[serde(default = "Store::upload_manifest_default")]
     pub upload_manifest: bool,
     /// Run this command for each sealed segment: the program and its arguments. The segment's path comes last.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -131,6 +131,9 @@ impl Store {
         Span(std::time::Duration::from_secs(15 * 60))
     }
     fn direct_default() -> bool {
+        true
+    }
+    fn upload_manifest_default() -> bool {
         true
     }
     fn zero_bytes() -> Bytes {
