@@ -744,9 +744,9 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "the archive of store {{ $labels.store }} on {{ $labels.instance }} no longer gets lost segments again"
+          summary: "the archive of store {{ $labels.store }} on {{ $labels.instance }} has lost a segment twice"
           description: >-
-            It has lost a segment twice, so retention can delete the only copy. First find out what removes the objects,
+            sluice sends it no more, so retention can delete the only copy. First find out what removes the objects,
             then repeat all deliveries.
           runbook: /usr/share/doc/sluice/docs/troubleshoot.md#archive-lost-segments
 

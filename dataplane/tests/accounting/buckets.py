@@ -72,7 +72,7 @@ class Site:
         (self.host.folder / "day.pcap").write_bytes(write_pcap(frames))
 
         sizes = {"segment": "512KiB", "block": "128KiB", "blocks_in_flight": 8}
-        store = {"upload": self.upload, "upload_manifest": True} | sizes | self.keys | keys
+        store = {"upload": self.upload} | sizes | self.keys | keys
         text = control(PORT) + section("[process]", lock_memory=False) + section("[[core]]", name="c", cpu=cpus()[0])
         text += section("[[store]]", name="main", path=self.store, core="c", **store)
         text += section("[[feed]]", name="feed", protocol=MOLD.name, core="c", store="main", fingerprints=65536)
@@ -162,7 +162,7 @@ def _lost(host: Host, harm: str) -> None:
 def _lost_in_parts(host: Host) -> None:
     """Empty the bucket under a running capture, twice."""
     bucket, site = Bucket(host), Site(host)
-    live = Live(host, 2, upload_manifest=True)
+    live = Live(host, 2)
 
     def seal_one_more() -> None:
         """Let each part that has a segment deliver another one."""
@@ -203,7 +203,7 @@ def _lost_in_parts(host: Host) -> None:
     lost += empty_bucket()
     require_losses(lost)
     _require_in(get(PORT, "/metrics")[1].decode(), 'resending_stopped{store="main",destination="upload"} 1')
-    _require_in(host.run("stat", "sluice.toml", codes=(0, 1)).stdout.decode(), "resending has stopped")
+    _require_in(host.run("stat", "sluice.toml", codes=(0, 1)).stdout.decode(), "some of them twice")
     require(max(Counter(bucket.keys_of("complete")).values()) == 2, "the uploads do not end")
     live.capture.end(signal.SIGTERM, (0,))
 
@@ -211,7 +211,7 @@ def _lost_in_parts(host: Host) -> None:
 def _lost_at_the_limit(host: Host) -> None:
     """Put a snapshot back under a full store. The next seal lets retention delete a segment that the archive lacks."""
     bucket, site = Bucket(host), Site(host)
-    live = Live(host, 1, upload_manifest=True, retain="2MiB")
+    live = Live(host, 1, retain="2MiB")
 
     def stored() -> set[str]:
         return {f"feed/{path.name}" for path in site.segments()}
@@ -254,6 +254,39 @@ def _oldest_go(host: Host, kept: int) -> None:
 
     require(len(bucket.keys_of("complete")) == len(site.segments()), f"it sent {bucket.keys_of('complete')}")
     require("lost by the archive" not in told, f"it reports a loss: {told!r}")
+
+
+def _expiry_after_a_loss(host: Host) -> None:
+    """Let objects expire in the order of their uploads. The one that was sent again outlives its neighbours."""
+    bucket, site = Bucket(host), Site(host)
+    site.load_all(1, 2, 3, 4, 5)
+    first, lost, *others = bucket.segments()
+    del bucket.objects[lost]
+    site.load_all(6)
+
+    for key in first, *others[:2]:
+        del bucket.objects[key]
+    told = site.load_all(7, 8)
+    require("lost by the archive" not in told, f"it reports a loss: {told!r}")
+
+    later = bucket.segments()[-2]
+    del bucket.objects[later]
+    site.load_all(9)
+    del bucket.objects[later]
+    _require_in(site.load_all(10), "some of them twice")
+    sent = Counter(bucket.keys_of("complete"))
+    require({key: times for key, times in sent.items() if times > 1} == {lost: 2, later: 2}, f"it sent {sent}")
+
+
+def _expiry_before_the_manifest(host: Host) -> None:
+    """Add the manifest to an upload of bare segments, whose oldest one has expired."""
+    bucket, site = Bucket(host), Site(host)
+    site.load_all(1, 2, upload_manifest=False)
+    del bucket.objects[bucket.segments()[0]]
+
+    told = site.load_all(3, 4)
+    require(len(bucket.keys_of("complete")) == 4 and "lost by the archive" not in told, f"it reports {told!r}")
+    site.check(2)
 
 
 def _missing_mount(host: Host) -> None:
@@ -455,6 +488,8 @@ BUCKET_CASES: dict[str, Callable[[Host], None]] = {
     "lost:at-the-limit": _lost_at_the_limit,
     "spool": partial(_oldest_go, kept=0),
     "early-expiry": partial(_oldest_go, kept=2),
+    "expiry:after-a-loss": _expiry_after_a_loss,
+    "expiry:before-the-manifest": _expiry_before_the_manifest,
     "missing-mount": _missing_mount,
     "large-archive": _large_archive,
     "write-once:azure": partial(_write_once, status=409, code="BlobImmutableDueToPolicy"),

@@ -121,7 +121,7 @@ pub fn destination(destination: &Value) -> String {
 /// What a destination has lost after the delivery.
 pub(super) fn archive_losses(destination: &Value) -> Option<String> {
     let lost = Some(number(&destination["lost_segments"])).filter(|lost| *lost > 0)?;
-    let rest = if destination["resending_stopped"] == true { ", and resending has stopped" } else { "" };
+    let rest = if destination["resending_stopped"] == true { ", some of them twice" } else { "" };
     Some(format!("{} lost by the archive{rest}", grouped(lost)))
 }
 

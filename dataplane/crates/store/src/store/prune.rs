@@ -49,7 +49,14 @@ impl Destinations {
             let entries = delivered::read(part).unwrap_or_else(|error| {
                 let mut label = Label::unnamed();
                 label.target = error;
-                vec![Entry { label, in_use: true, has_worked: true, highest: None, done: Default::default() }]
+                vec![Entry {
+                    label,
+                    in_use: true,
+                    has_worked: true,
+                    highest: None,
+                    resent: Vec::new(),
+                    done: Default::default(),
+                }]
             });
             entries.into_iter().filter(|entry| entry.in_use).map(|entry| (part.clone(), entry)).collect::<Vec<_>>()
         };

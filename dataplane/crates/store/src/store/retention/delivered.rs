@@ -61,6 +61,9 @@ pub(crate) struct Entry {
     /// The highest number of a segment that it has received, also after retention. Releases up to 0.7.0 do not keep it.
     #[serde(default)]
     pub(crate) highest: Option<u64>,
+    /// The segments that it has lost and that were sent again, in that order. Releases up to 0.8.0 do not keep them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) resent: Vec<String>,
     /// The names of its segments.
     #[serde(skip)]
     pub(crate) done: BTreeSet<String>,
@@ -89,7 +92,7 @@ pub(crate) fn read(directory: &Path) -> Result<Vec<Entry>, String> {
     let Some(record) = text(&path)? else {
         let entry = |list: String| {
             let done = list.lines().map(String::from).collect();
-            Entry { label: Label::unnamed(), in_use: true, has_worked: true, highest: None, done }
+            Entry { label: Label::unnamed(), in_use: true, has_worked: true, highest: None, resent: Vec::new(), done }
         };
         return Ok(text(&directory.join(LIST_NAME))?.map(entry).into_iter().collect());
     };

@@ -61,10 +61,10 @@ pub(super) const DESTINATION: [DestinationField; 10] = [
         LABELS,
         "Delivered segments that the archive was found to lack, also if sluice has sent them again",
     ),
-    DestinationField::flag("resending_stopped", |of| of.archive.has_stopped_resending.into()).metric(
+    DestinationField::flag("resending_stopped", |of| of.archive.has_lost_twice.into()).metric(
         "sluice_store_destination_resending_stopped",
         LABELS,
-        "Whether the archive has lost a segment twice, so that sluice no longer sends lost segments again",
+        "Whether the archive has lost a segment twice, so that sluice no longer sends that segment",
     ),
 ];
 
