@@ -63,7 +63,7 @@ fn drain(writer: &mut StoreWriter<Vec<u8>>, number: &mut u64) {
             Op::Write { slot, bytes, .. } => writer.on_write(slot, Ok(bytes), 0),
             Op::Sync { segment } => writer.on_sync(segment, Ok(()), 0),
             Op::Seal { segment, .. } => writer.on_sealed(segment, Ok(()), 0),
-            Op::Discard { .. } => {}
+            Op::Abandon { .. } | Op::Discard { .. } => {}
         }
     }
 }

@@ -62,6 +62,7 @@ enum Flight {
     Sync { segment: u64, mark: u64 },
     Next,
     Seal { segment: u64, footer: Vec<u8>, end: u64 },
+    Abandon { segment: u64 },
 }
 
 struct Sim {
@@ -235,6 +236,7 @@ impl Sim {
                     }
                 }
                 Op::Seal { segment, footer, end } => self.flights.push(Flight::Seal { segment, footer, end }),
+                Op::Abandon { segment } => self.flights.push(Flight::Abandon { segment }),
                 Op::Discard { segment } => {
                     self.segments.remove(&segment).expect("a segment that exists is discarded");
                 }
@@ -261,6 +263,7 @@ impl Sim {
                 }
             }
             Flight::Seal { segment, footer, end } => self.complete_seal(segment, footer, end),
+            Flight::Abandon { segment } => self.writer.on_sealed(segment, Err(DiskError::Io(libc::EIO)), self.now),
             Flight::Write { segment, slot, offset, mut bytes, from, early } => {
                 if early {
                     // The writer has released the block: the disk reads its present content.

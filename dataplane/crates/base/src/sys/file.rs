@@ -240,7 +240,14 @@ fn path_text(path: &Path) -> io::Result<CString> {
 
 /// Reserves the file's first `bytes` bytes and extends it to them, so that later writes neither allocate nor extend
 /// (both would be punted to kernel workers). Returns false where the file system cannot preallocate.
+///
+/// Also false on btrfs. It frees an extent only as a whole, so a file that is cut later would keep up to 256 MiB of the disk.
 pub fn preallocate(file: &File, bytes: u64) -> io::Result<bool> {
+    use nix::sys::statfs::{BTRFS_SUPER_MAGIC, fstatfs};
+    if fstatfs(file).is_ok_and(|found| found.filesystem_type() == BTRFS_SUPER_MAGIC) {
+        return Ok(false);
+    }
+
     loop {
         return match fallocate(file, FallocateFlags::empty(), 0, bytes as i64) {
             Ok(()) => Ok(true),

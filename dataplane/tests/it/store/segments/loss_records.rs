@@ -33,7 +33,7 @@ impl Disk {
             }
             (Some(Op::Sync { segment }), _) => writer.on_sync(segment, Ok(()), now),
             (Some(Op::Seal { segment, .. }), _) => writer.on_sealed(segment, Ok(()), now),
-            (Some(Op::Discard { .. }) | None, _) => {}
+            (Some(Op::Abandon { .. } | Op::Discard { .. }) | None, _) => {}
         }
     }
 

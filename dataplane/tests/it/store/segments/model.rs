@@ -146,18 +146,25 @@ fn a_failed_write_is_reported_with_its_ranges_and_a_short_write_is_continued() {
 }
 
 #[test]
-fn a_failed_sync_stops_the_durable_watermark_for_good() {
+fn a_failed_sync_ends_its_segment_without_a_footer_and_stops_the_durable_watermark_for_good() {
     let mut writer = machine(WriterSettings { sync: SyncPolicy::EveryBlock, ..WriterSettings::default() }, 4);
     writer.segment_ready(grant(1), 0);
-    for (sequence, result) in [(1, Ok(())), (2, Err(DiskError::Io(5))), (3, Ok(()))] {
+    for (sequence, segment, result) in [(1, 1, Ok(())), (2, 1, Err(DiskError::Io(5))), (3, 2, Ok(()))] {
         append(&mut writer, sequence..=sequence, 0);
         writer.flush(0);
         let (slot, bytes, _) = writes(&ops(&mut writer))[0];
         writer.on_write(slot, Ok(bytes), 0);
-        ops(&mut writer);
-        writer.on_sync(1, result, 0);
+        assert_eq!(ops(&mut writer), [Op::Sync { segment }]);
+        writer.on_sync(segment, result, 0);
+
+        if result.is_err() {
+            assert_eq!(ops(&mut writer), [Op::Abandon { segment }]);
+            writer.on_sealed(segment, result, 0);
+            writer.segment_ready(grant(2), 0);
+        }
     }
-    assert_eq!((writer.durable_arrival(), writer.counters().failed_syncs), (1, 1));
+    let counters = writer.counters();
+    assert_eq!((writer.durable_arrival(), counters.failed_syncs, counters.failed_seals), (1, 1, 1));
 }
 
 #[test]

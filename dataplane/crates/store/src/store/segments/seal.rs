@@ -25,7 +25,7 @@ pub(crate) fn seal(file: &File, path: &Path, sealed: &Path, footer: &[u8], end: 
     // Readers use the footer from here on. They need not read all blocks during the sync, which can take long.
     let cut = written.as_ref().map_or(Ok(()), |()| file.set_len(end + footer.len() as u64));
     // The blocks become durable even if the footer finds no space.
-    file.sync_all().map_err(io("sync"))?;
+    file.sync_all().inspect_err(|_| forget_unwritten(file)).map_err(io("sync"))?;
     written.map_err(io(WRITE_FOOTER))?;
     cut.map_err(io("cut"))?;
     if sealed.exists() {
@@ -33,6 +33,13 @@ pub(crate) fn seal(file: &File, path: &Path, sealed: &Path, footer: &[u8], end: 
     }
     fs::rename(path, sealed).map_err(io("rename"))?;
     sync_parent(sealed)
+}
+
+/// Lets readers see what the disk has after a failed sync. The kernel keeps the pages that it could not write, and takes them for clean.
+pub(crate) fn forget_unwritten(file: &File) {
+    // Only clean pages can be dropped. The caller has an error to report already.
+    _ = file.sync_all();
+    _ = file::drop_cache(file);
 }
 
 pub(crate) fn sync_parent(path: &Path) -> Result<(), StoreError> {

@@ -107,6 +107,10 @@ impl StoreIo {
                 self.open.retain(|(number, _)| *number != segment);
                 self.files.ask(FilesRequest::Seal { segment, footer, end });
             }
+            Op::Abandon { segment } => {
+                self.open.retain(|(number, _)| *number != segment);
+                self.files.ask(FilesRequest::Abandon(segment));
+            }
             Op::Discard { segment } => {
                 self.open.retain(|(number, _)| *number != segment);
                 self.files.ask(FilesRequest::Discard(segment));

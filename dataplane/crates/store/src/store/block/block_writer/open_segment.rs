@@ -29,6 +29,8 @@ pub struct OpenSegment {
     pub sync: Option<u64>,
     /// When the oldest write finished that is not synced yet.
     pub unsynced: Option<i64>,
+    /// The disk can lack blocks that the index names.
+    pub has_failed_sync: bool,
 }
 
 impl OpenSegment {
@@ -48,6 +50,7 @@ impl OpenSegment {
             seal_again: None,
             sync: None,
             unsynced: None,
+            has_failed_sync: false,
         }
     }
 

@@ -284,11 +284,13 @@ impl<B: BlockBuffer> StoreWriter<B> {
             .expect("a segment lives until its blocks are settled")
     }
 
-    /// Takes the result of a sync.
+    /// Takes the result of a sync. A failure ends the segment, and no later success can seal it.
     pub fn on_sync(&mut self, number: u64, result: Result<(), DiskError>, now: i64) {
         let failed = result.is_err();
         let segment = self.segment_mut(number);
         let serial = segment.sync.take().expect("one sync was out");
+        segment.has_failed_sync |= failed;
+
         if failed {
             self.counters.failed_syncs += 1;
             self.stop_durable();
@@ -296,6 +298,10 @@ impl<B: BlockBuffer> StoreWriter<B> {
             self.counters.syncs += 1;
         }
         self.settle_orders(number, serial);
+
+        if failed && !self.settings.single {
+            self.leave_below(number + 1, now);
+        }
         self.settle(now);
     }
 
@@ -375,8 +381,11 @@ impl<B: BlockBuffer> StoreWriter<B> {
             }
             if segment.seal_due(now) {
                 segment.sealing = true;
-                let footer = segment.footer();
-                self.ops.push_back(Op::Seal { segment: segment.info.number, footer, end: segment.next_offset });
+                let number = segment.info.number;
+                self.ops.push_back(match segment.has_failed_sync {
+                    true => Op::Abandon { segment: number },
+                    false => Op::Seal { segment: number, footer: segment.footer(), end: segment.next_offset },
+                });
             }
         }
         while let Some(order) = self.pending_writes.pop_front_if(|order| order.progress == Progress::Settled) {

@@ -101,6 +101,12 @@ pub enum Op {
         /// Byte of the file where it belongs.
         end: u64,
     },
+    /// Give up a segment whose sync has failed; all its writes are done. The disk can lack any of its blocks, so only a scan may give it
+    /// a footer. Answer with an error to [`super::StoreWriter::on_sealed`].
+    Abandon {
+        /// Number of the segment.
+        segment: u64,
+    },
     /// Delete a segment that has no block.
     Discard {
         /// Number of the segment.

@@ -453,6 +453,7 @@ impl StoreWorker {
             match op {
                 Op::NextSegment => self.files.ask(FilesRequest::Next(self.writer.stamp_source())),
                 Op::Seal { segment, footer, end } => self.files.ask(FilesRequest::Seal { segment, footer, end }),
+                Op::Abandon { segment } => self.files.ask(FilesRequest::Abandon(segment)),
                 Op::Discard { segment } => {
                     self.segments.retain(|open| open.number != segment);
                     self.files.ask(FilesRequest::Discard(segment));

@@ -25,7 +25,7 @@ pub use crate::store::retention::Room;
 use crate::store::retention::shared::Share;
 use crate::store::retention::waiting::{Deliveries, Guard};
 use crate::store::retention::{self, Removed, RetainedTime, Retention, RetentionTask};
-use crate::store::segments::file_list::{self, SegmentFile};
+use crate::store::segments::file_list;
 use crate::store::segments::index_file::{IndexWriter, IndexedSegments};
 use crate::store::segments::inventory::Inventory;
 use crate::store::segments::known_runs;
@@ -35,7 +35,7 @@ pub use crate::store::segments::recover::recover;
 use crate::store::segments::recover::{holds_bytes, set_aside};
 use crate::store::segments::scan::Damage;
 pub use crate::store::segments::seal::partial_path;
-use crate::store::segments::seal::{WRITE_FOOTER, seal, sync_parent, write_aligned};
+use crate::store::segments::seal::{WRITE_FOOTER, forget_unwritten, seal, sync_parent, write_aligned};
 use crate::store::{DiskError, KnownRuns, SegmentGrant, StampSource, StoreError};
 use crate::sync::latest::Latest;
 use crate::sys::process::privilege;
@@ -85,6 +85,8 @@ pub enum FilesRequest {
         /// Its place in the file.
         end: u64,
     },
+    /// Close a segment whose sync has failed, and recover it as after a crash. The answer is a failed seal.
+    Abandon(u64),
     /// Delete a segment without blocks.
     Discard(u64),
     /// Finish all requests, delete the unused segment, and end.
@@ -207,7 +209,7 @@ impl Files {
         retention_task.share = share;
         retention_task.guard = deliveries(lock.clone())?.map(|deliveries| Guard::new(deliveries, reserve_bytes));
         let coverage = Arc::new(RetainedTime::default());
-        let leftovers = files.iter().filter(|file| !file.sealed).cloned().collect();
+        let leftovers = files.iter().filter(|file| !file.sealed).map(|file| file.path.clone()).collect();
         let (requests, inbox) = unbounded();
         let (outbox, reports) = unbounded();
         let retention = Latest::new(settings.retention);
@@ -340,8 +342,8 @@ struct Worker {
     wanted: Option<StampSource>,
     outbox: Sender<FilesReport>,
     notify: Option<Notify>,
-    /// Segments that a crash left, newest last. They are sealed when there is no request.
-    leftovers: Vec<SegmentFile>,
+    /// Segments that a crash or a failed sync left, newest last. They are sealed when there is no request.
+    leftovers: Vec<PathBuf>,
     _lock: Option<Arc<file::Lock>>,
     inventory: Inventory,
     index: IndexWriter,
@@ -374,6 +376,7 @@ impl Worker {
                     self.make_wanted();
                 }
                 Ok(FilesRequest::Seal { segment, footer, end }) => self.seal(segment, &footer, end),
+                Ok(FilesRequest::Abandon(segment)) => self.abandon(segment),
                 Ok(FilesRequest::Discard(segment)) => self.discard(segment),
                 Ok(FilesRequest::Stop) | Err(RecvTimeoutError::Disconnected) => break,
                 Err(RecvTimeoutError::Timeout) => {}
@@ -534,6 +537,21 @@ impl Worker {
         self.retention_at = now;
     }
 
+    fn abandon(&mut self, number: u64) {
+        let Some(at) = self.open.iter().position(|segment| segment.info.number == number) else {
+            return self.tell(FilesReport::Trouble(format!("segment {number} is not open")));
+        };
+        let segment = self.open.swap_remove(at);
+        forget_unwritten(&segment.file);
+
+        let told = format!("{}: a sync has failed, so the disk can lack some of its blocks", segment.path.display());
+        self.tell(FilesReport::Sealed { segment: number, result: Err(DiskError::Io(libc::EIO)), told });
+        // A single file gets its final name only if it is complete.
+        if self.settings.single.is_none() {
+            self.leftovers.push(segment.path);
+        }
+    }
+
     /// Reports open segments that another program has deleted, so that the writer leaves them.
     fn check_open(&self) {
         for segment in self.open.iter().filter(|segment| segment.is_deleted()) {
@@ -570,9 +588,9 @@ impl Worker {
     }
 
     fn recover_one(&mut self) {
-        let segment = self.leftovers.remove(0);
+        let partial = self.leftovers.remove(0);
         self.coverage.is_recovering.store(true, Ordering::Relaxed);
-        let report = match recover(&segment.path) {
+        let report = match recover(&partial) {
             Ok((path, records, damage)) => {
                 self.inventory.update_file(&path, clock::monotonic_ns(), false);
                 if records > 0 {
@@ -582,7 +600,7 @@ impl Worker {
             }
             Err(error) => FilesReport::Trouble(error.to_string()),
         };
-        self.inventory.update_file(&segment.path, clock::monotonic_ns(), false);
+        self.inventory.update_file(&partial, clock::monotonic_ns(), false);
         self.coverage.is_recovering.store(false, Ordering::Relaxed);
         self.tell(report);
     }
