@@ -109,13 +109,21 @@ impl Reloader {
         self.warning.clone()
     }
 
-    /// The default capacity of a ring depends on the free memory of the moment. Another result is no change of the file.
+    /// The default sizes of rings and write buffers depend on the free memory of the moment. Another result is no change of the file.
     fn keep_fitted_capacities(&self, config: &mut Config) {
         for running in self.running.feeds.iter().filter(|feed| feed.is_capacity_fitted) {
             if let Some(feed) =
                 config.feeds.iter_mut().find(|feed| feed.name == running.name && feed.is_capacity_fitted)
             {
                 feed.publish_capacity = running.publish_capacity;
+            }
+        }
+
+        for running in self.running.stores.iter().filter(|store| store.has_default_blocks) {
+            if let Some(store) =
+                config.stores.iter_mut().find(|store| store.name == running.name && store.has_default_blocks)
+            {
+                store.blocks_in_flight = running.blocks_in_flight;
             }
         }
     }

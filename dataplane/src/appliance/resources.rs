@@ -60,14 +60,14 @@ mod tests {
         // 128 bytes and its entry, for each of twice 65,536 messages.
         assert!((16 << 20..24 << 20).contains(&bytes("arbiter deep", "reorder window")));
         assert_eq!(bytes("arbiter deep", "copy pool"), 33 << 20);
-        assert_eq!(bytes("store main", "blocks"), 16 << 20);
+        assert_eq!(bytes("store main", "blocks"), 64 << 20);
         let start = total(&memory, Kind::is_at_start);
         assert_eq!(json(&config)["locked_bytes"].as_u64(), Some(start));
         let mut unlocked = config.clone();
         unlocked.process.lock_memory = false;
         // Memory that the kernel locks in any case: frames and blocks.
-        assert_eq!(json(&unlocked)["locked_bytes"].as_u64(), Some(192 << 20));
-        assert!(start > 192 << 20);
+        assert_eq!(json(&unlocked)["locked_bytes"].as_u64(), Some(240 << 20));
+        assert!(start > 240 << 20);
     }
 
     #[test]
@@ -93,13 +93,13 @@ mod tests {
             Links::with_drivers([("eth1".to_string(), (Link { queues, mtu }, driver))])
         };
         let links = |queues, mtu| of("ice", queues, mtu);
-        assert_eq!(pinned(&Links::default()), 176 + 16);
-        assert_eq!(pinned(&of("igb", 1, 1_500)), 176 + 16);
+        assert_eq!(pinned(&Links::default()), 176 + 64);
+        assert_eq!(pinned(&of("igb", 1, 1_500)), 176 + 64);
         // 1,024 frames of three buffers.
-        assert_eq!(pinned(&links(1, 9_000)), 176 + 12 + 16);
-        assert_eq!(pinned(&links(1, SMALL_MTU_MAX)), 88 + 16);
-        assert_eq!(pinned(&links(4, 1_500)), 4 * 40 + 16);
-        assert_eq!(pinned(&links(1, SMALL_MTU_MAX + 1)), 176 + 16);
+        assert_eq!(pinned(&links(1, 9_000)), 176 + 12 + 64);
+        assert_eq!(pinned(&links(1, SMALL_MTU_MAX)), 88 + 64);
+        assert_eq!(pinned(&links(4, 1_500)), 4 * 40 + 64);
+        assert_eq!(pinned(&links(1, SMALL_MTU_MAX + 1)), 176 + 64);
         assert_eq!(sum(&links(4, 1_500)), sum(&Links::default()) + 3);
     }
 }

@@ -9,13 +9,14 @@ use serde_json::Value;
 use super::ledger::server::StoredRange;
 use super::{Exit, Failure, Outcome, status_text, take_signals};
 use crate::appliance::host_check::Before;
+use crate::appliance::host_check::start::Start;
 use crate::appliance::lifecycle::stop::Stopped;
 use crate::appliance::reload::Reloader;
 use crate::appliance::run_end;
 use crate::appliance::run_end::FileFeed;
 use crate::appliance::{Appliance, Ending};
 use crate::appliance::{explain, log, output, preflight};
-use crate::config::{self, Config, Span};
+use crate::config::{Config, Span};
 use crate::disk::output::Writer;
 use crate::metrics::tables;
 use crate::values;
@@ -47,7 +48,7 @@ pub struct Args {
 }
 
 pub fn run(args: Args) -> Outcome {
-    let config = config::load_here(&args.config).map_err(|error| Failure::usage(error.to_string()))?;
+    let config = Start::Caller.load(&args.config).map_err(|error| Failure::usage(error.to_string()))?;
     let mut checked = preflight::look(&config, Before::Start);
     super::group_lines::add(&args.config, &mut checked.findings);
     if args.explain {

@@ -5,6 +5,7 @@ use std::path::Path;
 use super::service::{Service, UNIT};
 use crate::config::{self, Config, ConfigError};
 use crate::needs::verdict::{self, Quotas};
+use crate::needs::{Links, MemoryRoom};
 use crate::sys::process::privilege::{self, Limits};
 use crate::sys::process::{cgroup, cpu, host};
 
@@ -38,7 +39,16 @@ impl Start {
 
     /// Reads a configuration as this start would.
     pub fn load(&self, path: &Path) -> Result<Config, ConfigError> {
-        self.service().map_or_else(|| config::load_here(path), |service| service.load(path))
+        let mut config = self.service().map_or_else(|| config::load_here(path), |service| service.load(path))?;
+
+        let room = MemoryRoom {
+            lockable_bytes: self.limits().locked_bytes,
+            quotas: self.quotas(),
+            free_bytes: self.available_memory(),
+        };
+        let links = Links::here(&config);
+        room.fit_write_buffers(&mut config, &links);
+        Ok(config)
     }
 
     /// The line that names the start, and the flag for the other one.

@@ -4,8 +4,7 @@ use super::host::Host;
 use super::notes::Notes;
 use super::plan::Plan;
 use crate::config::{Config, Store};
-use crate::needs::verdict::{self, Memory};
-use crate::needs::{self, Kind, Links, compressor};
+use crate::needs::{self, Kind, Links, MemoryRoom, compressor};
 use crate::store::plan::WAITING_ONE_IN;
 
 /// Most blocks of a store, as in a configuration.
@@ -17,14 +16,16 @@ const RECORD_BYTES_PER_ADDED_BYTE: u64 = 8;
 pub struct Storing {
     pub zstd: i32,
     pub why_zstd: String,
-    pub blocks: u32,
+    /// `None` if the default is enough, or the host has no room for more.
+    pub blocks: Option<u32>,
     pub why_blocks: String,
 }
 
 /// `config` is the plan with the defaults of both keys. `peak_bytes`: those of records in a second,
 /// if the copies of all sides were stored.
 pub fn choose(mut config: Config, plan: &Plan, host: &Host, peak_bytes: u64, notes: &mut Notes) -> Storing {
-    let room = Room::new(&config, host);
+    let links = Links::here(&config);
+    let room = room(&config, host, &links);
     config.stores.iter_mut().for_each(|store| store.zstd = 1);
     let refusal = why_no_zstd(&config, host);
     let zstd = i32::from(refusal.is_none());
@@ -34,7 +35,10 @@ pub fn choose(mut config: Config, plan: &Plan, host: &Host, peak_bytes: u64, not
     let record_bytes = (peak_bytes as f64 * plan.busiest_share()) as u64;
     let rate = record_bytes + record_bytes / RECORD_BYTES_PER_ADDED_BYTE;
     let wanted = blocks_for_a_second(&config.stores[0], rate);
-    let blocks = room.grow(&mut config, wanted.min(BLOCKS_MAX) as u32);
+    let default = config.stores[0].blocks_in_flight;
+    config.stores[0].blocks_in_flight = default.max(wanted.min(BLOCKS_MAX) as u32);
+    room.fit_write_buffers(&mut config, &links);
+    let blocks = config.stores[0].blocks_in_flight;
 
     let peak = format!("the capture's peak of {} MB/s for a core", rate.div_ceil(1_000_000).max(1));
     let mut why_blocks = format!("the disk can stall for a second at {peak}");
@@ -47,7 +51,7 @@ pub fn choose(mut config: Config, plan: &Plan, host: &Host, peak_bytes: u64, not
         why_blocks = format!("a disk that stalls for a second at {peak} needs {wanted} blocks: {limit}");
         notes.warn(&why_blocks);
     }
-    Storing { zstd, why_zstd, blocks, why_blocks }
+    Storing { zstd, why_zstd, blocks: (blocks > default).then_some(blocks), why_blocks }
 }
 
 fn why_no_zstd(config: &Config, host: &Host) -> Option<String> {
@@ -65,38 +69,10 @@ fn blocks_for_a_second(store: &Store, rate: u64) -> u64 {
 }
 
 /// The memory that `run` will have.
-struct Room<'a> {
-    host: &'a Host,
-    links: Links,
-    lockable_bytes: u64,
-}
-
-impl Room<'_> {
-    fn new<'a>(config: &Config, host: &'a Host) -> Room<'a> {
-        let links = Links::here(config);
-        let pinned = needs::total(&needs::memory(config, &links), |kind| kind == Kind::Locked);
-        // A user who cannot even lock the defaults starts sluice with sudo or as a service. Both remove the limit.
-        let needs_sudo = !host.is_root && pinned > host.lockable_bytes;
-        Room { host, links, lockable_bytes: if needs_sudo { u64::MAX } else { host.lockable_bytes } }
-    }
-
-    fn holds(&self, config: &Config) -> bool {
-        let rows = needs::memory(config, &self.links);
-        // Locked blocks must leave room for all that is allocated later.
-        let most = needs::total(&rows, |_| true);
-        needs::locked(config, &rows) <= self.lockable_bytes
-            && self.host.quotas.memory(most) == Memory::Fits
-            && self.host.free_bytes.is_none_or(|free| verdict::memory(most, free) == Memory::Fits)
-    }
-
-    /// Raises the blocks of the store towards `wanted`, as far as they fit. Returns their number.
-    fn grow(&self, config: &mut Config, wanted: u32) -> u32 {
-        let least = config.stores[0].blocks_in_flight;
-        let added = Vec::from_iter(least + 1..=wanted).partition_point(|blocks| {
-            config.stores[0].blocks_in_flight = *blocks;
-            self.holds(config)
-        });
-        config.stores[0].blocks_in_flight = least + added as u32;
-        config.stores[0].blocks_in_flight
-    }
+fn room(config: &Config, host: &Host, links: &Links) -> MemoryRoom {
+    let pinned = needs::total(&needs::memory(config, links), |kind| kind == Kind::Locked);
+    // A user who cannot even lock the defaults starts sluice with sudo or as a service. Both remove the limit.
+    let needs_sudo = !host.is_root && pinned > host.lockable_bytes;
+    let lockable_bytes = if needs_sudo { u64::MAX } else { host.lockable_bytes };
+    MemoryRoom { lockable_bytes, quotas: host.quotas, free_bytes: host.free_bytes }
 }

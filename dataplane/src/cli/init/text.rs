@@ -120,7 +120,10 @@ pub fn sections(plan: &Plan, host: &Host, storing: Option<&Storing>) -> String {
     }
     if let Some(own) = storing {
         text.key("zstd", &own.zstd.to_string(), &own.why_zstd);
-        text.key("blocks_in_flight", &own.blocks.to_string(), &own.why_blocks);
+        match own.blocks {
+            Some(blocks) => text.key("blocks_in_flight", &blocks.to_string(), &own.why_blocks),
+            None => text.comment(&format!("The write buffer has its default size: {}.", own.why_blocks)),
+        }
     }
 
     if let Protocol::Described(described) = plan.feeds[0].protocol
@@ -309,9 +312,9 @@ mod tests {
         };
         // One side brings 56.25 MB a second, which fill 215 blocks.
         let rate = 1_000_000;
-        assert_eq!(blocks(&host(1, 1), 1, rate), (216, false));
+        assert_eq!(blocks(&host(1, 1), 1, rate), (256, false));
         assert_eq!(blocks(&host(2, 1), 1, rate), (288, false));
-        assert_eq!(blocks(&host(2, 1), 1, 1), (64, false));
+        assert_eq!(blocks(&host(2, 1), 1, 1), (256, false));
         assert_eq!(blocks(&host(2, 1), 1, 20 * rate), (4_096, true));
         assert_eq!(blocks(&host(8, 4), 4, 4 * CORE_RATE), blocks(&host(8, 1), 1, CORE_RATE));
 
@@ -319,8 +322,8 @@ mod tests {
         let locked = crate::needs::locked(&config, &crate::needs::memory(&config, &crate::needs::Links::here(&config)));
         assert_eq!(blocks(&Host { lockable_bytes: locked - 1, is_root: false, ..host(2, 1) }, 1, rate), (287, true));
         assert_eq!(blocks(&Host { lockable_bytes: 8 << 20, is_root: false, ..host(2, 1) }, 1, rate), (288, false));
-        assert_eq!(blocks(&Host { lockable_bytes: 8 << 20, ..host(2, 1) }, 1, rate), (64, true));
-        assert_eq!(blocks(&Host { free_bytes: Some(locked), ..host(2, 1) }, 1, rate), (64, true));
+        assert_eq!(blocks(&Host { lockable_bytes: 8 << 20, ..host(2, 1) }, 1, rate), (256, true));
+        assert_eq!(blocks(&Host { free_bytes: Some(locked), ..host(2, 1) }, 1, rate), (256, true));
     }
 
     #[test]

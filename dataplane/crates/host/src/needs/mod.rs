@@ -14,6 +14,7 @@ pub mod reach;
 mod rings;
 pub mod steering;
 pub mod verdict;
+mod write_buffers;
 
 use std::collections::BTreeMap;
 
@@ -21,6 +22,7 @@ pub use descriptors::{connections, descriptors, threads};
 pub use frames::{frames, frames_risk, sized, spare};
 pub use memory::{Kind, Memory, locked, memory, published_bytes, total};
 pub use rings::{RingRoom, rings, stored_bytes, taken_bytes};
+pub use write_buffers::MemoryRoom;
 
 use self::reach::{QUEUES_MAX, QueueChoice, Reach};
 use crate::config::{Config, Interface, Through};

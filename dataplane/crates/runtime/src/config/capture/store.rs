@@ -42,9 +42,13 @@ pub struct Store {
     /// Bytes of a block.
     #[serde(default = "Store::block_default")]
     pub block: Bytes,
-    /// Blocks in memory: being filled, compressed or written.
+    /// Blocks in memory: being filled, compressed or written. Without this key they have 64 MiB, but there are at least 64. Only these 64
+    /// remain for input from files, and sluice lowers the default towards them if the host cannot lock or spare the memory.
     #[serde(default = "Store::blocks_default")]
     pub blocks_in_flight: u32,
+    /// `blocks_in_flight` is not from the file, so a start may lower it.
+    #[serde(skip)]
+    pub has_default_blocks: bool,
     /// A block is written after this long even if it is not full.
     #[serde(default = "Store::flush_default")]
     pub flush: Span,
@@ -106,6 +110,19 @@ pub struct Store {
 }
 
 impl Store {
+    /// The fewest blocks of a default write buffer.
+    pub const DEFAULT_BLOCKS_MIN: u32 = 64;
+    /// The default write buffer of a live store, or of each of its parts. A second of 200,000 messages of 200 bytes takes 46 MB as
+    /// records, and a quarter of the blocks can wait for the compressor.
+    const WRITE_BUFFER_BYTES: u64 = 64 << 20;
+
+    /// The blocks of the default write buffer, with blocks of this size.
+    pub(in crate::config) fn blocks_of_live_input(block: Bytes) -> u32 {
+        // `check` refuses a block below 128 KiB later.
+        let blocks = Store::WRITE_BUFFER_BYTES.div_ceil(block.0.max(128 << 10));
+        (blocks as u32).max(Store::DEFAULT_BLOCKS_MIN)
+    }
+
     fn segment_default() -> Bytes {
         Bytes(1 << 30)
     }
@@ -116,7 +133,7 @@ impl Store {
         Bytes(256 << 10)
     }
     fn blocks_default() -> u32 {
-        64
+        Store::blocks_of_live_input(Store::block_default())
     }
     fn flush_default() -> Span {
         Span(std::time::Duration::from_secs(1))

@@ -95,5 +95,6 @@ impl SiteHours {
 pub fn parse(text: &str) -> Result<Config, toml::de::Error> {
     let mut config: Config = toml::from_str(text)?;
     config.choose_idle(text)?;
+    super::write_buffers::choose(&mut config, text)?;
     Ok(config)
 }

@@ -6,3 +6,4 @@ pub(crate) mod parse_errors;
 #[cfg(feature = "cli")]
 pub mod ring_sizes;
 pub mod text;
+mod write_buffers;
