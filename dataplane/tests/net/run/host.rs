@@ -4,7 +4,7 @@
 use std::fs::{self, File};
 use std::net::UdpSocket;
 use std::os::fd::AsRawFd;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use nix::sys::signal::Signal;
 use nix::sys::socket::{setsockopt, sockopt};
@@ -12,6 +12,7 @@ use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 use sluice::internal::sys::process::cpu;
 
+use super::loop_disk::LoopDisk;
 use crate::appliance::{CONTROL, Config, Publisher, Run, done, emitted, get, output, queues, stored, workspace};
 use crate::support::command::{text, tied_in};
 use crate::support::netns::{self, Raw, Veth, command};
@@ -50,40 +51,6 @@ fn a_core_takes_an_isolated_cpu_and_returns_to_it() {
     });
 }
 
-/// A file system in a file, mounted only for this thread and its children.
-struct LoopDisk(PathBuf);
-
-/// Stops all writes until it is dropped.
-struct Frozen<'a>(&'a LoopDisk);
-
-impl LoopDisk {
-    fn new(at: &Path) -> LoopDisk {
-        nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNS).expect("a mount namespace for this thread");
-        command("mount", "--make-rprivate /");
-        fs::create_dir(at).expect("writable");
-        command("mkfs.ext4", &format!("-q {}.image 64M", at.display()));
-        command("mount", &format!("-o loop {0}.image {0}", at.display()));
-        LoopDisk(at.into())
-    }
-
-    fn freeze(&self) -> Frozen<'_> {
-        command("fsfreeze", &format!("--freeze {}", self.0.display()));
-        Frozen(self)
-    }
-}
-
-impl Drop for Frozen<'_> {
-    fn drop(&mut self) {
-        let _ = std::process::Command::new("fsfreeze").arg("--unfreeze").arg(&self.0.0).status();
-    }
-}
-
-impl Drop for LoopDisk {
-    fn drop(&mut self) {
-        let _ = std::process::Command::new("umount").arg("--lazy").arg(&self.0).status();
-    }
-}
-
 /// Makes other processes wait when they open a file, until the result is dropped. A frozen file system still answers reads.
 fn block_readers(path: &Path) -> File {
     const F_SETSIG: libc::c_int = 10;
@@ -98,12 +65,9 @@ fn block_readers(path: &Path) -> File {
 #[test]
 fn a_stalled_disk_is_a_health_reason_and_stops_no_answer() {
     netns::run(|| {
-        if !Path::new("/dev/loop-control").exists() {
-            return crate::support::skip("it needs loop devices", false);
-        }
         let (folder, veth) = (workspace(), Veth::new("v", 1, 1500));
         let directory = folder.path();
-        let disk = LoopDisk::new(&directory.join("store"));
+        let Some(disk) = LoopDisk::ext4(&directory.join("store"), "64M") else { return };
         let store = "segment = \"4MiB\"\nflush = \"50ms\"";
         let mut run = Run::start(directory, &Config { sides: vec![&veth.inside], store, ..Config::default() });
         let (sender, mut publisher) = (Raw::sender(&veth.outside), Publisher::new(7, 60));
