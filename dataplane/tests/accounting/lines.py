@@ -247,7 +247,8 @@ def _cause(host: Host, *, drops_first: bool) -> None:
     lines.pause(75)
     second()
     lines.trade()
-    wait("the status names both causes", lambda: "both this host and the network or the venue" in lines.stat())
+    both = "probably this host", "probably the network"
+    wait("the status names both causes", lambda: all(cause in lines.stat() for cause in both))
 
 
 LINE_CASES: dict[str, Callable[[Host], None]] = {

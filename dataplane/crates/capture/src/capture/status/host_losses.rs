@@ -105,7 +105,7 @@ impl CaptureStatus {
     }
 
     /// The views of a side, each with its place among the destinations of its queue.
-    fn views<'a>(&'a self, feed: &'a FeedView, side: usize) -> impl Iterator<Item = (&'a SideView, usize)> {
+    pub(super) fn views<'a>(&'a self, feed: &'a FeedView, side: usize) -> impl Iterator<Item = (&'a SideView, usize)> {
         let own =
             self.sides.iter().enumerate().filter(move |(_, view)| view.feed == feed.name && view.side.index() == side);
         // The views of a queue are side by side, in the order of its destinations.

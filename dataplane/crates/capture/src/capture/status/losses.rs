@@ -3,12 +3,12 @@
 use std::sync::atomic::Ordering;
 
 use super::CaptureStatus;
-use super::drop_times::DropTimes;
+use super::gap_causes::{FeedState, GapCause, GapCauses, Share};
 use crate::capture::arbiter_worker::unplaced::FeedFindings;
 use crate::capture::host_loss::HostLoss;
 use crate::capture::plan::FeedView;
 use crate::capture::quality::restart::{NotRunning, Restart};
-use crate::capture::stats::ArbiterCounter;
+use crate::capture::stats::{ArbiterCounter, SideCounter};
 use crate::feed::arbiter::findings::Findings;
 use crate::feed::arbiter::unplaced::Reason;
 use crate::metrics::loss::{Loss, LossKind};
@@ -29,15 +29,13 @@ impl CaptureStatus {
     /// All losses since the start. `here` has those before the arbiters.
     pub(super) fn list_losses(&self, here: &[HostLoss]) -> Vec<Loss> {
         let mut losses = Vec::new();
-        for (feed, drops) in self.feeds.iter().zip(&self.drops) {
-            let drops = {
-                let mut drops = drops.lock().expect("another thread panicked while it held this lock");
-                drops.look(here.iter().filter(|dropped| dropped.feeds.contains(&feed.name)), clock::utc_ns());
-                *drops
-            };
-
+        for (feed, causes) in self.feeds.iter().zip(&self.causes) {
+            // The lock comes first. Older findings after newer ones would look like a filled gap.
+            let mut causes = causes.lock().expect("another thread panicked while it held this lock");
             let findings = feed.desk.findings();
-            self.gaps(feed, &findings, here, drops, &mut losses);
+            self.gaps(feed, &findings, here, &mut causes, &mut losses);
+            drop(causes);
+
             if let Some(watch) = self.watch(&feed.name) {
                 watch.losses(&mut losses);
             }
@@ -59,27 +57,32 @@ impl CaptureStatus {
     }
 
     /// The messages that no side has delivered in time.
-    fn gaps(&self, feed: &FeedView, findings: &FeedFindings, here: &[HostLoss], drops: DropTimes, out: &mut Vec<Loss>) {
+    fn gaps(
+        &self,
+        feed: &FeedView,
+        findings: &FeedFindings,
+        here: &[HostLoss],
+        causes: &mut GapCauses,
+        out: &mut Vec<Loss>,
+    ) {
         let gaps = &findings.gaps;
-        let Some(times) = gaps.first_ns.zip(gaps.iter().next_back().map(|gap| gap.time_ns)) else { return };
+        let times = gaps.first_ns.zip(gaps.iter().next_back().map(|gap| gap.time_ns));
         let open = gaps.lost.saturating_sub(gaps.filled);
         let has_missed = findings.found.resumed.iter().any(|resumed| resumed.missed.is_some());
         let stop = if has_missed { self.not_running(feed, open) } else { NotRunning::default() };
-        let lost = Loss::new(LossKind::FeedGap, &feed.name, open.saturating_sub(stop.messages));
-        let mut lost = self.with_likely_cause(lost, feed, &findings.found, here);
 
-        // The gaps of a restart come first, and have their own cause. Those of a file have the times of its packets.
-        let missed = Vec::from_iter(findings.found.resumed.iter().filter_map(|resumed| Some(resumed.missed?.last)));
-        let first_other = gaps.iter().find(|gap| !missed.contains(&gap.last));
-        let first_ns = if has_missed { first_other.map_or(times.1, |gap| gap.time_ns) } else { times.0 };
-        if lost.anchor == ON_THIS_HOST && !feed.from_files && drops.leaves_gaps_open((first_ns, times.1)) {
-            let cause =
-                "probably both this host and the network or the venue: some gaps came when this host dropped no frame";
-            lost = lost.because(cause, "stop the drops, and report the other gaps: the log has their times");
-        }
-        out.push(Loss { times: Some(times), ..lost });
+        let state = FeedState {
+            lost: open.saturating_sub(stop.messages),
+            gap_times: times.unwrap_or_default(),
+            dropped_frames: here.iter().filter(|loss| loss.feeds.contains(&feed.name)).map(|loss| loss.frames).sum(),
+            unplaced: unplaced_count(&findings.found),
+            packets: if feed.from_files { Vec::new() } else { self.packets_by_side(feed) },
+            live_sides: self.live_sides(feed),
+        };
+        out.extend(causes.update(&state, clock::utc_ns()).into_iter().map(|share| of_gaps(feed, share)));
+
         if feed.publish.is_some() {
-            out.push(Loss { times: Some(times), ..Loss::new(LossKind::RingMissed, &feed.name, gaps.filled) });
+            out.push(Loss { times, ..Loss::new(LossKind::RingMissed, &feed.name, gaps.filled) });
         }
         if stop.messages > 0 {
             let mut loss = Loss::new(LossKind::NotRunning, &feed.name, stop.messages);
@@ -104,27 +107,45 @@ impl CaptureStatus {
         Restart::of(feed, report.as_deref()).not_running
     }
 
-    /// Gives a loss on every side its most likely cause. Causes on this host come first.
-    pub(super) fn with_likely_cause(&self, loss: Loss, feed: &FeedView, found: &Findings, here: &[HostLoss]) -> Loss {
-        let is_refusal = |reason: Reason| reason.is_fault() || matches!(reason, Reason::Checksum | Reason::Sender);
-        let has_refused = found.unplaced.reasons().any(|(reason, packets)| packets > 0 && is_refusal(reason));
-        let live = self.live_sides(feed);
-        let live_sides = (0..feed.sides.len()).filter(|side| live >> side & 1 == 1).count();
-        if here.iter().any(|dropped| dropped.feeds.contains(&feed.name)) {
-            let cause = "probably this host, because it dropped frames of this feed";
-            Loss { anchor: ON_THIS_HOST, ..loss.because(cause, "stop these drops first") }
-        } else if has_refused || found.notices.iter().any(|notice| notice.is_fault()) {
-            let cause = "probably the packets that sluice could not place in a stream";
-            Loss { anchor: "unplaced-packets", ..loss.because(cause, "run \"sluice stat\" for the reason") }
-        } else if feed.from_files {
-            loss.because("no input file contains them", "add a capture of another side or host")
-        } else if (1..feed.sides.len()).contains(&live_sides) {
-            let cause = "probably the network: a side is silent, so it cannot fill the gaps of the others";
-            Loss { anchor: "no-packets", ..loss.because(cause, "bring the silent side back") }
-        } else {
-            loss
-        }
+    fn packets_by_side(&self, feed: &FeedView) -> Vec<u64> {
+        let packets = |side| self.views(feed, side).map(|(view, _)| view.counters.get(SideCounter::Segments)).sum();
+        (0..feed.sides.len()).map(packets).collect()
     }
+}
+
+/// Grows with each packet that can have had the messages of a gap.
+fn unplaced_count(found: &Findings) -> u64 {
+    let is_refusal = |reason: Reason| reason.is_fault() || matches!(reason, Reason::Checksum | Reason::Sender);
+    let refused = found.unplaced.reasons().filter(|(reason, _)| is_refusal(*reason));
+    let faults = found.notices.iter().filter(|notice| notice.is_fault()).count();
+    refused.map(|(_, packets)| packets).sum::<u64>() + faults as u64
+}
+
+/// The messages that every side has lost for one cause.
+fn of_gaps(feed: &FeedView, share: Share) -> Loss {
+    let loss = Loss { times: Some(share.times), ..Loss::new(LossKind::FeedGap, &feed.name, share.messages) };
+    let (anchor, cause, first_step) = match share.cause {
+        GapCause::HostDrops => {
+            (ON_THIS_HOST, "probably this host, because it dropped frames of this feed", "stop these drops")
+        }
+        GapCause::Unplaced => (
+            "unplaced-packets",
+            "probably the packets that sluice could not place in a stream",
+            "run \"sluice stat\" for the reason",
+        ),
+        GapCause::SilentSide => (
+            "no-packets",
+            "probably the network: a side was silent, so it could not fill the gaps of the others",
+            "check the side that was silent",
+        ),
+        GapCause::Upstream if feed.from_files => {
+            return loss.because("no input file contains them", "add a capture of another side or host");
+        }
+        GapCause::Upstream => return loss,
+    };
+
+    let repair = if feed.from_files { "" } else { ", and fill the store with \"sluice store repair\"" };
+    Loss { key: anchor.into(), anchor, ..loss.because(cause, format!("{first_step}{repair}")) }
 }
 
 fn notices(feed: &str, found: &Findings, out: &mut Vec<Loss>) {

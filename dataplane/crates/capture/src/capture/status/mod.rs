@@ -27,8 +27,8 @@ use crate::wire::packet::trailer::TrailerFaults;
 
 mod balance;
 mod current;
-mod drop_times;
 mod findings;
+mod gap_causes;
 mod groups;
 mod host_losses;
 mod lines;
@@ -48,7 +48,7 @@ pub struct CaptureStatus {
     /// For each feed.
     parts: Vec<Vec<parts::Part>>,
     lines: Vec<Mutex<lines::Lines>>,
-    drops: Vec<Mutex<drop_times::DropTimes>>,
+    causes: Vec<Mutex<gap_causes::GapCauses>>,
     damage: Arc<Mutex<Vec<String>>>,
     /// With the feed and its part.
     losses: Mutex<Vec<(String, usize, Loss)>>,
@@ -78,7 +78,7 @@ impl CaptureStatus {
         let (feeds, parts) = parts::join(feeds);
         CaptureStatus {
             lines: feeds.iter().map(|_| Mutex::default()).collect(),
-            drops: feeds.iter().map(|_| Mutex::default()).collect(),
+            causes: feeds.iter().map(|_| Mutex::default()).collect(),
             queues,
             sides,
             feeds,

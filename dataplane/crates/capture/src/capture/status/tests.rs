@@ -55,21 +55,6 @@ fn what_a_nic_missed_is_shown_with_its_sides_only() {
 }
 
 #[test]
-fn the_cause_of_a_gap_follows_the_counters() {
-    let mut capture = capture();
-    let (mut writer, reader) = counters();
-    capture.feeds[0].counters = reader;
-    for (dropped, live, anchor) in
-        [("other", 3, "lost-on-every-side"), ("other", 1, "no-packets"), ("deep", 1, "lost-on-this-host")]
-    {
-        writer.set(ArbiterCounter::SidesLive, live);
-        let here = [HostLoss { feeds: vec![dropped.into()], ..HostLoss::default() }];
-        let gap = loss::Loss::new(loss::LossKind::FeedGap, "deep", 1);
-        assert_eq!(capture.with_likely_cause(gap, &capture.feeds[0], &Default::default(), &here).anchor, anchor);
-    }
-}
-
-#[test]
 fn each_loss_behind_the_arbiter_is_listed_and_unhealthy() {
     use ArbiterCounter::{LostCopyPool, LostLinkFull, LostMarks, LostRaw, PublishRefused};
     for counter in [LostLinkFull, LostCopyPool, LostRaw, LostMarks, PublishRefused] {
