@@ -11,7 +11,7 @@ pub const OF_RECOVERY: &[&str] = &["recover", "requests", "unanswered", "not_ask
 pub const OF_GROUPS: &[&str] = &["age_seconds", "channel_silent", "packets", "seconds"];
 pub const OF_NIC_CLOCKS: &[&str] = &["nic_clocks", "distance_ns"];
 pub const OF_RESTART: &[&str] = &["from_ns", "to_ns"];
-pub const OF_SLOW_CLIENTS: &[&str] = &["since_ns", "ended_ns"];
+pub const OF_SLOW_CLIENTS: &[&str] = &["since_ns", "ended_ns", "vanished"];
 pub const OF_FINDINGS: &[&str] = &["line", "fault", "unknown_loss", "first_ns", "last_ns"];
 
 /// Adds the keys of all objects in `value`.

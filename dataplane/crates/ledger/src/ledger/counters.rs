@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, OnceLock};
 
+use super::arrivals::Arrivals;
 use super::client::upstreams::Trouble;
 use super::node::NodeHealth;
 use crate::metrics::counter::{CounterReader, CounterWriter, counters};
@@ -165,6 +166,7 @@ pub struct FanoutMetricsWriter {
     pub(super) run: Arc<Mutex<String>>,
     pub(super) history: Arc<OnceLock<Box<dyn HistoryView>>>,
     pub(super) slow: SlowClientsView,
+    pub(super) arrivals: Arc<Arrivals>,
 }
 
 /// The reading end of a fan-out's counters.
@@ -181,6 +183,7 @@ pub struct FanoutView {
     pub(super) counters: CounterReader<FanoutCounter>,
     pub(super) history: Arc<OnceLock<Box<dyn HistoryView>>>,
     pub(super) slow: SlowClientsView,
+    pub(super) arrivals: Arc<Arrivals>,
     /// The process is not ready while the latest ledger closed longer ago, ns; 0: no limit.
     pub(super) ready_age_ns: i64,
     /// The addresses of a relay's upstreams, without secrets.
@@ -203,7 +206,9 @@ pub fn fanout_metrics(core: String, source: String) -> (FanoutMetricsWriter, Fan
     let (address, end, run) = (Arc::default(), Arc::default(), Arc::<Mutex<String>>::default());
     let history = Arc::<OnceLock<Box<dyn HistoryView>>>::default();
     let slow = SlowClientsView::default();
+    let arrivals = Arc::<Arrivals>::default();
     let writer = FanoutMetricsWriter {
+        arrivals: arrivals.clone(),
         slow: slow.clone(),
         history: history.clone(),
         counters: writer,
@@ -222,6 +227,7 @@ pub fn fanout_metrics(core: String, source: String) -> (FanoutMetricsWriter, Fan
             counters: reader,
             history,
             slow,
+            arrivals,
             ready_age_ns: 0,
             upstreams: Vec::new(),
             only_stored: false,

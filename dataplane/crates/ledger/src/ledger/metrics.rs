@@ -137,6 +137,8 @@ impl Source for LedgerStatus {
             "access_problems": view.access.problems(),
             "missing_ledgers": missing(&gaps),
             "latest_close_time": self.close_time(),
+            "latest_age_seconds": view.arrivals.age_seconds(clock::monotonic_ns()),
+            "latest_pause_seconds": view.arrivals.pause_seconds(),
             "free_bytes": view.data_dir.as_ref().and_then(|path| Some(file::space(path).ok()?.available_bytes)),
         });
         add_json(FanoutCounter::FIELDS, &view.counters, &mut status);

@@ -5,6 +5,8 @@
 #[cfg(feature = "ledger")]
 pub mod archive;
 #[cfg(feature = "ledger")]
+mod arrivals;
+#[cfg(feature = "ledger")]
 mod backlog;
 #[cfg(feature = "ledger")]
 pub mod bench;

@@ -1,4 +1,4 @@
-//! The clients of a server that take no data, and those whose connection has ended in that state.
+//! The clients of a server that take no data, those whose connection has ended in that state, and those that have vanished.
 //!
 //! A send succeeds until the server's socket buffer is full, which can take minutes. The kernel knows much earlier: bytes wait, and
 //! the client acknowledges none. Only the client's own receive buffer still hides it.
@@ -29,6 +29,19 @@ struct SlowClient {
     ended_ns: Option<i64>,
     /// A newer client has come from its host. So its end is no news.
     is_replaced: bool,
+    /// It took data until its connection ended.
+    has_vanished: bool,
+}
+
+/// How a client's connection has ended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum ClientEnd {
+    /// One end has announced it.
+    Orderly,
+    /// The server has ended it, because the client takes no data.
+    Timeout,
+    /// The client has closed it without a word, as the kernel does for a killed process.
+    Vanished,
 }
 
 /// The reading end of the list.
@@ -38,8 +51,11 @@ pub struct SlowClientsView(Arc<Mutex<Vec<SlowClient>>>);
 impl SlowClientsView {
     pub fn json(&self) -> Value {
         let list = self.0.lock().map(|list| list.clone()).unwrap_or_default();
-        let entry =
-            |it: SlowClient| json!({"peer": it.peer.to_string(), "since_ns": it.since_ns, "ended_ns": it.ended_ns});
+        let entry = |it: SlowClient| {
+            json!({
+                "peer": it.peer.to_string(), "since_ns": it.since_ns, "ended_ns": it.ended_ns, "vanished": it.has_vanished,
+            })
+        };
         list.into_iter().map(entry).collect()
     }
 }
@@ -85,17 +101,19 @@ impl SlowClients {
         self.watched.get(at).is_some_and(Option::is_some)
     }
 
-    /// With `is_timeout` the server ends it, because the client takes no data.
-    pub fn ended(&mut self, at: usize, is_timeout: bool) {
+    /// Only the first call for a connection counts.
+    pub fn ended(&mut self, at: usize, end: ClientEnd) {
         let Some(Watched { peer, .. }) = self.watched.get_mut(at).and_then(Option::take) else { return };
-        if is_timeout {
-            self.add(peer, 0);
+        if end != ClientEnd::Orderly {
+            self.add(peer, 0, end == ClientEnd::Vanished);
         }
         match self.place_of(peer) {
             Some(place) if self.list[place].is_replaced => self.remove(place),
             Some(place) => (self.list[place].ended_ns, self.is_changed) = (Some(clock::utc_ns()), true),
             None => {}
         }
+        // A server without connections may sleep, and then makes no check.
+        self.publish();
     }
 
     /// Checks the next few connections, and publishes the list.
@@ -109,6 +127,10 @@ impl SlowClients {
                 self.update(at, progress, now);
             }
         }
+        self.publish();
+    }
+
+    fn publish(&mut self) {
         if self.is_changed
             && let Ok(mut shown) = self.view.0.try_lock()
         {
@@ -124,7 +146,7 @@ impl SlowClients {
         (watched.waiting_ns, watched.check_ns) = (progress.has_waiting.then_some(since), now + CHECK_EVERY_NS);
         let peer = watched.peer;
         if progress.has_waiting && now - since >= STALLED_NS {
-            self.add(peer, now - since);
+            self.add(peer, now - since, false);
         } else if let Some(place) = self.place_of(peer) {
             self.remove(place);
         }
@@ -140,7 +162,7 @@ impl SlowClients {
     }
 
     /// A full list forgets its oldest ended client. Without one, the new client is not listed.
-    fn add(&mut self, peer: SocketAddr, stalled_ns: i64) {
+    fn add(&mut self, peer: SocketAddr, stalled_ns: i64, has_vanished: bool) {
         if self.place_of(peer).is_some() {
             return;
         }
@@ -148,7 +170,8 @@ impl SlowClients {
             let Some(oldest) = self.list.iter().position(|it| it.ended_ns.is_some()) else { return };
             self.list.remove(oldest);
         }
-        self.list.push(SlowClient { peer, since_ns: clock::utc_ns() - stalled_ns, ended_ns: None, is_replaced: false });
+        let since_ns = clock::utc_ns() - stalled_ns;
+        self.list.push(SlowClient { peer, since_ns, ended_ns: None, is_replaced: false, has_vanished });
         self.is_changed = true;
     }
 }
@@ -182,7 +205,7 @@ mod tests {
             clients.update(3, SendProgress { acked_bytes, has_waiting }, second * NANOS_PER_SECOND);
             assert_eq!(!clients.list.is_empty(), is_listed, "at {second}");
         }
-        clients.ended(3, false);
+        clients.ended(3, ClientEnd::Orderly);
         assert_eq!(listed(&clients), []);
     }
 
@@ -190,7 +213,7 @@ mod tests {
     fn an_ended_client_stays_until_its_host_is_back_or_the_list_is_full() {
         let mut clients = SlowClients::default();
         (0..=LISTED_MAX).for_each(|port| clients.joined(port, peer(if port == 5 { 2 } else { 1 }, port)));
-        (0..=LISTED_MAX).for_each(|port| clients.ended(port, true));
+        (0..=LISTED_MAX).for_each(|port| clients.ended(port, ClientEnd::Timeout));
         assert_eq!(listed(&clients), Vec::from_iter((1..=16).map(|port| (port, true))));
         for (at, host) in [(0, 3), (1, 2), (2, 2)] {
             clients.joined(at, peer(host, 99));
@@ -207,7 +230,7 @@ mod tests {
         }
         clients.joined(1, peer(1, 8));
         assert_eq!(listed(&clients), [(7, false)]);
-        clients.ended(0, true);
+        clients.ended(0, ClientEnd::Timeout);
         assert_eq!(listed(&clients), []);
     }
 }

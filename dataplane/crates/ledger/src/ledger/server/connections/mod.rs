@@ -18,7 +18,7 @@ use crate::ledger::archive::{LostLedger, StoredFrames};
 use crate::ledger::buffer::{LedgerBuffer, StoredLedger};
 use crate::ledger::counters::FanoutCounters;
 use crate::ledger::server::limits::{ConnectionLimits, LimitReached, ServerPolicy};
-use crate::metrics::health::slow_clients::{SlowClients, SlowClientsView};
+use crate::metrics::health::slow_clients::{ClientEnd, SlowClients, SlowClientsView};
 use crate::metrics::refusal_log::RefusalLog;
 use crate::sys::io_uring::CoreRing;
 use crate::sys::io_uring::send_batch::Batch;
@@ -401,10 +401,12 @@ impl Connections {
     fn close(&mut self, at: usize) {
         let Some(peer) = self.peers[at].as_mut() else { return };
         if peer.stage != Stage::Closing {
+            // After a close frame of either end, it is no subscriber any more.
+            let end = if peer.machine.is_subscriber() { ClientEnd::Vanished } else { ClientEnd::Orderly };
             peer.stage = Stage::Closing;
             peer.machine.on_closed();
             peer.socket.cut();
-            self.slow.ended(at, false);
+            self.slow.ended(at, end);
         }
         peer.stash.clear();
         let rest = peer.rest.take();

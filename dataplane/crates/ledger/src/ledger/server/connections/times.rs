@@ -8,6 +8,7 @@ use super::stalled::STALLED_NS;
 use super::{Connections, Context};
 use crate::ledger::buffer::LedgerBuffer;
 use crate::ledger::server::subscriber::TimeLimits;
+use crate::metrics::health::slow_clients::ClientEnd;
 use crate::sys::net::tcp;
 use crate::units::{NANOS_PER_MILLI, NANOS_PER_SECOND};
 
@@ -90,7 +91,7 @@ impl Connections {
             self.counters.write_timeouts += 1;
         }
         self.counters.request_timeouts += u64::from(asks);
-        self.slow.ended(at, stalled_since.is_some());
+        self.slow.ended(at, if stalled_since.is_some() { ClientEnd::Timeout } else { ClientEnd::Orderly });
         peer.machine.on_time(cx.now);
         self.cut(at);
     }
