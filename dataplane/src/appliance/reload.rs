@@ -17,6 +17,8 @@ use crate::{ledger, store};
 const READ_LIMIT: Duration = Duration::from_secs(15);
 /// The most settings that the warning names. The log has all.
 const NAMED_MAX: usize = 3;
+/// Enough for the section, the key, the line and the kind of an error.
+const ERROR_CHARS_MAX: usize = 100;
 
 /// The current configuration, and its file.
 pub struct Reloader {
@@ -52,9 +54,22 @@ fn sign(reason: HealthReason, what: &str) -> Sign {
     Sign::new(reason, SignRule::NotBegun, "configuration", without_secrets(what))
 }
 
-fn refused(refusals: &[String]) -> Sign {
+/// The summary is one line, so it has only the beginning of the first error. The log has all.
+fn refused(path: &Path, refusals: &[String]) -> Sign {
     let first = refusals.first().map_or("", String::as_str);
-    let what = format!("the last reload was refused, so the old configuration stays in use: {first}");
+    let first = first.strip_prefix(&format!("{}: ", path.display())).unwrap_or(first);
+    // A URL that is cut may no longer show which part is its secret.
+    let mut first = without_secrets(first);
+    if let Some((end, _)) = first.char_indices().nth(ERROR_CHARS_MAX) {
+        first.truncate(first[..end].rfind(' ').unwrap_or(end));
+        first += " …";
+    }
+    let more = match refusals.len() {
+        0 | 1 => String::new(),
+        count => format!(" (and {} more)", count - 1),
+    };
+
+    let what = format!("the last reload was refused, so the old configuration stays in use: {first}{more}");
     sign(HealthReason::ReloadRefused, &what)
 }
 
@@ -92,7 +107,7 @@ impl Reloader {
                 self.warning = incomplete(&config::changes(&self.running, &config));
             }
             Err(refusals) => {
-                self.warning = Some(refused(&refusals));
+                self.warning = Some(refused(&self.path, &refusals));
                 let exception = if ledger.is_some() { ", but tokens and certificates are read again" } else { "" };
                 for refusal in refusals {
                     tracing::error!("SIGHUP: {refusal}; the old configuration stays in use{exception}");

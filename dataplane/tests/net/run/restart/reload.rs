@@ -30,6 +30,7 @@ fn a_reload_without_effect_is_a_warning() {
             (larger.text(), "reload_incomplete", "need a restart: feed \"deep\".side \"A\": groups"),
             (config.text().replacen("cpu = ", "cpu = 999 # was ", 1), "reload_refused", "cpu: is 999"),
             (config.text().replace("link =", "lnk ="), "reload_refused", "lnk"),
+            (config.text().replace("segment =", "zsdt = 1\nqqqq ="), "reload_refused", " … (and 1 more)"),
         ];
         for (file, reason, words) in cases {
             std::fs::write(directory.join("config.toml"), file).expect("writable");
