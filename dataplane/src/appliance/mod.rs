@@ -2,6 +2,7 @@
 //!
 //! Never does: read a frame or a record.
 
+mod before_start;
 mod channel_keys;
 pub(crate) mod coverage_advice;
 pub(crate) mod coverage_summary;

@@ -7,6 +7,7 @@ use super::Appliance;
 use super::jobs::Jobs;
 use super::monitors::{status, watch};
 use super::stop::drain;
+use crate::appliance::before_start::BeforeStartWatch;
 use crate::appliance::exit::Failure;
 use crate::appliance::interface::attach::{attach, detach};
 use crate::appliance::interface::open::{hold, look_up};
@@ -43,6 +44,7 @@ impl Appliance {
         let board = Arc::new(HealthBoard::default());
         let control =
             ControlServer::start(config.control.listen, &config.control.hosts, board.clone()).map_err(Failure::host)?;
+        let before_start = BeforeStartWatch::new(config);
         let doorbells = doorbells(config)?;
         let interfaces = look_up(config, &mut kept)?;
         let mut counts: QueueCounts = config.interfaces.iter().map(|section| (section.name.clone(), 0)).collect();
@@ -69,6 +71,9 @@ impl Appliance {
                 sources.add(ledger.clone());
             }
             let monitors = watch(config, launched.pulses(), &interfaces, &capture, &mut sources)?;
+            if !config.feeds.is_empty() {
+                sources.add(before_start.start()?);
+            }
             Ok((capture, sources, monitors))
         });
         let (capture, mut sources, monitors) = match attached {

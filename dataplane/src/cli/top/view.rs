@@ -222,7 +222,11 @@ impl<'a> View<'a> {
             let (sequences, lost) = (format!("{}..{}", gap["first"], gap["last"]), grouped(number(&gap["messages"])));
             vec![plain(time), plain(word(&gap["stream"])), plain(group), plain(sequences), plain(lost)]
         };
-        self.table(&columns, items(&self.status["overview"]["gaps"]).iter().map(row));
+        let gaps = items(&self.status["overview"]["gaps"]);
+        self.table(&columns, gaps.iter().map(row));
+        if let Some(older) = overview::older_gaps(&self.status["overview"], gaps.len()) {
+            self.text(&older, Tone::Dim);
+        }
     }
 
     fn groups(&mut self) {

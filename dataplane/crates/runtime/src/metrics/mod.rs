@@ -3,6 +3,8 @@
 //! Never does: write a counter of a job.
 
 #[cfg(feature = "cli")]
+pub mod before_start;
+#[cfg(feature = "cli")]
 pub mod client;
 pub mod counter;
 pub mod counter_table;

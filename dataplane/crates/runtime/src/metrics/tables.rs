@@ -509,7 +509,7 @@ mod tests {
             "\n  limits: retain 64 MiB, retain_age none, free_min none\n",
             "\n  0 segments stored, 3 MiB on the disk;",
             "\nring /r: 1 registered readers, the slowest 4 records behind\n",
-            "\n  lag of subscribers: median 0, p99 3, slowest 0 ledgers\n",
+            "\n  lag of subscribers, at least: median 0, p99 3, slowest 0 ledgers\n",
             "\n  limits: retention 40, retention_bytes none, retention_age none\n",
             "\nprocess 7 of user 998, ",
             "stepped 1 time, last by 2.5 s\n",

@@ -159,10 +159,10 @@ fn age(bound: &Value) -> String {
     bound.as_f64().map_or_else(|| "none".into(), |seconds| lasting(seconds as u64))
 }
 
-/// How far the subscribers of the ledgers are behind.
+/// How far the subscribers of the ledgers are behind. A ledger in a socket's buffer counts as delivered, so these are lower bounds.
 pub fn subscriber_lag(ledger: &Value) -> String {
     let [median, p99, slowest] = ["median_lag", "p99_lag", "slowest_lag"].map(|key| grouped(number(&ledger[key])));
-    format!("lag of subscribers: median {median}, p99 {p99}, slowest {slowest} ledgers")
+    format!("lag of subscribers, at least: median {median}, p99 {p99}, slowest {slowest} ledgers")
 }
 
 /// How far the registered readers of each ring of this process are behind, where they are known: (ring, line).
@@ -224,6 +224,6 @@ mod tests {
         ];
         assert_eq!(reader_lags(&status), message);
         let ledger = json!({"median_lag": 0, "p99_lag": 3, "slowest_lag": 1_200});
-        assert_eq!(subscriber_lag(&ledger), "lag of subscribers: median 0, p99 3, slowest 1,200 ledgers");
+        assert_eq!(subscriber_lag(&ledger), "lag of subscribers, at least: median 0, p99 3, slowest 1,200 ledgers");
     }
 }

@@ -48,7 +48,7 @@ fn a_stop_says_that_it_omits_older_gaps() {
     let folder = Folder::new();
     folder.capture("a", mold_packets(1, 1, without(1..=20, &[3, 6, 9, 12])));
     let text = folder.run("moldudp64", &["a"]).out;
-    assert!(text.matches("gap at ").count() == 3 && text.contains("and older gaps"), "{text}");
+    assert!(text.matches("gap at ").count() == 3 && text.contains("and older gaps with 1 message "), "{text}");
 }
 
 #[test]

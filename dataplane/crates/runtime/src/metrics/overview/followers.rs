@@ -47,6 +47,15 @@ pub(super) fn answer(status: &Value, losses: &[Dated], now_ns: i64) -> Option<An
     has_job.then(|| Answer::of("followers", "Do readers, mirrors and uploads keep up?", rows, if_good.into()))
 }
 
+pub(super) fn has_mirrors(status: &Value) -> bool {
+    !items(&status["ring"]["mirror"]).is_empty()
+}
+
+pub(super) fn has_archive_losses(status: &Value) -> bool {
+    let mut destinations = items(&status["stores"]).iter().flat_map(|store| items(&store["destinations"]));
+    destinations.any(|to| text::archive_losses(to).is_some())
+}
+
 fn reader(reader: &Value, lost: u64, now_ns: i64) -> Row {
     let [lag, capacity] = ["lag", "capacity"].map(|key| number(&reader[key]));
     let loss = (lost > 0).then(|| loss_level(reader["last_loss_ns"].as_i64(), now_ns));
@@ -107,7 +116,7 @@ fn served(status: &Value, serve: &Value, gaps: u64) -> Row {
     Row::new(level, format!("ring server {}", word(&serve["name"])), state, detail).advised(advice)
 }
 
-/// The clients of a server that take no data.
+/// The clients of a server that take no data, or have vanished.
 fn slow_clients<'a>(server: &'a Value, kind: &'a str, now_ns: i64) -> impl Iterator<Item = Row> + 'a {
     items(&server["slow_clients"]).iter().filter_map(move |client| {
         let (subject, since) = (format!("{kind} at {}", word(&client["peer"])), client["since_ns"].as_i64()?);
@@ -115,7 +124,9 @@ fn slow_clients<'a>(server: &'a Value, kind: &'a str, now_ns: i64) -> impl Itera
             None => ("takes no data", format!("since {}", moment(since, now_ns))),
             Some(ended) if now_ns.saturating_sub(ended) > ENDED_SHOWN_NS => return None,
             Some(ended) => {
-                ("took no data, and is disconnected", format!("since {}; it has not come back", moment(ended, now_ns)))
+                let state =
+                    if client["vanished"] == true { "is disconnected" } else { "took no data, and is disconnected" };
+                (state, format!("since {}; it has not come back", moment(ended, now_ns)))
             }
         };
         let anchor = if kind == "mirror" { "stale-mirror" } else { "lagging-subscriber" };
@@ -159,7 +170,7 @@ fn ledger_clients(ledger: &Value) -> Vec<Row> {
     }
     let (level, state) = match number(&ledger["slowest_lag"]) {
         lag @ LEDGERS_BEHIND_MAX.. if number(&ledger["subscribers"]) > 0 => {
-            (Level::Warn, format!("{state}, one is {} behind", amount(lag, "ledger")))
+            (Level::Warn, format!("{state}, one is at least {} behind", amount(lag, "ledger")))
         }
         _ => (Level::Good, state),
     };

@@ -20,6 +20,13 @@ pub(super) fn last_gaps(status: &Value) -> Vec<Value> {
     gaps.into_iter().filter_map(|(feed, gap)| open_gap(status, feed, gap)).take(GAPS_MAX).collect()
 }
 
+/// The messages of the open gaps that `listed` lacks.
+pub(super) fn older_messages(status: &Value, listed: &[Value]) -> u64 {
+    let streams = items(&status["capture"]["feeds"]).iter().flat_map(|feed| items(&feed["report"]["streams"]));
+    let open = streams.map(|stream| number(&stream["gap"])).fold(0, u64::saturating_add);
+    listed.iter().fold(open, |older, gap| older.saturating_sub(number(&gap["messages"])))
+}
+
 /// A gap and the way to its records. `None` if late packets have filled it.
 fn open_gap(status: &Value, feed: &Value, gap: &Value) -> Option<Value> {
     let (key, first, last) = (word(&gap["stream"]), number(&gap["first"]), number(&gap["last"]));

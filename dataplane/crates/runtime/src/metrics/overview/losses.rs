@@ -1,16 +1,21 @@
 //! Is anything lost, where, since when, and why?
 
 use super::{Advice, Answer, Level, Row, loss_level, moment, period};
-use crate::metrics::loss::{Alarm, Dated, Loss, Step};
+use crate::metrics::loss::{Alarm, Dated, Loss, LossKind, Step};
 
 pub(super) const TOPIC: &str = "losses";
 pub(super) const EARLIER: &str = "earlier";
 
-/// The losses of the current trading day.
-pub(super) fn answer(losses: &[Dated], now_ns: i64) -> Answer {
-    let rows = losses.iter().filter_map(|dated| Some(row(&dated.loss, dated.today?, now_ns))).collect();
+/// The losses of the current trading day. `before_start` has those of earlier processes.
+pub(super) fn answer(losses: &[Dated], before_start: &[Row], now_ns: i64) -> Answer {
+    let today = Vec::from_iter(losses.iter().filter_map(|dated| Some((&dated.loss, dated.today?))));
     let if_good = if losses.is_empty() { "No, nothing since the start." } else { "No, nothing today." };
-    let mut answer = Answer::of(TOPIC, "Is anything lost?", rows, if_good.into());
+    let answer_of = |today: &[(&Loss, Step)]| {
+        let rows = today.iter().map(|(loss, step)| row(loss, *step, now_ns)).chain(before_start.iter().cloned());
+        Answer::of(TOPIC, "Is anything lost?", rows.collect(), if_good.into())
+    };
+
+    let mut answer = Answer { verdict: answer_of(&with_gap_totals(&today)).verdict, ..answer_of(&today) };
     let (prefix, when) = match answer.level {
         Level::Good => return answer,
         Level::Warn => ("Data was lost: ", "earlier"),
@@ -19,6 +24,23 @@ pub(super) fn answer(losses: &[Dated], now_ns: i64) -> Answer {
     answer.verdict.insert_str(0, prefix);
     answer.answer = format!("Yes, {when}.");
     answer
+}
+
+/// A feed's gaps have a row for each cause, but the verdict has their sum.
+fn with_gap_totals<'a>(today: &[(&'a Loss, Step)]) -> Vec<(&'a Loss, Step)> {
+    let mut totals: Vec<(&Loss, Step)> = Vec::new();
+    for &(loss, step) in today {
+        let is_same =
+            |known: &Loss| known.kind == LossKind::FeedGap && known.kind == loss.kind && known.name == loss.name;
+        match totals.iter_mut().find(|(known, _)| is_same(known)) {
+            Some((_, total)) => {
+                total.count += step.count;
+                total.last_ns = total.last_ns.max(step.last_ns);
+            }
+            None => totals.push((loss, step)),
+        }
+    }
+    totals
 }
 
 fn row(loss: &Loss, today: Step, now_ns: i64) -> Row {

@@ -3,6 +3,7 @@
 //! `/status` has them as `overview`. The status page, `stat` and `top` only show them, so all three say the same.
 
 mod access;
+mod before_start;
 mod day;
 mod disk;
 mod followers;
@@ -28,6 +29,9 @@ use crate::values::day::instant;
 /// A loss counts as present for this long. A health reason ends after the same time.
 const RECENT_NS: i64 = 60 * NANOS_PER_SECOND;
 
+/// A mirror copies records without reading them, so it does not see the gaps of their feed.
+const SOURCE_LOSSES: &str = "A mirror's source reports its own losses.";
+
 /// How urgent a statement is, the best first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -38,7 +42,7 @@ enum Level {
 }
 
 /// One side, reader, store or other part in an answer.
-#[derive(Debug, Serialize)]
+#[derive(Clone, Debug, Serialize)]
 struct Row {
     level: Level,
     subject: String,
@@ -98,9 +102,9 @@ impl Answer {
 /// The overview of a status at the time `now_ns` (UTC).
 pub(crate) fn of(status: &Value, losses: &[Dated], now_ns: i64) -> Value {
     let day = day::answer(status);
-    let mut lost = losses::answer(losses, now_ns);
-    if lost.level == Level::Good && day.as_ref().is_some_and(|day| day.level > Level::Good) {
-        lost.answer = "No loss was counted today, but see the last trading day.".into();
+    let mut lost = losses::answer(losses, &before_start::rows(status, now_ns), now_ns);
+    if lost.level == Level::Good {
+        qualify(&mut lost, status, day.as_ref());
     }
 
     let answers = [
@@ -115,15 +119,32 @@ pub(crate) fn of(status: &Value, losses: &[Dated], now_ns: i64) -> Value {
     ];
     let answers: Vec<Answer> = answers.into_iter().flatten().collect();
     let reasons: Vec<Row> = items(&status["health"]["reasons"]).iter().map(reason).collect();
-    let (level, verdict) = verdict(&answers, &reasons);
+    let (level, verdict) = verdict(&answers, &reasons, followers::has_mirrors(status));
     let count =
         |(id, counted): (String, rates::Counted)| json!({"id": id, "count": counted.count, "unit": counted.unit});
     let clock = super::text::clock(status).map(|(line, _)| line);
+    let gaps = gaps::last_gaps(status);
     json!({
-        "level": level, "notes": notes(status, &verdict), "verdict": verdict, "answers": answers, "gaps": gaps::last_gaps(status),
+        "level": level, "notes": notes(status, &verdict), "verdict": verdict, "answers": answers,
+        "older_gap_messages": gaps::older_messages(status, &gaps), "gaps": gaps,
         "counts": rates::counted(status).into_iter().map(count).collect::<Value>(),
         "process": super::text::process(status).into_iter().chain(clock).collect::<Value>(),
     })
+}
+
+/// Without a counted loss, the answer is a plain "No" only if the rest of the status agrees.
+fn qualify(lost: &mut Answer, status: &Value, day: Option<&Answer>) {
+    if let Some(unknown) = before_start::unknown(status) {
+        lost.level = Level::Warn;
+        lost.verdict.clone_from(&unknown);
+        lost.answer = unknown;
+    } else if followers::has_archive_losses(status) {
+        lost.answer = "An archive has lost segments: see the uploads. The capture has counted no loss today.".into();
+    } else if day.is_some_and(|day| day.level > Level::Good) {
+        lost.answer = "No loss was counted today, but see the last trading day.".into();
+    } else if followers::has_mirrors(status) {
+        lost.answer = format!("Not on this host. {SOURCE_LOSSES}");
+    }
 }
 
 /// The health reasons that neither the verdict nor the row of an answer shows.
@@ -145,7 +166,7 @@ fn reason(reason: &Value) -> Row {
 
 /// A loss, a silent group, an incomplete day and the worst other statement, the worst first.
 /// The first three can last all day, so they must hide nothing.
-fn verdict(answers: &[Answer], reasons: &[Row]) -> (Level, String) {
+fn verdict(answers: &[Answer], reasons: &[Row], has_mirrors: bool) -> (Level, String) {
     let statement = |answer: &Answer| (answer.level, answer.verdict.clone());
     let worst_first = |(level, _): &(Level, String)| std::cmp::Reverse(*level);
     let topics = [losses::TOPIC, groups::TOPIC, day::TOPIC];
@@ -168,10 +189,14 @@ fn verdict(answers: &[Answer], reasons: &[Row]) -> (Level, String) {
         [loss, silent, other, day].into_iter().flatten().filter(|(level, _)| *level > Level::Good).collect();
     said.sort_by_key(worst_first);
     match said.first() {
-        None if answers.iter().any(|answer| answer.topic == losses::EARLIER) => {
-            (Level::Good, "Nothing is lost today, and nothing is wrong.".into())
+        None => {
+            let today = if answers.iter().any(|answer| answer.topic == losses::EARLIER) { " today" } else { "" };
+            let text = match has_mirrors {
+                true => format!("Nothing is lost on this host{today}, and nothing is wrong. {SOURCE_LOSSES}"),
+                false => format!("Nothing is lost{today}, and nothing is wrong."),
+            };
+            (Level::Good, text)
         }
-        None => (Level::Good, "Nothing is lost, and nothing is wrong.".into()),
         Some((level, _)) => (*level, said.iter().map(|(_, text)| text.as_str()).collect::<Vec<_>>().join(" ")),
     }
 }

@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::{Advice, Answer, Level, Row, amount};
 use crate::metrics::fields::{items, number, word};
 use crate::metrics::health_sign::weak_percent;
-use crate::metrics::number_text::{bucketed, grouped};
+use crate::metrics::number_text::{bucketed, grouped, lasting};
 use crate::metrics::rates::emitted;
 
 const CLOSED: &str = "silent outside the trading hours";
@@ -14,6 +14,9 @@ const ENDED: &str = "ended";
 const CHANGE_NS: i64 = 2_000_000;
 /// With fewer packets, a pause of the sender can look the same.
 const CHANGED_PACKETS_MIN: u64 = 20;
+/// A ledger is overdue after this time, which is twice the interval of the public network, and after so many times the last pause.
+const OVERDUE_SECONDS: f64 = 10.0;
+const OVERDUE_PAUSES: f64 = 3.0;
 
 pub(super) fn answer(status: &Value) -> Option<Answer> {
     let feeds = items(&status["capture"]["feeds"]);
@@ -137,16 +140,22 @@ fn sides(feed: &Value) -> impl Iterator<Item = Row> {
 fn ledger_source(status: &Value) -> Option<Row> {
     let ledger = status.get("ledger").filter(|ledger| ledger.is_object())?;
     let has = |label: &str| items(&status["health"]["reasons"]).iter().any(|reason| reason["reason"] == label);
+    let [age, pause] = ["latest_age_seconds", "latest_pause_seconds"].map(|key| ledger[key].as_f64());
+    let is_overdue = age.zip(pause).is_some_and(|(age, pause)| age >= OVERDUE_SECONDS.max(OVERDUE_PAUSES * pause));
+
     let (level, state) = match ledger["ended"].as_str() {
         Some(end) => (if has("ledger_failed") { Level::Bad } else { Level::Warn }, end),
         None if ledger["relay"]["connected"] == 0 => (Level::Bad, "not connected"),
         None if has("ledger_failed") => (Level::Bad, "the node has failed"),
         None if has("ledger_silent") => (Level::Bad, "silent"),
         None if has("ledger_not_begun") => (Level::Warn, "no ledger yet"),
+        None if is_overdue => (Level::Warn, "the next ledger is overdue"),
         None if has("ledger_old") => (Level::Warn, "catching up"),
         None => (Level::Good, "running"),
     };
-    let detail = format!("{}, latest ledger {}", word(&ledger["source"]), grouped(number(&ledger["latest"])));
+
+    let mut detail = format!("{}, latest ledger {}", word(&ledger["source"]), grouped(number(&ledger["latest"])));
+    detail.extend(age.map(|seconds| format!(", {} ago", lasting(seconds as u64))));
     let advice = Advice("", "read the log, then check the node or the upstream server", "no-ledgers");
     Some(Row::new(level, "ledger source", state, detail).advised(advice))
 }

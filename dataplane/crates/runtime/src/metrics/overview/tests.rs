@@ -1,6 +1,7 @@
 use serde_json::{Value, json};
 
 use super::*;
+use crate::metrics::before_start::BeforeStart;
 use crate::metrics::loss::{DayStart, Loss, LossBook, LossKind};
 
 /// 2024-03-15T13:30:00Z.
@@ -74,7 +75,10 @@ fn the_losses_of_earlier_days_are_only_listed() {
     });
     let days = [DayStart { feed: "deep".into(), after_ns: Some(0) }];
     let overview = with_losses(&[("ring", ring)], &LossBook::default().update(losses, &days, 0, ago(86_400)));
-    assert_eq!(overview["verdict"], "Nothing is lost today, and nothing is wrong.");
+    assert_eq!(
+        overview["verdict"],
+        format!("Nothing is lost on this host today, and nothing is wrong. {SOURCE_LOSSES}")
+    );
     let earlier = items(&overview["answers"]).last().expect("there are answers");
     assert_eq!(
         text::state(&earlier["rows"][0]),
@@ -172,7 +176,7 @@ fn a_weak_side_a_late_subscriber_and_a_filling_disk_are_not_good() {
         ),
         ("ledger", ledger(10_000, 0), "bad", "ledger archive: the disk is full in about 30 s."),
         ("ledger", ledger(120, 0), "good", "Nothing is lost, and nothing is wrong."),
-        ("ledger", ledger(120, 15), "warn", "subscribers: 1 connected, one is 15 ledgers behind."),
+        ("ledger", ledger(120, 15), "warn", "subscribers: 1 connected, one is at least 15 ledgers behind."),
     ] {
         let overview = overview(&[(path, value)]);
         assert_eq!((word(&overview["level"]), word(&overview["verdict"])), (level, verdict));
@@ -193,5 +197,33 @@ fn a_client_that_takes_no_data_is_not_good_until_an_hour_after_its_end() {
     ] {
         serve["attached"] = true.into();
         assert_eq!(overview(&[("ring/serve", json!([serve]))])["verdict"], verdict);
+    }
+}
+
+#[test]
+fn no_plain_no_stands_beside_a_loss_or_a_doubt() {
+    let unread =
+        json!([BeforeStart { store: "main".into(), unknown: Some("no disk".into()), ..BeforeStart::default() }]);
+    for (path, value, level, answer) in [
+        ("before_start", unread, "warn", "store main: losses before the last start are not known: no disk."),
+        ("stores/0/destinations", json!([{"lost_segments": 1}]), "warn", "An archive has lost segments"),
+        ("ring/mirror", json!([{"live": true}]), "good", "Not on this host."),
+    ] {
+        let overview = overview(&[(path, value)]);
+        assert_eq!(overview["level"], level, "{path}");
+        assert!(word(&overview["answers"][0]["answer"]).starts_with(answer), "{overview}");
+    }
+}
+
+#[test]
+fn a_ledger_source_shows_its_age_and_warns_of_an_unusual_pause() {
+    for (age, pause, level) in [(9.0, 0.5, "good"), (10.0, 0.5, "warn"), (14.0, 5.0, "good"), (15.0, 5.0, "warn")] {
+        let ledger = json!({"source": "follow", "latest": 7, "latest_age_seconds": age, "latest_pause_seconds": pause});
+        let overview = overview(&[("capture", Value::Null), ("ledger", ledger)]);
+        let row = &overview["answers"][1]["rows"][0];
+        assert_eq!(
+            (word(&row["level"]), word(&row["detail"])),
+            (level, &*format!("follow, latest ledger 7, {age} s ago"))
+        );
     }
 }

@@ -66,7 +66,7 @@ fn rows<'a>(overview: &Value, answer: &'a Value, lines: &mut Vec<Line<'a>>) {
         lines.push(Line { indent: 2, level: None, text });
     }
     if answer["topic"] == super::losses::TOPIC {
-        gaps(items(&overview["gaps"]), lines);
+        gaps(overview, lines);
     }
 }
 
@@ -106,7 +106,15 @@ pub(crate) fn groups(all: &[&Value]) -> Vec<Line<'static>> {
     lines
 }
 
-fn gaps(gaps: &[Value], lines: &mut Vec<Line<'_>>) {
+/// The line below the newest gaps, if there are more than `shown`.
+pub fn older_gaps(overview: &Value, shown: usize) -> Option<String> {
+    let hidden = items(&overview["gaps"]).iter().skip(shown).map(|gap| number(&gap["messages"]));
+    let messages = hidden.fold(number(&overview["older_gap_messages"]), u64::saturating_add);
+    (messages > 0).then(|| format!("and older gaps with {}", amount(messages, "message")))
+}
+
+fn gaps(overview: &Value, lines: &mut Vec<Line<'_>>) {
+    let gaps = items(&overview["gaps"]);
     for gap in gaps.iter().take(GAPS_MAX) {
         let (time, stream, messages) = (word(&gap["time"]), word(&gap["stream"]), number(&gap["messages"]));
         let mut text =
@@ -114,8 +122,8 @@ fn gaps(gaps: &[Value], lines: &mut Vec<Line<'_>>) {
         text.extend(addresses(gap).flat_map(|group| [", ", group]));
         lines.push(Line { indent: 2, level: None, text });
     }
-    if gaps.len() > GAPS_MAX {
-        lines.push(Line { indent: 2, level: None, text: "and older gaps (--json lists them)".into() });
+    if let Some(older) = older_gaps(overview, GAPS_MAX) {
+        lines.push(Line { indent: 2, level: None, text: format!("{older} (--json lists them)") });
     }
     if let Some(way) = gaps.first().and_then(|gap| gap["search"].as_str().or(gap["command"].as_str())) {
         lines.push(Line { indent: 2, level: None, text: format!("the newest gap in the store: {way}") });

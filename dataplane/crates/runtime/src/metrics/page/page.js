@@ -14,7 +14,9 @@
   const STREAMS_MAX = 1000;
   // From so many streams or groups on there is a filter.
   const FILTER_FROM = 9;
-  const TOPICS = ["losses", "groups", "sides", "followers", "disk", "day", "earlier"];
+  const TOPICS = ["losses", "groups", "sides", "followers", "disk", "access", "day", "earlier"];
+  // The parts of a card that are updated in place. A table is replaced, because its headings hold its rows for sorting.
+  const UPDATED_TAGS = ["UL", "LI", "DL", "DD", "P"];
 
   // The last samples for the topology: their time, process, and the count of each node.
   const history = [];
@@ -31,18 +33,24 @@
 
   const at = (id) => document.getElementById(id);
 
-  // Replaces the content, unless it is the same or the user has selected text in it.
+  // Gives a node these children, and replaces only what differs. So the user's selection stays, unless its own text changes.
+  function update(node, children) {
+    const present = [...node.childNodes];
+    children.forEach((next, index) => {
+      const old = present[index];
+      if (!old) node.append(next);
+      else if (old.isEqualNode(next)) return;
+      else if (UPDATED_TAGS.includes(old.nodeName) && old.cloneNode().isEqualNode(next.cloneNode())) update(old, [...next.childNodes]);
+      else old.replaceWith(next);
+    });
+    present.slice(children.length).forEach((old) => old.remove());
+  }
+
   function fill(id, ...children) {
-    const [node, next] = [at(id), make("div", {}, ...children)];
-    const selection = getSelection();
-    if (!selection.isCollapsed && node.contains(selection.anchorNode) && node.tagName === "SECTION") return;
-    const same = node.childNodes.length === next.childNodes.length && [...node.childNodes].every((old, index) => old.isEqualNode(next.childNodes[index]));
-    if (same) return;
-    const scrolled = node.querySelector(".rows")?.scrollTop;
+    const node = at(id);
     const focused = node.contains(document.activeElement) && document.activeElement.dataset.focus;
-    node.replaceChildren(...next.childNodes);
+    update(node, [...make("div", {}, ...children).childNodes]);
     if (focused) [...node.querySelectorAll("[data-focus]")].find((own) => own.dataset.focus === focused)?.focus({ preventScroll: true });
-    if (scrolled) node.querySelector(".rows")?.scrollTo(0, scrolled);
   }
 
   // Fills a part of the page. Without content its section is left out.
@@ -58,6 +66,7 @@
   const sum = (items, of) => items.reduce((total, item) => total + of(item), 0);
   const field = (name, value, more = {}) => [count(value), { "data-field": name, "data-value": String(value), ...more }];
   const loss = (name, value) => field(name, value, value > 0 ? { class: "bad" } : {});
+  const matches = (text, wanted) => text.toLowerCase().includes(wanted.toLowerCase());
   const digits = (value) => String(Number(value.toPrecision(3)));
 
   function scaled(value, units, step) {
@@ -154,7 +163,7 @@
     }
   }
 
-  function gaps(all) {
+  function gaps({ gaps: all, older_gap_messages: older }) {
     const today = new Date().toISOString().slice(0, 10);
     const time = (text) => make("span", {},
       text.startsWith(today) ? "" : `${text.slice(0, 10)} `, text.slice(11, 19), make("span", { class: "fraction" }, text.slice(19, 23)));
@@ -168,9 +177,10 @@
     // The network team asks for the group. Without one, the stream names the place.
     const place = (gap) => [addresses(gap).length ? groupCell(gap) : gap.stream, { title: `${gap.feed}: ${gap.stream}` }];
     const rows = all.map((gap) => [time(gap.time), place(gap), sequences(gap), count(gap.messages)]);
-    const command = chosenCommand ?? all.find((gap) => !isLinked(gap))?.command;
+    const command = (all.find((gap) => gap.command === chosenCommand) ?? all.find((gap) => !isLinked(gap)))?.command;
     section("gaps", all.length ? [
       make("h2", {}, "Last gaps"), table(["UTC", "groups", "#range", "#lost"], rows),
+      older ? make("p", { class: "dim" }, `and older gaps with ${count(older)} message${older === 1 ? "" : "s"}`) : "",
       command ? make("p", { class: "command" }, make("code", {}, command)) : "",
     ] : []);
   }
@@ -331,7 +341,7 @@
     const all = feedsOf(status).flatMap((feed) => list(feed.groups).map((group, rank) => ({ ...group, feed: feed.feed, rank })));
     all.sort((a, b) => (b.state === "silent") - (a.state === "silent") || a.rank - b.rank);
     const wanted = at("group-filter").value.trim();
-    const rows = all.filter(({ feed, address, state }) => `${feed} ${address} ${state}`.includes(wanted)).map((group) => [
+    const rows = all.filter(({ feed, address, state }) => matches(`${feed} ${address} ${state}`, wanted)).map((group) => [
       group.feed, groupCell({ groups: [group.address] }), group.side,
       group.state === "silent" ? [group.channel_silent ? "silent on every side" : "silent", { class: "warn" }] : group.state,
       count(group.packets), count(group.lost), group.age_seconds === null ? "none" : `${lasting(group.age_seconds)} ago`,
@@ -354,7 +364,7 @@
     all.sort((a, b) => b.stream.current - a.stream.current || b.stream.gap - a.stream.gap || b.isSilent - a.isSilent || b.missing - a.missing
       || a.stream.closed - b.stream.closed || byName.compare(a.stream.stream, b.stream.stream));
     const wanted = at("filter").value.trim();
-    const shown = all.filter(({ feed, stream }) => `${feed.feed} ${stream.stream} ${addresses(stream).join(" ")}`.includes(wanted));
+    const shown = all.filter(({ feed, stream }) => matches(`${feed.feed} ${stream.stream} ${addresses(stream).join(" ")}`, wanted));
     const letters = Array.from({ length: Math.max(0, ...feeds.map((feed) => list(feed.sides).length)) }, (_, index) => String.fromCharCode(65 + index));
     // Many protocols have no send time.
     const hasLatency = all.some(({ stream }) => stream.sides.some((side) => side.capture_minus_send.samples));
@@ -494,7 +504,7 @@
   function show(status, rates) {
     summary(status);
     answers(status);
-    gaps(list(status.overview.gaps));
+    gaps(status.overview);
     channels(feedsOf(status));
     charts(status, rates);
     groups(status);
@@ -570,10 +580,12 @@
   addEventListener("resize", draw);
   at("topology").addEventListener("toggle", draw);
   at("gaps").addEventListener("click", ({ target }) => {
+    // A click selects the command, and a newer gap must not replace it before it is copied.
+    if (target.closest(".command")) chosenCommand = target.textContent;
     if (!target.closest("button.link")) return;
     chosenCommand = target.closest("button").value;
     getSelection().removeAllRanges();
-    gaps(list(latest.overview.gaps));
+    gaps(latest.overview);
   });
   at("channels").addEventListener("click", ({ target }) => target.closest("button") && showChannel(target.closest("button").value));
   at("group-filter").addEventListener("input", () => groups(latest));
