@@ -21,7 +21,7 @@ fn modules() -> PathBuf {
 }
 
 /// The browser and node, or a skip that says what is missing.
-fn browser() -> Option<PathBuf> {
+pub fn browser() -> Option<PathBuf> {
     let find = |name: &str| {
         let path = std::env::var_os("PATH").unwrap_or_default();
         std::env::split_paths(&path).map(|folder| folder.join(name)).find(|file| file.is_file())
@@ -46,7 +46,7 @@ fn browser() -> Option<PathBuf> {
 }
 
 /// Runs a part of the script on the page of a process, and calls `passed` with the name of each step. Returns their number.
-fn drive(chromium: PathBuf, part: &str, (url, process): (&str, u32), mut passed: impl FnMut(&str)) -> usize {
+pub fn drive(chromium: PathBuf, part: &str, (url, process): (&str, u32), mut passed: impl FnMut(&str)) -> usize {
     let mut command = Command::new("node");
     command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/page/drive.cjs")).args([modules(), chromium]);
     command.args([part, url, &process.to_string(), NAME, env!("CARGO_TARGET_TMPDIR"), env!("CARGO_BIN_EXE_sluice")]);
@@ -76,7 +76,7 @@ fn next_step(node: &mut Process, done: usize) -> Option<String> {
 fn the_page_shows_the_status_on_a_desk_and_on_a_phone() {
     let Some(chromium) = browser() else { return };
     let appliance = Appliance::start();
-    assert_eq!(drive(chromium, "appliance", (&appliance.url(), appliance.sluice.id()), |_| ()), 12);
+    assert_eq!(drive(chromium, "appliance", (&appliance.url(), appliance.sluice.id()), |_| ()), 13);
 }
 
 #[test]

@@ -172,6 +172,8 @@ async function looks(browser) {
     assert.match(group, /^2\d\d(\.\d+){3}:\d+$/);
     for (const part of ["#gaps", "#stream-rows"]) assert.ok((await page.textContent(part)).includes(group), part);
     assert.equal(await page.locator("#gaps a").count(), 6);
+    const listed = (await page.locator("#gaps td:last-child").allTextContents()).reduce((total, text) => total + Number(text), 0);
+    assert.equal(await page.textContent("#gaps p.dim"), `and older gaps with ${lost - listed} messages`);
     if (width === 360) {
       const [sides, gaps] = await Promise.all(["#sides", "#gaps"].map((part) => page.locator(part).boundingBox()));
       assert.ok(sides.y + sides.height < 900 && gaps.y > sides.y && gaps.height < 450, `${sides.y}, ${gaps.height}`);
@@ -268,7 +270,7 @@ async function hostile(browser) {
 async function starting(browser) {
   const { context, page, wrong } = await open(browser, 360, "light", {
     health: { stage: "starting", healthy: true, ready: false, reasons: [] },
-    overview: { level: "warn", verdict: "the process is starting.", notes: [], answers: [], gaps: [], counts: [], process: [] },
+    overview: { level: "warn", verdict: "the process is starting.", notes: [], answers: [], gaps: [], older_gap_messages: 0, counts: [], process: [] },
   });
   await until("the status is shown", async () => assert.equal(await page.textContent("#state"), "starting"));
   assert.deepEqual(await visibleSections(page), []);
@@ -293,7 +295,7 @@ async function manyStreams(browser) {
   assert.equal(await page.textContent("#stream-count"), "100 streams, 1 with losses");
   assert.equal(await page.textContent("#stream-rows tbody td:nth-child(2)"), "channel-70");
   assert.ok((await height()) < 1200, `${await height()} pixels`);
-  await page.fill("#filter", "channel-4");
+  await page.fill("#filter", "CHANNEL-4");
   await rows(11);
   report.streams[8].groups = ["239.7.7.7:5000", null];
   await page.fill("#filter", "239.7.7.7");
@@ -376,7 +378,7 @@ async function reader(browser) {
   const { context, page, wrong } = await open(browser, 1440, "light");
   const row = page.locator("#followers li", { hasText: 'reader "<b>risk</b>"' });
   await until("all is well", async () => {
-    assert.equal(await page.textContent("#verdict"), "Nothing is lost, and nothing is wrong.");
+    assert.equal(await page.textContent("#verdict"), "Nothing is lost on this host, and nothing is wrong. A mirror's source reports its own losses.");
     assert.match(await row.textContent(), /keeps up lag 256 in a ring of 1,024;/);
     // The chart comes with the process's first rate, which can be later than the browser.
     assert.deepEqual(await visibleSections(page), ["followers", "charts", "topology", "counters", "host"]);
@@ -534,14 +536,124 @@ async function silent(browser) {
   process.kill(appliance, "SIGKILL");
   await tells("sluice does not answer (Failed to fetch). Its last answer came");
   await readable(page);
+  await page.evaluate(() => scrollTo(0, document.body.scrollHeight));
+  assert.ok((await page.evaluate(() => scrollY)) > 500 && (await page.locator("#silent").boundingBox()).y >= 0, "the banner stays in view");
   await context.close();
   console.log("ok silence");
+}
+
+// A new answer gets its card, and a chosen gap that is gone loses its command.
+async function followsStatus(browser) {
+  const status = await (await fetch(`${url}status`)).json();
+  const { overview } = status;
+  overview.gaps.forEach((gap) => Object.assign(gap, { search: null }));
+  const { context, page, wrong } = await open(browser, 1440, "light", status);
+  await page.click("#gaps tbody tr:nth-child(2) button");
+  assert.equal(await page.textContent("#gaps code"), overview.gaps[1].command);
+
+  overview.gaps.length = 1;
+  const row = { level: "warn", subject: "ledger.serve", state: "no tokens", detail: "", cause: null, next_step: null, manual: null };
+  overview.answers.push({ topic: "access", question: "Can clients connect?", level: "warn", answer: "", rows: [row] });
+  await until("the card is shown", async () => assert.match(await page.innerText("#access"), /^Can clients connect\?.*no tokens/s));
+  assert.equal(await page.textContent("#gaps code"), overview.gaps[0].command);
+  assert.deepEqual(wrong, []);
+  await context.close();
+  console.log("ok follows the status");
+}
+
+async function screenshots(page, name) {
+  for (const width of [360, 1440]) {
+    await page.setViewportSize({ width, height: 900 });
+    await page.screenshot({ path: path.join(shots, `page-${name}-${width}.png`) });
+  }
+}
+
+// A live feed that has lost 72 messages on both sides. After each step, the test causes the next event.
+async function liveLosses(browser) {
+  const { context, page } = await open(browser, 1440, "light");
+  const verdict = (words) => until(`${words}`, async () => assert.match(await page.textContent("#verdict"), words));
+  const sideB = (state) => until(`side B is ${state}`, async () => assert.match(await page.textContent("#sides li:nth-child(2) .state"), state));
+  const losses = (...expected) => until("each loss has its cause", async () => {
+    const rows = await page.locator("#losses li").allTextContents();
+    assert.equal(rows.length, expected.length);
+    for (const words of expected) assert.ok(rows.some((row) => words.test(row)), `${words}: ${rows}`);
+  });
+  const [network, silence] = [/probably the network or the venue.*sluice store repair/, /5 messages.*a side was silent.*sluice store repair/];
+  const selected = () => page.evaluate(() => String(getSelection()).trim());
+
+  await verdict(/72 messages lost on every side/);
+  await sideB(/^live/);
+  await losses(network);
+  await page.$eval("#sides li > strong", (node) => getSelection().selectAllChildren(node));
+  console.log("ok both sides lose");
+
+  await sideB(/^silent/);
+  assert.equal(await selected(), "deep side A");
+  await losses(network);
+  await page.click("#gaps code");
+  const command = await selected();
+  assert.match(command, /^sluice store query .* 6\.\.87 /);
+  console.log("ok side B stops");
+
+  await until("the new gap is listed", async () => assert.equal(await page.locator("#gaps tbody tr").count(), 2));
+  assert.equal(await selected(), command);
+  await losses(network, silence);
+  console.log("ok side A loses");
+
+  await sideB(/^live/);
+  await losses(network, silence);
+  await verdict(/feed deep: 77 messages lost on every side\.$/);
+  await screenshots(page, "causes");
+  console.log("ok side B returns");
+
+  await verdict(/^Data was lost: store main: 77 messages missing from before the last start\./);
+  assert.equal(await page.getAttribute("#summary", "class"), "warn");
+  await losses(/lost on every side \(77 messages\)/);
+  await agreesWithStat(page);
+  console.log("ok restart in a pause");
+
+  await losses(/3 messages not captured while sluice was stopped/, /77 messages missing/);
+  console.log("ok restart with traffic");
+
+  await losses(/4 messages not captured/, /80 messages missing.*sluice was not running \(3 messages\); lost on every side \(77 messages\)/);
+  await screenshots(page, "restarts");
+  await context.close();
+  console.log("ok each restart counts");
+}
+
+// A server with a mirror and a subscriber. Another subscriber has left in order.
+async function deadClients(browser) {
+  const { context, page, wrong } = await open(browser, 1440, "light");
+  const shown = (level, ...expected) => until(`${expected}`, async () => {
+    const rows = await page.locator("#followers li").allTextContents();
+    assert.equal(rows.length, expected.length, `${rows}`);
+    expected.forEach((words, index) => assert.match(rows[index], words));
+    assert.equal(await page.getAttribute("#summary", "class"), level);
+  });
+  const served = [/serves 1 mirror/, /1 connected/];
+
+  await shown("good", ...served);
+  console.log("ok both are served");
+
+  await shown("warn", /^mirror at 127\S+ is disconnected/, /^subscriber at 127\S+ is disconnected/, /serves 0 mirrors/, /0 connected/);
+  assert.match(await page.textContent("#sides"), /latest ledger \d+, \d+ s ago/);
+  await agreesWithStat(page);
+  await screenshots(page, "clients");
+  console.log("ok both are killed");
+
+  await shown("good", ...served);
+  assert.deepEqual(wrong, []);
+  await context.close();
+  console.log("ok both are back");
 }
 
 (async () => {
   const browser = await chromium.launch({ executablePath: chromiumPath, args: ["--no-sandbox"] });
   try {
-    const steps = { appliance: [looks, fullOnArrival, hostile, starting, manyStreams, channelGrid, gapLink, searches, silent], reader: [reader], store: [timeLine, totalsAndTexts, manySpans] };
+    const steps = {
+      appliance: [looks, fullOnArrival, hostile, starting, manyStreams, channelGrid, followsStatus, gapLink, searches, silent],
+      reader: [reader], store: [timeLine, totalsAndTexts, manySpans], losses: [liveLosses], clients: [deadClients],
+    };
     for (const step of steps[part]) await step(browser);
   } finally {
     await browser.close();

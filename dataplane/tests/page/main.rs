@@ -6,8 +6,13 @@
 #[path = "../support/mod.rs"]
 mod support;
 
+#[allow(dead_code)]
+#[path = "../net/appliance.rs"]
+mod live_capture;
+
 mod appliance;
 mod browser;
+mod faults;
 mod health;
 mod keys;
 mod terminal;
