@@ -96,6 +96,7 @@ const NEEDS: &[Need] = &[
     need(Group::Verify, "nodejs", Probe::Program("node"), "tests of the status page"),
     need(Group::Verify, "npm", Probe::Program("npm"), "tests of the status page"),
     need(Group::Verify, "tzdata", Probe::File(&["/usr/share/zoneinfo/America"]), "tests of trading hours"),
+    need(Group::Verify, "btrfs-progs", Probe::Program("mkfs.btrfs"), "a test of a store on btrfs"),
     need(Group::Verify, "tmux", Probe::Program("tmux"), "tests of \"sluice top\""),
     need(Group::Package, "dpkg-dev", Probe::Program("dpkg-shlibdeps"), "makes the Debian package"),
     need(
