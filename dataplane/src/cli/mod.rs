@@ -88,6 +88,7 @@ enum Noun {
 /// Reads the arguments, runs the command, and prints its failure. `--version` prints `version`.
 pub fn main(version: &'static str) -> ExitCode {
     crate::sys::process::signal::end_as_first_process();
+    crate::sys::process::core_dump::obey_limit();
     let Program { command } = arguments::parse(version);
     crate::appliance::panic::install();
     crate::appliance::log::start_with(match &command {

@@ -14,12 +14,15 @@ cat /proc/self/oom_score_adj >/run/sluice/grown
 exec tail /dev/zero
 END";
 
-/// The kernel pipes each dump to this handler. As systemd-coredump does, it reads the environment of the crashed process.
+/// The kernel pipes each dump to the first handler. As systemd-coredump does, it reads the environment of the crashed process.
+/// The second one gets the dump through a socket.
 const CATCH_DUMPS: &str = "install /dev/stdin /usr/local/bin/dump <<'END'
 #!/bin/sh
 cat /proc/$1/environ >>/run/dumped
 END
-echo 1 >/proc/sys/kernel/core_pipe_limit; echo '|/usr/local/bin/dump %P' >/proc/sys/kernel/core_pattern";
+echo 1 >/proc/sys/kernel/core_pipe_limit
+systemd-run --unit=dumps systemd-socket-activate --listen=/run/dumps --accept --inetd /bin/sh -c 'cat >>/run/dumped'";
+const CORE_PATTERNS: [&str; 2] = ["|/usr/local/bin/dump %P", "@/run/dumps"];
 
 const MOUNT: &str = "mount --bind /srv/disk /mnt/archive";
 
@@ -54,17 +57,22 @@ pub fn child_without_memory(service: &mut Service<'_>) -> Result<String, String>
 }
 
 pub fn crash(service: &mut Service<'_>) -> Result<String, String> {
-    between(service, [CATCH_DUMPS, "echo core >/proc/sys/kernel/core_pattern"], |service| {
-        // A limit of 0 does not stop a pipe, so this proves that the handler works.
-        service.guest.run("(ulimit -c 0; KEY=marker sh -c 'kill -s ABRT $$') || true")?;
-        service.guest.run("grep -aq KEY=marker /run/dumped; rm /run/dumped")?;
-
+    between(service, [CATCH_DUMPS, "echo core >/proc/sys/kernel/core_pattern; systemctl stop dumps"], |service| {
         service.start(Setup::default())?;
-        service.guest.run("systemctl kill --kill-whom=main --signal=ABRT sluice")?;
-        service.guest.until(&restarts(1))?;
+        service.guest.until("[ -S /run/dumps ]")?;
 
-        let (code, _) = service.guest.attempt("[ -e /run/dumped ]")?;
-        require(code != 0, "the handler of dumps has read the environment of the service")?;
+        for (crashes, pattern) in (1..).zip(CORE_PATTERNS) {
+            // A limit of 0 stops neither handler, so this proves that they work.
+            service.guest.run(&format!("echo '{pattern}' >/proc/sys/kernel/core_pattern"))?;
+            service.guest.run("(ulimit -c 0; KEY=marker sh -c 'kill -s ABRT $$') || true")?;
+            service.guest.until("grep -aq KEY=marker /run/dumped")?;
+            service.guest.run("rm /run/dumped; systemctl kill --kill-whom=main --signal=ABRT sluice")?;
+            service.guest.until(&restarts(crashes))?;
+            service.started()?;
+
+            let (code, _) = service.guest.attempt("[ -e /run/dumped ]")?;
+            require(code != 0, format!("the handler {pattern} has got the dump of the service"))?;
+        }
         contains(&service.log()?, &["code=killed, status=6/ABRT"]).map(|()| "no dump".into())
     })
 }

@@ -6,6 +6,8 @@ pub mod background;
 pub mod cgroup;
 #[cfg(any(feature = "capture", feature = "ledger"))]
 pub mod child;
+#[cfg(feature = "cli")]
+pub mod core_dump;
 #[cfg(feature = "runtime")]
 pub mod cpu;
 #[cfg(any(feature = "capture", feature = "ledger"))]
