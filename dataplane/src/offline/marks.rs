@@ -10,8 +10,7 @@ use crate::store::coverage::{self, Cause, Question};
 use crate::store::read::stream_groups;
 use crate::store::streams::descriptions::Description;
 use crate::store::{Answer, StoreError};
-use crate::wire::framing::lags::Lag;
-use crate::wire::framing::marks::{Marks, Point};
+use crate::wire::framing::marks::{Lag, Marks, Point};
 
 /// The feed had sent all numbers below `next` at this capture time.
 #[derive(Clone, Copy, Serialize, Deserialize)]

@@ -6,8 +6,7 @@ use core::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use crate::units::{CaptureClock, Side, StreamId};
 use crate::wire::framing::envelope::Envelope;
-use crate::wire::framing::lags::Lag;
-use crate::wire::framing::marks::{Marks, Point};
+use crate::wire::framing::marks::{Lag, Marks, Point};
 use crate::wire::framing::segment::{Framing, SessionKey};
 
 /// A run of messages inside a frame.

@@ -1,6 +1,6 @@
 //! The stretches of a run that a slow side has brought alone. Their capture times are later than the other side's would have been.
 
-use super::marks::Point;
+use super::marks::{Lag, Point};
 use crate::units::{NANOS_PER_MILLI, NANOS_PER_SECOND};
 
 /// A side is slow if its copies come later than this. Two lines of one venue, and two timestamps of a busy host, differ by less.
@@ -11,20 +11,6 @@ pub const LAG_NS_MAX: i64 = 60 * NANOS_PER_SECOND;
 pub const RENEW_NS: i64 = 60 * NANOS_PER_SECOND;
 /// A lag without a noted end has ended if it is older. The two sides of a file can have clocks that are [`LAG_NS_MAX`] apart.
 const LASTS_NS: u64 = (RENEW_NS + LAG_NS_MAX) as u64;
-
-/// From one message on, each can have come so late. That holds until the run's next lag, which can be 0.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Lag {
-    /// The number of that message, and the capture time at which the writer has seen the lag.
-    pub from: Point,
-    pub millis: u16,
-}
-
-impl Lag {
-    pub fn ns(self) -> i64 {
-        i64::from(self.millis) * NANOS_PER_MILLI
-    }
-}
 
 /// How late a message can have come. `lags` are those of its run, in order.
 pub fn lag_ns(lags: &[Lag], sequence: u64, capture_ns: i64) -> i64 {

@@ -1,6 +1,6 @@
 //! The packets that prove a time of a run without bringing new messages: heartbeats, and the end mark.
 
-use super::lags::Lag;
+use crate::units::NANOS_PER_MILLI;
 
 /// The most heartbeats beside gaps that one run keeps, with 16 bytes each. Further gaps reach to the messages around them.
 const GAP_EDGES_MAX: usize = 1 << 16;
@@ -12,6 +12,20 @@ pub struct Point {
     pub next: u64,
     /// The packet's capture time.
     pub at_ns: i64,
+}
+
+/// From one message on, each can have come so late. That holds until the run's next lag, which can be 0.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Lag {
+    /// The number of that message, and the capture time at which the writer has seen the lag.
+    pub from: Point,
+    pub millis: u16,
+}
+
+impl Lag {
+    pub fn ns(self) -> i64 {
+        i64::from(self.millis) * NANOS_PER_MILLI
+    }
 }
 
 /// The marks of one run, from all its sides.

@@ -9,8 +9,8 @@ use super::Stream;
 use crate::feed::arbiter::ArbiterSettings;
 use crate::feed::session_runs::PacketRange;
 use crate::units::{NANOS_PER_MILLI, Side};
-use crate::wire::framing::lags::{LAG_NS_MAX, Lag, RENEW_NS, SLOW_NS};
-use crate::wire::framing::marks::Point;
+use crate::wire::framing::lags::{LAG_NS_MAX, RENEW_NS, SLOW_NS};
+use crate::wire::framing::marks::{Lag, Point};
 
 /// The most lags that wait for the sink, with 24 bytes each. The last lag then holds for the messages of both sides.
 const LAGS_MAX: usize = 1 << 16;

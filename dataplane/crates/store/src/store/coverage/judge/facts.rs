@@ -11,8 +11,7 @@ use crate::store::coverage::report::Span;
 use crate::store::coverage::time_range::TimeRange;
 use crate::store::parse_key;
 use crate::values::{self, day::Day};
-use crate::wire::framing::lags::Lag;
-use crate::wire::framing::marks::Point;
+use crate::wire::framing::marks::{Lag, Point};
 use crate::wire::framing::segment::{Protocol, SessionKey};
 
 #[derive(Clone, Debug, Default)]

@@ -6,8 +6,8 @@ use crate::store::coverage::report::Span;
 use crate::store::coverage::time_range::TimeRange;
 use crate::store::{parse_key, session_key, without_run};
 use crate::values::day::DAY_NS;
-use crate::wire::framing::lags::{Lag, lag_ns};
-use crate::wire::framing::marks::Point;
+use crate::wire::framing::lags::lag_ns;
+use crate::wire::framing::marks::{Lag, Point};
 
 /// Longer than a night. After a whole day, a new numbering without a session id can be at the same number by chance.
 const PAUSE_NS_MAX: i64 = DAY_NS / 24 * 20;

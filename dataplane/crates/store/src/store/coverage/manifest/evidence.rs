@@ -9,8 +9,7 @@ use super::dates::{date_of, times_of};
 use super::fact::{Fact, Kind};
 use crate::store::coverage::judge::{ChannelConfig, Rules};
 use crate::units::NANOS_PER_SECOND;
-use crate::wire::framing::lags::Lag;
-use crate::wire::framing::marks::{Marks, Point};
+use crate::wire::framing::marks::{Lag, Marks, Point};
 
 /// Marks that have not changed for so long move from the manifest to the spans. So the heartbeat before an outage stays.
 const CLOSE_AFTER_NS: i64 = 600 * NANOS_PER_SECOND;

@@ -17,7 +17,8 @@ use crate::store::streams::keys::{can_recover, is_of_feed};
 use crate::store::{FoundRecord, QueryResult, Reader, Segment, Select, StoreError, StreamInfo};
 use crate::units::Side;
 use crate::values::day::{DAY_NS, Day};
-use crate::wire::framing::lags::{LAG_NS_MAX, Lag, SLOW_NS, lag_ns};
+use crate::wire::framing::lags::{LAG_NS_MAX, SLOW_NS, lag_ns};
+use crate::wire::framing::marks::Lag;
 use crate::wire::tri::{
     FLAG_LATE_FILL, FLAG_REPAIRED, REPAIRED_LATE, RangeClass, RecordHeader, RecordKind, StampSource,
 };

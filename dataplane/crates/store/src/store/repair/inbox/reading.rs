@@ -18,8 +18,7 @@ use crate::store::write::segment_files::Notify;
 use crate::store::{RecordKind, StoreError, is_unplaced, known_runs};
 use crate::sys::{clock, file};
 use crate::units::NANOS_PER_SECOND;
-use crate::wire::framing::lags::Lag;
-use crate::wire::framing::marks::{Marks, Point};
+use crate::wire::framing::marks::{Lag, Marks, Point};
 
 /// Time between two looks for a file.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
