@@ -3,7 +3,7 @@
 //!
 //! Never does: change the health or the exit code, or let the start, a request or the stop wait for the answer.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
@@ -23,8 +23,11 @@ use crate::units::{NANOS_PER_SECOND, counted};
 use crate::values::day::DAY_NS;
 use crate::wire::framing::marks::Marks;
 
-/// A repair or a new day ends a loss, so a store that has one is asked again.
-const CHECK_EVERY: Duration = Duration::from_secs(60);
+/// A repair or a new day ends a loss, and a channel's first packet can reveal one. So a store is asked again, at first more often.
+const CHECK_EVERY_MIN: Duration = Duration::from_secs(2);
+const CHECK_EVERY_MAX: Duration = Duration::from_secs(60);
+/// After a restart, a live channel shows within this time whether it has missed anything.
+const FIRST_PACKET_NS: i64 = 10 * NANOS_PER_SECOND;
 /// A store cannot always be read before its writer has begun. So for this long, a failed check is soon repeated.
 const START_NS: i64 = 30 * NANOS_PER_SECOND;
 const RETRY_EVERY: Duration = Duration::from_millis(250);
@@ -51,7 +54,7 @@ impl BeforeStartWatch {
         BeforeStartWatch { stores: stores.collect(), started_ns: clock::utc_ns() }
     }
 
-    /// The thread ends when no store has such a loss, or after the last reference.
+    /// The thread ends when each channel has sent and no store has such a loss, or after the last reference.
     pub fn start(self) -> Result<Arc<BeforeStartWatch>, Failure> {
         let watch = Arc::new(self);
         if !watch.stores.is_empty() {
@@ -65,17 +68,34 @@ impl BeforeStartWatch {
 
 fn run(watch: &Weak<BeforeStartWatch>) {
     let retry_until_ns = clock::monotonic_ns() + START_NS;
+    let mut pause = CHECK_EVERY_MIN;
+    let mut settled = HashSet::new();
     while let Some(watch) = watch.upgrade() {
-        let open = Vec::from_iter(watch.stores.iter().filter(|store| !store.is_complete()));
-        if open.is_empty() {
+        for (index, store) in watch.stores.iter().enumerate() {
+            if !settled.contains(&index) && store.check(watch.started_ns) {
+                settled.insert(index);
+            }
+        }
+        if settled.len() == watch.stores.len() {
             return;
         }
-        open.iter().for_each(|store| store.check(watch.started_ns));
 
-        let has_failed = open.iter().any(|store| store.found().unknown.is_some());
+        let has_failed = watch.stores.iter().any(|store| store.found().unknown.is_some());
         drop(watch);
-        clock::sleep(if has_failed && clock::monotonic_ns() < retry_until_ns { RETRY_EVERY } else { CHECK_EVERY });
+        if has_failed && clock::monotonic_ns() < retry_until_ns {
+            clock::sleep(RETRY_EVERY);
+        } else {
+            clock::sleep(pause);
+            pause = CHECK_EVERY_MAX.min(2 * pause);
+        }
     }
+}
+
+/// What a store knows of the time before the start.
+struct Earlier {
+    losses: Vec<Span>,
+    /// Each channel has stored a message since then, so no further loss can show.
+    is_final: bool,
 }
 
 impl WatchedStore {
@@ -104,38 +124,63 @@ impl WatchedStore {
         self.found.lock().expect("no thread panics while it holds this lock")
     }
 
-    fn is_complete(&self) -> bool {
-        let found = self.found();
-        found.unknown.is_none() && found.causes.is_empty()
-    }
-
-    /// The last known losses stay while the store cannot be read.
-    fn check(&self, started_ns: i64) {
-        match self.losses(started_ns) {
-            Ok(spans) => set_losses(&mut self.found(), &spans),
-            Err(error) => self.found().unknown = Some(error.to_string()),
+    /// Returns whether the store needs no further check. The last known losses stay while it cannot be read.
+    fn check(&self, started_ns: i64) -> bool {
+        match self.earlier(started_ns) {
+            Ok(Earlier { losses, is_final }) => {
+                set_losses(&mut self.found(), &losses);
+                is_final && losses.is_empty()
+            }
+            Err(error) => {
+                self.found().unknown = Some(error.to_string());
+                false
+            }
         }
     }
 
-    fn losses(&self, started_ns: i64) -> Result<Vec<Span>, StoreError> {
+    fn earlier(&self, started_ns: i64) -> Result<Earlier, StoreError> {
         let now_ns = clock::utc_ns();
         let begins = self.hours.iter().map(|hours| day_begin_ns(hours.as_ref(), now_ns));
         let begin_ns = begins.min().expect("the store has a feed");
-        let report = coverage::answer(&self.path, &Question::between_packets((begin_ns, i64::MAX)))?;
+        let until_now = Question { ends_with_data: false, ..Question::between_packets((begin_ns, now_ns)) };
+        let report = coverage::answer(&self.path, &until_now)?;
         let marks = coverage::marks(&self.path)?;
 
         let has_hours = self.hours.iter().all(Option::is_some);
-        let is_earlier_loss = |span: &&Span| match span.cause {
-            // This process does not count damage, and its end can be unknown.
-            Cause::Damaged => span.from_ns < started_ns,
-            // Without hours, the feed may have been closed.
-            Cause::NotRunning if span.messages.is_none() && !has_hours => false,
-            Cause::NotRunning | Cause::LostOnThisHost | Cause::LostOnAllSides => span.to_ns < started_ns,
-            _ => false,
-        };
+        let start = Start { at_ns: started_ns, has_hours, is_recent: now_ns < started_ns + FIRST_PACKET_NS };
         let channels = report.channels.iter().filter(|channel| !report.frame_channels.contains(&channel.channel));
-        let spans = report.spans.iter().chain(channels.flat_map(|channel| of_current_day(channel, &marks)));
-        Ok(spans.filter(is_earlier_loss).cloned().collect())
+        let spans = report.spans.iter().chain(channels.clone().flat_map(|channel| of_current_day(channel, &marks)));
+        let losses = spans.filter(|span| start.follows(span)).cloned().collect();
+
+        let is_new_message = |span: &Span| span.cause == Cause::Complete && span.to_ns > started_ns;
+        let has_sent = |channel: &Channel| channel.spans.iter().any(is_new_message);
+        Ok(Earlier { losses, is_final: channels.clone().next().is_some() && channels.clone().all(has_sent) })
+    }
+}
+
+/// The start of this process.
+#[derive(Clone, Copy)]
+struct Start {
+    at_ns: i64,
+    /// Each feed of the store has trading hours.
+    has_hours: bool,
+    /// A channel's first packet can still be on its way.
+    is_recent: bool,
+}
+
+impl Start {
+    /// Whether a span is a loss that began earlier, and that this process does not count.
+    fn follows(self, span: &Span) -> bool {
+        let has_ended = span.to_ns < self.at_ns;
+        match span.cause {
+            Cause::Damaged | Cause::LateStart | Cause::EndMissing => span.from_ns < self.at_ns,
+            // Without hours, the feed may have been closed.
+            Cause::NotRunning if span.messages.is_none() => {
+                self.has_hours && span.from_ns < self.at_ns && (has_ended || !self.is_recent)
+            }
+            Cause::NotRunning | Cause::LostOnThisHost | Cause::LostOnAllSides => has_ended,
+            _ => false,
+        }
     }
 }
 
@@ -202,6 +247,26 @@ mod tests {
             assert_eq!(day_begin_ns(Some(&hours), MIDNIGHT_NS + now * HOUR_NS), MIDNIGHT_NS + begin * HOUR_NS, "{now}");
         }
         assert_eq!(day_begin_ns(None, MIDNIGHT_NS), MIDNIGHT_NS - DAY_NS);
+    }
+
+    #[test]
+    fn a_loss_across_the_start_counts_unless_the_process_counts_it() {
+        let start = Start { at_ns: 20, has_hours: true, is_recent: false };
+        let span = |cause, times| Span::during(cause, times, String::new());
+        let numbered = |cause, times| span(cause, times).with_numbers("one/r0", (1, 9));
+
+        for (what, start, span, is_earlier) in [
+            ("a session began meanwhile", start, numbered(Cause::LateStart, (10, 30)), true),
+            ("a session ended meanwhile", start, span(Cause::EndMissing, (10, 30)), true),
+            ("a channel has not returned", start, span(Cause::NotRunning, (10, 21)), true),
+            ("it can still return", Start { is_recent: true, ..start }, span(Cause::NotRunning, (10, 21)), false),
+            ("it can be closed", Start { has_hours: false, ..start }, span(Cause::NotRunning, (10, 21)), false),
+            ("the gap of this restart", start, numbered(Cause::NotRunning, (10, 30)), false),
+            ("that of an earlier one", start, numbered(Cause::NotRunning, (10, 15)), true),
+            ("a later session", start, span(Cause::LateStart, (25, 30)), false),
+        ] {
+            assert_eq!(start.follows(&span), is_earlier, "{what}");
+        }
     }
 
     #[test]
