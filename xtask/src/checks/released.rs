@@ -14,7 +14,7 @@ use crate::{docs, shell, surface};
 
 /// The lines of the last release's surface.txt that are changed or deleted on purpose, each without its ": " and the values after it.
 /// The changelog of the next version must have the last word of each. A release empties this list.
-const CHANGED: &[&str] = &[];
+const CHANGED: &[&str] = &["key store[].blocks_in_flight", "key store[].upload_manifest"];
 
 pub const STEPS: [Step; 2] = [("released-names", names), ("released-rust", rust::check)];
 
