@@ -110,7 +110,10 @@ impl Raw {
 
     /// Sends, and hears every frame of every interface of the namespace; see [`Raw::heard`].
     pub fn listening(interface: &str) -> Raw {
-        Raw::open(interface, Some(SockProtocol::EthAll))
+        let raw = Raw::open(interface, Some(SockProtocol::EthAll));
+        // The default has room for about 100 frames. A start with 2,000 groups sends thousands of reports before the test reads one.
+        nix::sys::socket::setsockopt(&raw.fd, nix::sys::socket::sockopt::RcvBufForce, &(64 << 20)).expect("as root");
+        raw
     }
 
     fn open(interface: &str, protocol: Option<SockProtocol>) -> Raw {
