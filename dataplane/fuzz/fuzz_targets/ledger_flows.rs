@@ -21,7 +21,7 @@ fuzz_target!(|bytes: &[u8]| {
     let mut merge = Merge::new(1 + usize::from(first % 4));
     let (mut open, mut next) = (None, 0);
     // Each message: its kind, its ledger, its number. The flow is the one that is due.
-    for message in messages.chunks_exact(3) {
+    for message in messages.as_chunks::<3>().0 {
         let (sequence, number) = (u32::from(message[1] % 4), u32::from(message[2] % 16));
         let message = match message[0] % 3 {
             0 => Message::Begin(Begin { sequence, emit_start_ns: 0 }),

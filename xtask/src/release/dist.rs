@@ -200,7 +200,7 @@ pub fn assemble(recipe: &Recipe, out: &Path) -> Result<Built, String> {
     let library =
         recipe.library.as_ref().map(|built| library::pack(recipe, &metadata, built, out, epoch)).transpose()?;
     shell::remove_folder(&stage)?;
-    let made = [Some(&package), library.as_ref(), Some(&tarball), Some(&tables).filter(|_| !recipe.quick)];
+    let made = [Some(&package), library.as_ref(), Some(&tarball), (!recipe.quick).then_some(&tables)];
     let files: Vec<PathBuf> = made.into_iter().flatten().cloned().collect();
     sums(out, &files)?;
     Ok(Built { package, tarball, files })

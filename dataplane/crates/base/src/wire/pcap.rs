@@ -440,11 +440,7 @@ impl<W: Write> PcapWriter<W> {
         let seconds = u32::try_from(capture_ns.div_euclid(NANOS_PER_SECOND)).map_err(|_| before_epoch(capture_ns))?;
         let nanos = capture_ns.rem_euclid(NANOS_PER_SECOND) as u32;
         let captured = packet_bytes(data)?;
-        let mut header = [0; PCAP_RECORD_BYTES];
-        for (bytes, field) in header.chunks_exact_mut(4).zip([seconds, nanos, captured, original_bytes]) {
-            bytes.copy_from_slice(&field.to_le_bytes());
-        }
-        self.out.write_all(&header)?;
+        self.out.write_all([seconds, nanos, captured, original_bytes].map(u32::to_le_bytes).as_flattened())?;
         self.out.write_all(data)
     }
 

@@ -164,8 +164,8 @@ pub fn plan(
         }
     }
     builder.channels.values().flat_map(|feed| &feed.listed).for_each(|channel| channel.link_copies());
-    for feed in 0..config.feeds.len() {
-        builder.arbiter(feed, publisher(&config.feeds[feed]), stored.get(&config.feeds[feed].name))?;
+    for (index, feed) in config.feeds.iter().enumerate() {
+        builder.arbiter(index, publisher(feed), stored.get(&feed.name))?;
     }
     for view in &mut builder.feeds {
         let feed = whole.feeds.iter().find(|feed| feed.name == view.name).expect("a part has its feed's name");

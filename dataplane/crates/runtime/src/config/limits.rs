@@ -323,10 +323,8 @@ mod tests {
 
     fn value(amount: Amount, step: i64) -> Option<Value> {
         match amount {
-            Amount::Count(count) => Some(Value::Integer(count + step)).filter(|_| count + step >= 0 || count < 0),
-            Amount::Bytes(Bytes(bytes)) => {
-                Some(Value::Integer(bytes as i64 + step)).filter(|_| bytes as i64 + step >= 0)
-            }
+            Amount::Count(count) => (count + step >= 0 || count < 0).then_some(Value::Integer(count + step)),
+            Amount::Bytes(Bytes(bytes)) => (bytes as i64 + step >= 0).then_some(Value::Integer(bytes as i64 + step)),
             Amount::Time(Span(time)) => {
                 let nanos = i64::try_from(time.as_nanos()).expect("below 292 years") + step;
                 (nanos >= 0).then(|| Value::String(Span(Duration::from_nanos(nanos as u64)).to_string()))

@@ -23,7 +23,7 @@ impl RefusalLog {
         let total = self.count.fetch_add(1, Ordering::Relaxed) + 1;
 
         let take_turn = |due_ns| (now >= due_ns).then_some(now + PAUSE_NS);
-        if self.next_line_ns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take_turn).is_ok() {
+        if self.next_line_ns.try_update(Ordering::Relaxed, Ordering::Relaxed, take_turn).is_ok() {
             crate::log::warn!(peer = %peer.to_canonical(), total, "refused a client without a valid {secret}");
         }
     }

@@ -94,8 +94,8 @@ impl Output {
         }
         // Another program wrote here, or the filters have changed. These bytes stay, and the events begin in a new line.
         tracing::warn!("the output has other lines after the cursor's place: events can be repeated");
-        let mut last = [b'\n'];
-        if earlier.file.read_exact_at(&mut last, earlier.end - 1).is_ok() && last != [b'\n'] {
+        let mut last = *b"\n";
+        if earlier.file.read_exact_at(&mut last, earlier.end - 1).is_ok() && last != *b"\n" {
             self.file.write_all(b"\n")?;
         }
         Ok(0)

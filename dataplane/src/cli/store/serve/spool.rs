@@ -91,7 +91,7 @@ impl Spool {
 
     /// Takes room. Deletes the oldest files for it.
     fn take_room(&self, bytes: u64) -> bool {
-        while self.room.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |room| room.checked_sub(bytes)).is_err() {
+        while self.room.try_update(Ordering::Relaxed, Ordering::Relaxed, |room| room.checked_sub(bytes)).is_err() {
             let mut files = self.files();
             if files.is_empty() {
                 return false;

@@ -176,7 +176,7 @@ pub(crate) fn in_udp(port: u16, payload: &[u8]) -> Option<(Layer, usize)> {
 /// A stack of MPLS labels (RFC 3032). IP or an Ethernet pseudowire (RFC 4448) follows it, with or without a control
 /// word. The labels do not show which one, so the next bytes decide.
 fn mpls(bytes: &[u8]) -> Result<(Layer, usize), Stop> {
-    let labels = bytes.chunks_exact(4).position(|label| label[2] & 1 == 1).ok_or(PacketReason::Truncated)?;
+    let labels = bytes.as_chunks::<4>().0.iter().position(|label| label[2] & 1 == 1).ok_or(PacketReason::Truncated)?;
     let at = 4 * (labels + 1);
     let rest = &bytes[at..];
     let version = rest.first().ok_or(PacketReason::Truncated)? >> 4;

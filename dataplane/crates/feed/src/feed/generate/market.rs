@@ -335,11 +335,11 @@ impl Market {
             }
             Rare::OperationalResume => out.push(Body::new(b'O', b'N', now, &self.symbols[self.operational].name)),
             Rare::Auction => {
-                let kind = [b'I', b'V', b'H', b'O', b'C'][below(&mut self.rng, 5) as usize];
+                let kind = b"IVHOC"[below(&mut self.rng, 5) as usize];
                 out.push(self.auction(index, kind, now));
             }
             Rare::Retail => {
-                let indicator = [b'A', b'B', b'C', b' '][below(&mut self.rng, 4) as usize];
+                let indicator = b"ABC "[below(&mut self.rng, 4) as usize];
                 out.push(Body::new(b'I', indicator, now, &name));
             }
             Rare::Break => match self.last_trade {
@@ -351,7 +351,7 @@ impl Market {
 
     fn auction(&mut self, index: usize, kind: u8, now: i64) -> Body {
         let (paired, imbalance) = (self.size() * 10, self.size());
-        let side = [b'B', b'S', b'N'][below(&mut self.rng, 3) as usize];
+        let side = b"BSN"[below(&mut self.rng, 3) as usize];
         let extension = below(&mut self.rng, 3) as u8;
         let symbol = self.symbols[index];
         let reference = symbol.bid + symbol.spread / 2;

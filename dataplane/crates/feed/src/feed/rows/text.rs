@@ -156,7 +156,7 @@ fn is_formula(text: &[u8]) -> bool {
 
 /// A CSV field (RFC 4180): quoted where it holds a comma or a quote. The first byte of a formula becomes `\xNN`.
 pub fn push_csv(out: &mut Vec<u8>, mut text: &[u8]) {
-    let is_quoted = holds_any(text, [b',', b'"']);
+    let is_quoted = holds_any(text, *b",\"");
     if is_quoted {
         out.push(b'"');
     }
@@ -180,7 +180,7 @@ pub fn push_csv(out: &mut Vec<u8>, mut text: &[u8]) {
 /// A JSON string of printable ASCII.
 pub fn push_json(out: &mut Vec<u8>, text: &[u8]) {
     out.push(b'"');
-    if holds_any(text, [b'"', b'\\']) {
+    if holds_any(text, *b"\"\\") {
         for byte in text {
             if matches!(byte, b'"' | b'\\') {
                 out.push(b'\\');

@@ -103,10 +103,10 @@ pub(super) fn parse(text: &str) -> Result<Element, Refusal> {
                 let closed = open.pop().expect("an open element");
                 open.last_mut().expect("the document stays").children.push(closed);
             }
-            Event::Text(text) => inner.text += &String::from_utf8_lossy(&text),
-            Event::CData(text) => inner.text += &String::from_utf8_lossy(&text),
+            Event::Text(text) => inner.text += &text,
+            Event::CData(text) => inner.text += &text,
             Event::GeneralRef(name) => {
-                let reference = format!("&{};", String::from_utf8_lossy(&name));
+                let reference = format!("&{};", &*name);
                 let text = quick_xml::escape::unescape(&reference);
                 inner.text += &text.map_err(|error| Refusal { line, what: error.to_string() })?;
             }
@@ -121,22 +121,21 @@ pub(super) fn parse(text: &str) -> Result<Element, Refusal> {
 }
 
 fn element(start: &BytesStart<'_>, line: usize) -> Result<Element, Refusal> {
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    let mut element = Element { name: text(start.local_name().as_ref()), line, ..Element::default() };
+    let mut element = Element { name: start.local_name().as_ref().into(), line, ..Element::default() };
     for (place, attribute) in start.attributes().enumerate() {
         let attribute = attribute.map_err(|error| element.refuse(error.to_string()))?;
         if place == ATTRIBUTES_MAX {
             return Err(element.refuse(format!("<{}> has more than {ATTRIBUTES_MAX} attributes", element.name)));
         }
-        let name = text(attribute.key.as_ref());
+        let name = attribute.key.as_ref();
         if !name.contains(':') && !ATTRIBUTES.iter().chain(&OWN_ATTRIBUTES).any(|known| *known == name) {
-            element.unknown.push(name);
+            element.unknown.push(name.into());
         }
         // A description can have anything. Decoding does not need it.
-        if attribute.key.local_name().as_ref() != b"description" {
+        if attribute.key.local_name().as_ref() != "description" {
             let value = attribute.normalized_value(XmlVersion::Implicit1_0);
             let value = value.map_err(|error| element.refuse(error.to_string()))?;
-            element.attributes.push((text(attribute.key.local_name().as_ref()), value.into_owned()));
+            element.attributes.push((attribute.key.local_name().as_ref().into(), value.into_owned()));
         }
     }
     Ok(element)

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use rustls::crypto::ring as provider;
+use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{NoServerSessionStorage, UnbufferedServerConnection};
@@ -213,7 +213,7 @@ fn server_config(cert: &Path, key: &Path) -> Result<Loaded, TlsLoadError> {
     let pair_key =
         PrivateKeyDer::from_pem_slice(&read("key", key)?).map_err(|_| TlsLoadError::Key { path: key.to_path_buf() })?;
     let has_key = |certificate: &CertificateDer<'static>| {
-        CertifiedKey::from_der(vec![certificate.clone()], pair_key.clone_key(), &provider::default_provider()).is_ok()
+        CertifiedKey::from_der(vec![certificate.clone()], pair_key.clone_key(), &provider()).is_ok()
     };
     if let Some(index @ 1..) = chain.iter().position(has_key) {
         return Err(wrong(format!(
@@ -224,7 +224,7 @@ fn server_config(cert: &Path, key: &Path) -> Result<Loaded, TlsLoadError> {
 
     let expiry = chain.iter().filter_map(|certificate| Some(validity::validity(certificate)?.to)).min();
     let pair = |error| TlsLoadError::Pair { cert: cert.to_path_buf(), key: key.to_path_buf(), error };
-    let mut config = ServerConfig::builder_with_provider(Arc::new(provider::default_provider()))
+    let mut config = ServerConfig::builder_with_provider(Arc::new(provider()))
         .with_protocol_versions(&[&version::TLS13, &version::TLS12])
         .map_err(pair)?
         .with_no_client_auth()
@@ -233,7 +233,7 @@ fn server_config(cert: &Path, key: &Path) -> Result<Loaded, TlsLoadError> {
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     // A client's ticket holds everything for a fast second handshake: the server stores nothing.
     config.session_storage = Arc::new(NoServerSessionStorage {});
-    config.ticketer = provider::Ticketer::new().map_err(TlsLoadError::Tickets)?;
+    config.ticketer = ring::Ticketer::new().map_err(TlsLoadError::Tickets)?;
     Ok(Loaded { config: Arc::new(config), expiry })
 }
 
@@ -557,6 +557,12 @@ fn shrink(buffer: &mut Vec<u8>) {
     if buffer.is_empty() && buffer.capacity() > KEPT_BYTES_MAX {
         *buffer = Vec::new();
     }
+}
+
+/// The algorithms of TLS.
+#[expect(deprecated, reason = "ring has no post-quantum key exchange, but the alternative is a large C library")]
+pub(crate) fn provider() -> CryptoProvider {
+    ring::default_provider()
 }
 
 #[cfg(test)]

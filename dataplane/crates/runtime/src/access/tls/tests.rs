@@ -43,7 +43,7 @@ fn write_pair(folder: &Path) -> CertificateDer<'static> {
 fn client_config(root: &CertificateDer<'static>, version: &'static rustls::SupportedProtocolVersion) -> ClientConfig {
     let mut roots = RootCertStore::empty();
     roots.add(root.clone()).expect("a root");
-    ClientConfig::builder_with_provider(Arc::new(provider::default_provider()))
+    ClientConfig::builder_with_provider(Arc::new(provider()))
         .with_protocol_versions(&[version])
         .expect("a version")
         .with_root_certificates(roots)

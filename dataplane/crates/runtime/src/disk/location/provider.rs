@@ -36,7 +36,7 @@ impl Client {
     /// Opens no connection.
     pub(super) fn new(url: &str, retry: RetryConfig) -> Result<Client, String> {
         // The stores' HTTP client uses the process's default provider. A program that uses this library may have set one already.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = crate::access::tls::provider().install_default();
         let allow_http = ClientConfigKey::AllowHttp;
         let built = match url.split_once("://") {
             Some(("s3", _)) => {

@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     fn instruction(code: u8, source: u8, imm: i32) -> bpf_insn {
-        let mut instruction = bpf_insn { code, _bitfield_align_1: [], _bitfield_1: Default::default(), off: 0, imm };
+        let mut instruction = bpf_insn { code, _bitfield_1: Default::default(), off: 0, imm };
         instruction.set_src_reg(source);
         instruction
     }

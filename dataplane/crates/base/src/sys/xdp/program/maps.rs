@@ -132,8 +132,6 @@ pub(super) fn share_words(ebpf: &mut Ebpf, queues: u32) -> Result<SharedWords, B
 pub(super) fn load_maps(object: &[u8], sizes: MapSizes<'_>, stamp: u32) -> Result<Ebpf, BpfError> {
     let queues = sizes.queues;
     let mut loader = EbpfLoader::new();
-    // No relocation against kernel types, so the kernel's BTF need not be parsed.
-    loader.btf(None);
     // No statistics: they would follow the reason of a refusal, and their lines differ between kernels.
     loader.verifier_log_level(VerifierLogLevel::DEBUG);
     loader.map_max_entries(MAP_SOCKETS, queues).map_max_entries(MAP_COUNTERS, queues * REASON_SLOTS);

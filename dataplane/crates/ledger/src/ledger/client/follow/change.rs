@@ -354,7 +354,7 @@ impl<F: FnMut(Notice<'_>)> Follower<F> {
                 self.pause(left.wait_ns)?;
             }
         }
-        let mut last = Some(error).filter(|_| !is_end && !left.is_repeat);
+        let mut last = (!is_end && !left.is_repeat).then_some(error);
         if trouble.is_final() && !left.is_repeat {
             self.servers.refusals[server] = last.take();
         }

@@ -105,6 +105,10 @@ mod with {
 
         fn with_roots(roots: RootCertStore) -> Result<ClientTls, TlsError> {
             // Name the provider: another library of the program may set another default.
+            #[expect(
+                deprecated,
+                reason = "ring has no post-quantum key exchange, but the alternative is a large C library"
+            )]
             let provider = Arc::new(rustls::crypto::ring::default_provider());
             let config = ClientConfig::builder_with_provider(provider)
                 .with_safe_default_protocol_versions()

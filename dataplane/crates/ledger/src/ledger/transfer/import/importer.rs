@@ -267,7 +267,7 @@ impl<'a, T: FnMut(u32, u64)> Importer<'a, T> {
         let (stored, before) = (self.recorder.ranges(), self.imported);
         let (first, before) = self.stretch.take().map_or((sequence, before), |stretch| (stretch.first, stretch.before));
         let stretch = Stretch { name: name.into(), first, last: sequence, before };
-        self.stretch = Some(stretch).filter(|_| !stored.contains(sequence + 1));
+        self.stretch = (!stored.contains(sequence + 1)).then_some(stretch);
     }
 
     /// Takes the stretch back. Only the stored ledger after it can prove it: another history can follow the ledger before it.
