@@ -49,7 +49,7 @@ pub fn run(args: Args) -> Result<(), String> {
     golden.arg("-c").arg(include_str!("golden.py")).arg(file).arg(out_dir).arg(args.packets.unwrap_or(0).to_string());
     // Does not print the command line, because it contains the script.
     let status = golden.status().map_err(|error| format!("golden: cannot start Python: {error}"))?;
-    status.success().then_some(()).ok_or_else(|| format!("golden: the decoder failed ({status})"))
+    status.success().ok_or_else(|| format!("golden: the decoder failed ({status})"))
 }
 
 /// The test that compares the output writes it if this variable is set.

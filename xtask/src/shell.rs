@@ -102,7 +102,7 @@ pub fn run(command: &mut Command) -> Result<(), String> {
     let line = shown(command);
     eprintln!("$ {line}");
     let status = counted(command.status()).map_err(|error| format!("cannot start \"{line}\": {error}"))?;
-    status.success().then_some(()).ok_or_else(|| format!("\"{line}\" failed ({status})"))
+    status.success().ok_or_else(|| format!("\"{line}\" failed ({status})"))
 }
 
 /// Runs the command without output, and returns whether it succeeded.

@@ -110,7 +110,7 @@ fn tracked(root: &Path) -> Result<Vec<String>, String> {
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(&folder).map_err(|error| format!("{}: {error}", folder.display()))? {
             let path = entry.map_err(|error| error.to_string())?.path();
-            let name = path.strip_prefix(root).unwrap_or(&path).to_string_lossy().into_owned();
+            let name = path.trim_prefix(root).to_string_lossy().into_owned();
             let built = name == "data" || name == "out" || name.split('/').any(|part| part == "target");
             match path.is_dir() {
                 true if !built => folders.push(path),

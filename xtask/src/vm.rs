@@ -64,7 +64,7 @@ pub fn run(args: Args) -> Result<(), String> {
     if let Some(reason) = refusal() {
         return Err(reason);
     }
-    outside(&args)?.success.then_some(()).ok_or_else(|| "a trial failed".into())
+    outside(&args)?.success.ok_or_else(|| "a trial failed".into())
 }
 
 /// The step of `cargo xtask verify`, with the program of the tests. If this host cannot run a guest, it counts as skipped. In CI
@@ -77,7 +77,7 @@ pub fn step(tally: &mut Tally) -> Result<(), String> {
             let one = outside(&Args { binary: Some(crate::docs::binary()?), ..Args::default() })?;
             let success = one.success;
             tally.add(one);
-            success.then_some(()).ok_or("a trial failed")?;
+            success.ok_or("a trial failed")?;
         }
     }
     Ok(())
@@ -187,7 +187,7 @@ fn inside(args: &Args, package: &Path) -> Result<(), String> {
         page::update(&file.to_string_lossy(), results)?;
     }
     println!("test result: {}. {passed} passed; {failed} failed;", if failed == 0 { "ok" } else { "FAILED" });
-    (failed == 0).then_some(()).ok_or_else(|| format!("the logs are in {}", work_folder().display()))
+    (failed == 0).ok_or_else(|| format!("the logs are in {}", work_folder().display()))
 }
 
 /// Boots a guest. Only the boot is repeated after a crash, so no repeat can hide a failed trial.

@@ -375,8 +375,7 @@ pub fn days(directory: &Path) -> std::io::Result<Vec<Day>> {
     let mut days = Vec::new();
     for entry in std::fs::read_dir(directory)? {
         let name = entry?.file_name();
-        let day: Option<Day> =
-            name.to_str().and_then(|name| name.strip_prefix(PREFIX)?.strip_suffix(".json")?.parse().ok());
+        let day: Option<Day> = name.to_str().and_then(|name| name.strip_circumfix(PREFIX, ".json")?.parse().ok());
         days.extend(day);
     }
     days.sort_unstable();

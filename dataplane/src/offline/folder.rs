@@ -92,7 +92,7 @@ impl CaptureList {
 }
 
 fn without_dot(path: &Path) -> &Path {
-    path.strip_prefix(".").unwrap_or(path)
+    path.trim_prefix(".")
 }
 
 /// The deepest folder that contains all of these paths. `None` if that is the root, or if only some paths are absolute.

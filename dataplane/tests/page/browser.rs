@@ -66,7 +66,7 @@ fn next_step(node: &mut Process, done: usize) -> Option<String> {
     until("the next step of the script", || {
         let has_ended = node.ended().is_some();
         let printed = node.printed();
-        let mut names = printed.split_inclusive('\n').filter_map(|line| line.strip_prefix("ok ")?.strip_suffix('\n'));
+        let mut names = printed.split_inclusive('\n').filter_map(|line| line.strip_circumfix("ok ", '\n'));
         let name = names.nth(done).map(String::from);
         (name.is_some() || has_ended).then_some(name)
     })

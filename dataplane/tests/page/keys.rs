@@ -25,7 +25,7 @@ const READERS: [&str; 7] = [
 ];
 
 fn key_in(literal: &str) -> Option<&str> {
-    let key = literal.trim().strip_prefix('"')?.strip_suffix('"')?;
+    let key = literal.trim().strip_circumfix('"', '"')?;
     let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_';
     (!key.is_empty() && key.bytes().all(is_plain)).then_some(key)
 }

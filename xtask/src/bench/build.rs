@@ -122,7 +122,7 @@ mod tests {
             let Some(path) = &bench.path else { continue };
             let path = shell::root().join("dataplane").join(path);
             let main = shell::read(&path).unwrap();
-            let modules = main.lines().filter_map(|line| line.strip_prefix("mod ")?.strip_suffix(';'));
+            let modules = main.lines().filter_map(|line| line.strip_circumfix("mod ", ';'));
             let modules = modules.filter_map(|name| shell::read(&path.with_file_name(format!("{name}.rs"))).ok());
             let starts = modules.chain([main.clone()]).any(|text| text.contains("common::program()"));
             assert_eq!(bench.needs_program(), starts, "{}", bench.name);

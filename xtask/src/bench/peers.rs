@@ -292,7 +292,7 @@ fn read_trials(
     let status = child.wait().map_err(|error| format!("\"{line}\": {error}"))?;
     let recorded = line.split(" --also ").next().unwrap_or_default();
     about.push(json!({"command": without_folders(recorded), "seconds": started.elapsed().as_secs()}));
-    status.success().then_some(()).ok_or_else(|| format!("\"{line}\" failed ({status})"))
+    status.success().ok_or_else(|| format!("\"{line}\" failed ({status})"))
 }
 
 fn brief(trial: &Value) -> String {

@@ -42,7 +42,7 @@ pub fn step(tally: &mut Tally, name: &str) -> Result<(), String> {
 }
 
 fn as_root() -> Result<(), String> {
-    shell::is_root().then_some(()).ok_or_else(|| "needs root".into())
+    shell::is_root().ok_or_else(|| "needs root".into())
 }
 
 /// Runs the test `name`. `python` is the command that starts the interpreter.

@@ -44,7 +44,7 @@ fn install(cluster: bool) -> Result<PathBuf, String> {
         (shell::data_folder().join("MANIFEST.tsv").is_file(), "needs the real data: set SLUICE_DATA"),
         (shell::find("micromamba").is_some() && s3::server().is_some(), "needs micromamba, for SeaweedFS and DuckDB"),
     ] {
-        has.then_some(()).ok_or(lack)?;
+        has.ok_or(lack)?;
     }
     let folder = shell::target_folder().join(if cluster { "engines-cluster" } else { "engines" });
     let more = |names: &'static [&'static str]| names.iter().filter(move |_| cluster);

@@ -21,7 +21,7 @@ pub fn run() -> Result<(), String> {
     let mut tally = Tally::default();
     step(&mut tally)?;
     tally.print("stellar");
-    (tally.passed > 0).then_some(()).ok_or_else(|| "no test could run".into())
+    (tally.passed > 0).ok_or_else(|| "no test could run".into())
 }
 
 /// The step of `cargo xtask verify`.
@@ -72,7 +72,7 @@ fn install() -> Result<PathBuf, String> {
         (shell::data_folder().join("../cases/ledger/data").is_dir(), "needs the real data: set SLUICE_DATA"),
         (shell::find("micromamba").is_some(), "needs micromamba, for Node.js"),
     ] {
-        has.then_some(()).ok_or(lack)?;
+        has.ok_or(lack)?;
     }
     let folder = shell::target_folder().join("stellar");
     tools::make_once(&folder, &tools::python()?, || {

@@ -80,7 +80,7 @@ pub fn count(tally: &mut Tally, tier: Tier, tests: &mut Command) -> Result<(), S
     }
     let success = one.success;
     tally.add(one);
-    success.then_some(()).ok_or_else(|| format!("\"{}\" failed", shell::shown(tests)))
+    success.ok_or_else(|| format!("\"{}\" failed", shell::shown(tests)))
 }
 
 /// Runs a command and reads the results of its tests. With `verbose`, shows all output. Otherwise shows only the results of the

@@ -142,5 +142,5 @@ fn bpf_check(tally: &mut Tally) -> Result<(), String> {
     let one = stream(shell::command(xtask).args(["bpf", "--check"]), true)?;
     let success = one.success;
     tally.add(one);
-    success.then_some(()).ok_or_else(|| "the committed XDP program does not match the sources".into())
+    success.ok_or_else(|| "the committed XDP program does not match the sources".into())
 }

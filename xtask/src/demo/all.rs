@@ -68,7 +68,7 @@ impl Demo {
 
     fn ended(&self, process: &mut Running, what: &str, log: &str) -> Result<(), String> {
         let status = process.wait(2 * PATIENCE)?;
-        status.success().then_some(()).ok_or_else(|| self.failure(&format!("\"sluice {what}\" failed ({status})"), log))
+        status.success().ok_or_else(|| self.failure(&format!("\"sluice {what}\" failed ({status})"), log))
     }
 
     fn until(&self, what: &str, holds: impl Fn() -> bool) -> Result<(), String> {

@@ -174,7 +174,7 @@ pub fn grouped(number: u64) -> String {
 /// A path as the user can type it in the current folder.
 pub fn shown(path: &Path) -> String {
     let here = std::env::current_dir().unwrap_or_default();
-    let short = path.strip_prefix(here).unwrap_or(path).to_string_lossy().into_owned();
+    let short = path.trim_prefix(here).to_string_lossy().into_owned();
     let plain = |letter: char| letter.is_ascii_alphanumeric() || "/._-+".contains(letter);
     match short.chars().all(plain) {
         true => short,

@@ -51,7 +51,7 @@ pub fn run(args: Args) -> Result<(), String> {
         return inside(&folder);
     }
     let tally = outside(args.release, args.binary)?;
-    tally.success.then_some(()).ok_or_else(|| "the installation failed".into())
+    tally.success.ok_or_else(|| "the installation failed".into())
 }
 
 /// The step of `cargo xtask verify`. Without root it counts as skipped, and in CI this is an error.
@@ -66,7 +66,7 @@ pub fn step(tally: &mut Tally) -> Result<(), String> {
     let one = outside(false, None)?;
     let success = one.success;
     tally.add(one);
-    success.then_some(()).ok_or_else(|| "the installation failed".into())
+    success.ok_or_else(|| "the installation failed".into())
 }
 
 /// Makes the package and the minimal Debian, then starts this program again in new namespaces.

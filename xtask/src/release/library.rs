@@ -117,7 +117,7 @@ impl Bench {
             let mut programs = Vec::new();
             for (mut compiler, program) in compiling {
                 let status = shell::counted(compiler.wait()).map_err(|error| error.to_string())?;
-                status.success().then_some(()).ok_or_else(|| format!("{} does not compile", program.display()))?;
+                status.success().ok_or_else(|| format!("{} does not compile", program.display()))?;
                 programs.push(program);
             }
             let (example, test) = (programs.pop(), programs.pop());

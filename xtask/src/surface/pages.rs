@@ -20,13 +20,13 @@ pub fn command_line(page: &str) -> BTreeSet<String> {
         } else if let Some(name) = line.strip_prefix("## ") {
             (command, position) = (name, 0);
             lines.insert(format!("command {command}"));
-        } else if let Some(new) = line.strip_prefix("Old name of `").and_then(|rest| rest.strip_suffix("`.")) {
+        } else if let Some(new) = line.strip_circumfix("Old name of `", "`.") {
             let (new, old) = (format!(" {new} "), format!(" {command} "));
             let same = lines.iter().filter(|line| line.contains(&new)).map(|line| line.replacen(&new, &old, 1));
             let same: Vec<String> = same.collect();
             lines.extend(same);
         } else if let Some([argument, meaning, default]) = cells(line) {
-            let Some(argument) = argument.strip_prefix('`').and_then(|text| text.strip_suffix('`')) else { continue };
+            let Some(argument) = argument.strip_circumfix('`', '`') else { continue };
             let flags: Vec<&str> = argument.split([' ', ',']).filter(|word| word.starts_with('-')).collect();
             let takes = argument.split(' ').any(|word| !word.is_empty() && !word.starts_with('-'));
             // A short name has its own line, so that it does not change the line of the long one.
@@ -58,7 +58,7 @@ pub fn command_line(page: &str) -> BTreeSet<String> {
 
 /// The three cells of a table row. A bar inside a cell is `\|`.
 fn cells(line: &str) -> Option<[String; 3]> {
-    let row = line.strip_prefix("| ")?.strip_suffix('|')?.replace("\\|", "\u{1}");
+    let row = line.strip_circumfix("| ", '|')?.replace("\\|", "\u{1}");
     let cells: Vec<String> = row.split('|').map(|cell| cell.trim().replace('\u{1}', "|")).collect();
     cells.try_into().ok()
 }

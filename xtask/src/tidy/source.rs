@@ -36,7 +36,7 @@ pub fn tokens(source: &str) -> Vec<Token> {
         let text = match piece {
             Piece::Space | Piece::Comment => return,
             Piece::Literal => "\"\"",
-            Piece::Code => text.strip_prefix("r#").unwrap_or(text),
+            Piece::Code => text.trim_prefix("r#"),
         };
         tokens.push(Token { text: text.to_string(), line });
     });

@@ -6,7 +6,7 @@ use super::traffic::{self, Frame};
 
 /// Returns an error with this text if the condition is false.
 pub fn require(condition: bool, otherwise: impl Into<String>) -> Result<(), String> {
-    condition.then_some(()).ok_or_else(|| otherwise.into())
+    condition.ok_or_else(|| otherwise.into())
 }
 
 /// Returns an error if the text lacks one of the parts.

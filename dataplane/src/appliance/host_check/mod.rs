@@ -307,7 +307,7 @@ fn interfaces(config: &Config, problems: &mut HostProblems) {
         let Err(error) = check_interface(config, interface, problems) else { continue };
         let (key, reported) = (format!("interface \"{}\"", interface.name), error.to_string());
         // The text begins with the interface, but here the key shows it.
-        let what = reported.strip_prefix(&key).unwrap_or(&reported).trim_start_matches([':', ' ']).into();
+        let what = reported.trim_prefix(&key).trim_start_matches([':', ' ']).into();
         errors.push((Finding { key, what }, error));
     }
     let mut has_side = false;

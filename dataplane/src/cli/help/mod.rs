@@ -44,7 +44,7 @@ fn with_help(mut command: Command, name: &str) -> Command {
 /// The examples of a command, without their heading.
 pub(super) fn examples(command: &Command) -> Option<String> {
     let text = command.get_after_help()?.to_string();
-    let lines: Vec<&str> = text.lines().skip(1).map(|line| line.strip_prefix("  ").unwrap_or(line)).collect();
+    let lines: Vec<&str> = text.lines().skip(1).map(|line| line.trim_prefix("  ")).collect();
     Some(lines.join("\n"))
 }
 

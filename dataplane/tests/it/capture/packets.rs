@@ -16,6 +16,7 @@ use crate::support::frames::{Udp, UdpV6};
 
 /// Frames of which tshark gives a whole UDP payload and we do not: file, frames from 1, what we say, and why that is
 /// right.
+#[expect(clippy::single_range_in_vec_init, reason = "a list of ranges is meant")]
 const EXCEPTIONS: &[(&str, &[RangeInclusive<u64>], PacketReason, &str)] = &[
     (
         "bad-lengths/tcpdump.ipv4_invalid_total_length.pcap",

@@ -217,7 +217,7 @@ fn a_page_speaks_of_an_alert_by_name_or_metric() {
 fn rows(page: &str) -> BTreeSet<(String, String, String)> {
     let row = |line: &str| {
         let cells: Vec<&str> = line.split('|').map(str::trim).collect();
-        let alert = cells.get(1)?.strip_prefix('`')?.strip_suffix('`').filter(|name| name.starts_with("Sluice"))?;
+        let alert = cells.get(1)?.strip_circumfix('`', '`').filter(|name| name.starts_with("Sluice"))?;
         let (_, target) = cells.get(4)?.split_once("](")?;
         let link = target.strip_suffix(')')?.strip_prefix("../")?;
         Some((alert.to_string(), cells[2].to_string(), format!("docs/{link}")))

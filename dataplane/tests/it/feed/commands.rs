@@ -358,7 +358,7 @@ fn beyond_the_bound_the_number_of_gaps_stays_exact() {
     for number in 0..=10 {
         scanner.on_segment(&publisher.packet(1).segment(), publisher.now_ns);
         // The last gap is filled again.
-        late = Some(publisher.packet(1)).filter(|_| number == 9).or(late);
+        late = (number == 9).then_some(publisher.packet(1)).or(late);
     }
     scanner.on_segment(&late.expect("a packet").segment(), publisher.now_ns);
     scanner.finish();

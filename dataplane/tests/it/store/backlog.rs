@@ -44,7 +44,7 @@ fn a_turn_fills_few_blocks_and_writes_all_of_them() {
     ring.enable(&[], 0).expect("enabled");
     let mut turn = Turn::new(clock::monotonic_ns(), &mut ring, 0, &mut fault);
     worker.start(&mut turn).expect("started");
-    until_ok("the first segment", || (worker.turn(&mut turn) > 0).then_some(()).ok_or_else(|| store.status()));
+    until_ok("the first segment", || (worker.turn(&mut turn) > 0).ok_or_else(|| store.status()));
 
     while let Some(frame) = pool.take() {
         let token = frame.into_token(FRAME_BYTES, 1);

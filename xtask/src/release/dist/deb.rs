@@ -86,7 +86,7 @@ fn control(recipe: &Recipe, metadata: &Metadata, architecture: &str, libraries: 
     let line = metadata.description.trim_end_matches('.');
     let (first, rest) = line.split_at(line.chars().next().map_or(0, char::len_utf8));
     let line = [&first.to_lowercase(), rest].concat();
-    let line = line.strip_prefix("a ").unwrap_or(&line);
+    let line = line.trim_prefix("a ");
     format!(
         "Package: sluice\nVersion: {}-{}\nArchitecture: {architecture}\nMaintainer: {}\nInstalled-Size: {installed}\n\
          Depends: {libraries}, {}\nRecommends: {}\nSuggests: {}\nSection: {}\nPriority: {}\nDescription: {line}\n{}\n",

@@ -37,7 +37,7 @@ pub fn put(tree: &Tree) -> Result<(), String> {
         files_below(&root.join(folder), &mut files)?;
     }
     for file in files {
-        let inside = file.strip_prefix(&root).unwrap_or(&file).display().to_string();
+        let inside = file.trim_prefix(&root).display().to_string();
         tree.put(&file, &format!("{FOLDER}/{inside}"), 0o644)?;
     }
     ELSEWHERE.iter().try_for_each(|(inside, target)| tree.link(target, &format!("{FOLDER}/{inside}")))
@@ -53,7 +53,7 @@ pub fn check(tree: &Tree) -> Result<(), String> {
         let text = std::fs::read_to_string(page).map_err(|error| format!("{}: {error}", page.display()))?;
         let beside = page.parent().unwrap_or(&folder);
         let nowhere = links(&text).filter(|link| !beside.join(link).exists());
-        broken.extend(nowhere.map(|link| format!("{}: {link}", page.strip_prefix(&folder).unwrap_or(page).display())));
+        broken.extend(nowhere.map(|link| format!("{}: {link}", page.trim_prefix(&folder).display())));
     }
     match broken.is_empty() {
         true => Ok(()),

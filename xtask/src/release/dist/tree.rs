@@ -88,7 +88,7 @@ impl Tree {
             std::fs::set_permissions(&folder, std::fs::Permissions::from_mode(0o755)).map_err(error_at(&folder))?;
             for entry in std::fs::read_dir(&folder).map_err(error_at(&folder))? {
                 let path = entry.map_err(error_at(&folder))?.path();
-                let inside = path.strip_prefix(&self.root).unwrap_or(&path).to_string_lossy().into_owned();
+                let inside = path.trim_prefix(&self.root).to_string_lossy().into_owned();
                 if path.is_symlink() {
                     continue;
                 }

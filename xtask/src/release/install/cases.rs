@@ -59,7 +59,7 @@ fn read(path: PathBuf) -> Result<String, String> {
 fn each_has_a_case(examples: &[String]) -> Result<(), String> {
     examples.iter().try_for_each(|example| {
         let case = scripts().join("examples").join(example).with_extension("sh");
-        case.is_file().then_some(()).ok_or_else(|| format!("example {example} has no case: write {}", case.display()))
+        case.is_file().ok_or_else(|| format!("example {example} has no case: write {}", case.display()))
     })
 }
 

@@ -191,7 +191,7 @@ fn check_captive(serve: &LedgerServe, findings: &mut Vec<Finding>) {
         CaptiveSettings { config: serve.core_config.clone().filter(|_| !unread), ..CaptiveSettings::of(serve) };
     for (field, error) in captive::check(&settings) {
         let what = error.to_string();
-        let what = what.strip_prefix("captive source: ").unwrap_or(&what);
+        let what = what.trim_prefix("captive source: ");
         let what = what.strip_prefix(field).map_or(what, str::trim_start);
         findings.push(finding(field, what.into()));
     }

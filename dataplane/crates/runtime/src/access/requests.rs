@@ -125,7 +125,7 @@ impl RequestReader {
         if clock::monotonic_ns() > self.deadline_ns {
             return Err(ErrorKind::TimedOut.into());
         }
-        connection.receive(&mut self.inbox)?.then_some(()).ok_or_else(|| ErrorKind::UnexpectedEof.into())
+        connection.receive(&mut self.inbox)?.ok_or_else(|| ErrorKind::UnexpectedEof.into())
     }
 }
 

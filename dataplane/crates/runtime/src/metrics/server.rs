@@ -238,14 +238,14 @@ fn name_of(host: &str) -> &str {
 /// browser of a user who can reach this server reads the answers under its own name (DNS rebinding).
 pub fn is_own(host: &str, own_names: &[String]) -> bool {
     let name = name_of(host);
-    let address = name.strip_prefix('[').and_then(|name| name.strip_suffix(']')).map_or_else(
+    let address = name.strip_circumfix('[', ']').map_or_else(
         || name.parse::<Ipv4Addr>().is_ok(),
         // A zone (fe80::1%eth0) belongs to the client's host.
         |inner| inner.split('%').next().is_some_and(|inner| inner.parse::<Ipv6Addr>().is_ok()),
     );
     // A name can end with a point (the DNS root).
-    let name = name.strip_suffix('.').unwrap_or(name);
-    let own = |own: &String| !own.is_empty() && name.eq_ignore_ascii_case(own.strip_suffix('.').unwrap_or(own));
+    let name = name.trim_suffix('.');
+    let own = |own: &String| !own.is_empty() && name.eq_ignore_ascii_case(own.trim_suffix('.'));
     address || own_names.iter().any(own) || name.eq_ignore_ascii_case("localhost")
 }
 

@@ -13,7 +13,7 @@ const EXAMPLE: &str = "write an address such as 10.0.0.5, the name of an interfa
 /// Resolving a name takes at most [`dns::WAIT_MAX`].
 pub fn address(text: &str) -> Result<IpAddr, String> {
     let plain = text.trim();
-    let bare = plain.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(plain);
+    let bare = plain.strip_circumfix('[', ']').unwrap_or(plain);
     if let Ok(address) = bare.parse() {
         return Ok(address);
     }
@@ -93,7 +93,7 @@ pub fn listen(text: &str) -> Result<SocketAddr, String> {
 /// The port in `:7400`, `*:7400` and `7400`, which have no address.
 pub fn port_alone(text: &str) -> Option<u16> {
     let text = text.trim();
-    port_number(text.strip_prefix('*').unwrap_or(text).strip_prefix(':').unwrap_or(text))
+    port_number(text.trim_prefix('*').strip_prefix(':').unwrap_or(text))
 }
 
 fn port_number(text: &str) -> Option<u16> {
@@ -120,7 +120,7 @@ fn is_host_name(text: &str) -> bool {
         (1..=63).contains(&label.len())
             && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
     };
-    let name = text.strip_suffix('.').unwrap_or(text);
+    let name = text.trim_suffix('.');
     let numeric = name.rsplit('.').next().is_some_and(|last| last.bytes().all(|byte| byte.is_ascii_digit()));
     name.len() <= 253 && !numeric && name.split('.').all(label)
 }

@@ -85,7 +85,7 @@ pub fn duration(text: &str) -> Result<Span, String> {
     if plain.strip_prefix('-').is_some_and(|rest| rest != "0" && sum(rest).is_ok()) {
         return Err(format!("{} is negative: write 0s or more", shown(text)));
     }
-    let nanos = sum(plain.strip_prefix('+').unwrap_or(plain)).map_err(|cause| match cause {
+    let nanos = sum(plain.trim_prefix('+')).map_err(|cause| match cause {
         Cause::Form if has_comma(plain) => wrong(" (write a fraction with a point)"),
         Cause::Form => wrong(""),
         Cause::TooLong => wrong(" (it is too long)"),

@@ -15,7 +15,7 @@ pub struct TimeRange {
 /// The two ends of `A..B` or `A..=B`; `None` without dots.
 pub(super) fn ends(text: &str) -> Option<(Option<&str>, Option<&str>)> {
     let (first, last) = text.split_once("..")?;
-    let (first, last) = (first.trim(), last.strip_prefix('=').unwrap_or(last).trim());
+    let (first, last) = (first.trim(), last.trim_prefix('=').trim());
     Some(((!first.is_empty()).then_some(first), (!last.is_empty()).then_some(last)))
 }
 

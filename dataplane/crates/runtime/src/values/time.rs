@@ -70,7 +70,7 @@ const YEARS: std::ops::Range<u64> = 1_970..2_262;
 
 /// Whether a text is one number, with a unit or without.
 fn is_number(text: &str) -> bool {
-    let rest = decimal(text.strip_prefix('-').unwrap_or(text)).map(|(_, rest)| rest.trim());
+    let rest = decimal(text.trim_prefix('-')).map(|(_, rest)| rest.trim());
     rest.is_some_and(|rest| rest.is_empty() || UNITS.iter().any(|(name, _)| *name == rest))
 }
 

@@ -38,7 +38,7 @@ pub fn captures(data: &Path) -> Vec<(PathBuf, String)> {
 /// The golden beside a capture: `golden/NAME.KIND.csv.gz`, NAME without `.gz`.
 pub fn golden(capture: &Path, kind: &str) -> String {
     let name = capture.file_name().and_then(|name| name.to_str()).expect("UTF-8");
-    let name = name.strip_suffix(".gz").unwrap_or(name);
+    let name = name.trim_suffix(".gz");
     gunzip(&capture.parent().expect("a folder").join("golden").join(format!("{name}.{kind}.csv.gz")))
 }
 

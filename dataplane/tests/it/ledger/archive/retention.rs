@@ -396,7 +396,7 @@ impl Writer {
 
 /// The last durable ledger in a writer's output, or 0. A line that a kill cut short says nothing.
 fn last_durable(printed: &str) -> u32 {
-    let sequence = |line: &str| line.strip_prefix("durable ")?.strip_suffix('\n')?.parse().ok();
+    let sequence = |line: &str| line.strip_circumfix("durable ", '\n')?.parse().ok();
     printed.split_inclusive('\n').rev().find_map(sequence).unwrap_or(0)
 }
 

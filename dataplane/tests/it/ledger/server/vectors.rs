@@ -161,7 +161,7 @@ fn http_answers_are_these() {
         );
         assert_eq!(head, expected);
         // The server's clock is the last thing in it.
-        let now_ns = body.strip_prefix(&fields).and_then(|rest| rest.strip_suffix("}\n")).expect("one line of JSON");
+        let now_ns = body.strip_circumfix(&fields, "}\n").expect("one line of JSON");
         assert!(now_ns.parse::<i64>().is_ok_and(|now_ns| now_ns > 0), "{body}");
     }
 }

@@ -192,7 +192,7 @@ fn kill_nine_child() {
     let settings = SyncSettings { segment_bytes: 512 << 10, ..small() };
     let mut store = SyncStore::create(Path::new(&directory), settings).unwrap();
     store.stream_begin(StreamId(0), &SESSION, 0);
-    for sequence in 1.. {
+    for sequence in 1..u64::MAX {
         store
             .append(&RecordMeta::message(StreamId(0), Side::A, sequence, sequence as i64), &sequence.to_le_bytes())
             .unwrap();

@@ -39,7 +39,7 @@ impl Switch {
             let Some(report) = is_igmp.then(|| &frame[14 + usize::from(frame[14] & 15) * 4..]) else { continue };
             assert_eq!(report[0], 0x22, "a report of version 3");
 
-            let leaves = report[8..].chunks_exact(8).filter(|record| record[0] == 3);
+            let leaves = report[8..].as_chunks::<8>().0.iter().filter(|record| record[0] == 3);
             self.left.extend(leaves.map(|record| Ipv4Addr::new(record[4], record[5], record[6], record[7])));
         }
         &self.left

@@ -65,7 +65,7 @@ fn by_content(bytes: &[u8]) -> Option<(&'static str, &'static str)> {
     }
     let text = crate::text_file::decode(bytes).lossy();
     // The last character may be cut.
-    let text = text.strip_suffix(char::REPLACEMENT_CHARACTER).unwrap_or(&text);
+    let text = text.trim_suffix(char::REPLACEMENT_CHARACTER);
     let visible = text.as_bytes().trim_ascii_start();
     let is_text = !text.contains(char::REPLACEMENT_CHARACTER)
         && !visible.is_empty()

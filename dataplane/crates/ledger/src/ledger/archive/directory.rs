@@ -26,7 +26,7 @@ pub fn segment_name(number: u64) -> String {
 
 /// The segment's number in such a name; `None` for another name.
 pub fn number_of(name: &str) -> Option<u64> {
-    let number = name.strip_prefix(PREFIX)?.strip_suffix(SUFFIX)?.parse().ok()?;
+    let number = name.strip_circumfix(PREFIX, SUFFIX)?.parse().ok()?;
     (segment_name(number) == name).then_some(number)
 }
 

@@ -91,7 +91,7 @@ impl Listing {
         self.layout = self.layout.or_else(|| layout_of(folder, batch));
         let layout = self.layout.ok_or("its name fits no layout")?;
         let is_older = galexie::is_older_key(key);
-        if key.strip_suffix('d').unwrap_or(key) != layout.key(layout.batch(batch.first)) {
+        if key.trim_suffix('d') != layout.key(layout.batch(batch.first)) {
             let Layout { ledgers_per_file, files_per_partition } = layout;
             return Err(format!(
                 "it does not fit {ledgers_per_file} ledgers a file, {files_per_partition} files a partition"

@@ -43,7 +43,7 @@ fn check_control(config: &Config, findings: &mut Findings) {
 fn is_host_name(text: &str) -> bool {
     let legal = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
     let label = |label: &str| (1..=63).contains(&label.len()) && label.bytes().all(legal);
-    text.len() <= 253 && text.strip_suffix('.').unwrap_or(text).split('.').all(label)
+    text.len() <= 253 && text.trim_suffix('.').split('.').all(label)
 }
 
 fn check_sockets(config: &Config, findings: &mut Findings) {
@@ -125,7 +125,7 @@ fn check_uploads(config: &Config, written: &[Written], findings: &mut Findings) 
     for (store, field, place) in places {
         let Some(upload) = place.as_deref() else { continue };
         let key = format!("store \"{}\": {field}", store.name);
-        let directory = lexical(Path::new(upload.strip_prefix("file://").unwrap_or(upload)));
+        let directory = lexical(Path::new(upload.trim_prefix("file://")));
         let is_around = |other: &&Written| other.path.file_name().is_some() && directory.starts_with(&other.path);
         if upload.trim().is_empty() {
             findings.add(key, "is empty: name a directory or a bucket, or remove the setting");

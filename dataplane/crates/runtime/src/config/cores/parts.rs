@@ -74,7 +74,7 @@ impl Store {
         Store {
             name: format!("{}/{name}", self.name),
             path: self.path.join(&name),
-            upload: self.upload.as_ref().map(|url| format!("{}/{name}", url.strip_suffix('/').unwrap_or(url))),
+            upload: self.upload.as_ref().map(|url| format!("{}/{name}", url.trim_suffix('/'))),
             ..self.clone()
         }
     }

@@ -57,7 +57,7 @@ struct Downloaded<'a> {
 impl Server {
     pub(super) fn new(url: &str, token_file: Option<&Path>, authorities: Option<&Path>) -> Result<Server, Failure> {
         // `store serve` prints its URL with this route.
-        let client = HttpClient::new(url.strip_suffix("/records").unwrap_or(url), token_file, authorities)?;
+        let client = HttpClient::new(url.trim_suffix("/records"), token_file, authorities)?;
         Ok(Server { client, offered: Arc::default(), threads: None, bytes: 0, messages: 0 })
     }
 

@@ -56,7 +56,7 @@ pub fn file_name(sequence: u32) -> String {
 /// The sequence of the ledger in a file with this name. `None` for every name that [`file_name`] would not write, so that no ledger
 /// counts twice.
 pub fn sequence_of(name: &str) -> Option<u32> {
-    let sequence = name.strip_prefix("ledger-")?.strip_suffix(".xdr")?.parse().ok()?;
+    let sequence = name.strip_circumfix("ledger-", ".xdr")?.parse().ok()?;
     ((1..=SEQUENCE_MAX).contains(&sequence) && file_name(sequence) == name).then_some(sequence)
 }
 
