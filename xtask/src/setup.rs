@@ -93,8 +93,6 @@ const NEEDS: &[Need] = &[
     need(Group::Verify, "tshark", Probe::Program("tshark"), "reads exported captures in a test"),
     need(Group::Verify, "haproxy", Probe::Program("haproxy"), "a test of ledgers behind a load balancer"),
     need(Group::Verify, "chromium", Probe::Program("chromium"), "tests of the status page"),
-    need(Group::Verify, "nodejs", Probe::Program("node"), "tests of the status page"),
-    need(Group::Verify, "npm", Probe::Program("npm"), "tests of the status page"),
     need(Group::Verify, "tzdata", Probe::File(&["/usr/share/zoneinfo/America"]), "tests of trading hours"),
     need(Group::Verify, "btrfs-progs", Probe::Program("mkfs.btrfs"), "a test of a store on btrfs"),
     need(Group::Verify, "tmux", Probe::Program("tmux"), "tests of \"sluice top\""),

@@ -35,7 +35,7 @@ pub fn browser() -> Option<PathBuf> {
             None
         }
         (_, None, _) => {
-            skip("no node: run \"cargo xtask setup\"", true);
+            skip("no node: install Node.js 26", true);
             None
         }
         (.., false) => {

@@ -113,7 +113,7 @@ class Trial:
         """Each SDK reads from `first` on, page by page, and must get exactly `metas`."""
         expected = {"passphrase": passphrase, "latest": sha256(latest), "end": -32602}
         expected["ledgers"] = {str(first + index): sha256(meta) for index, meta in enumerate(metas)}
-        node = [self.args.installed / "node/bin/node", self.args.installed / "stellar.mjs", url, str(first)]
+        node = ["node", self.args.installed / "stellar.mjs", url, str(first)]
         found = json.loads(subprocess.run(node, check=True, stdout=subprocess.PIPE).stdout)
         assert found == expected, f"JavaScript: {found}"
         server = SorobanServer(url)

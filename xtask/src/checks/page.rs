@@ -24,7 +24,8 @@ fn install() -> Result<(), String> {
         println!("setup: installing the packages for the test of the status page with npm");
         let mut npm = shell::command("npm");
         // Runs no scripts of the packages, and downloads no browser: the test uses Debian's.
-        npm.args(["ci", "--ignore-scripts", "--no-audit", "--no-fund", "--silent"]).current_dir(&folder);
+        npm.args(["ci", "--ignore-scripts", "--no-audit", "--no-fund", "--engine-strict", "--loglevel=error"])
+            .current_dir(&folder);
         shell::run(&mut npm)
     })
 }

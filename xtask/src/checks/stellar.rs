@@ -8,8 +8,6 @@ use super::accounting;
 use super::tally::{self, Tally};
 use crate::{shell, tools};
 
-/// From conda-forge: the SDK needs a newer Node.js than Debian has.
-const NODE: &str = "nodejs=22";
 const NODE_PACKAGE: &str = "@stellar/stellar-sdk@17.2.0";
 const PYTHON_PACKAGES: [&str; 2] = ["stellar-sdk==17.0.1", "zstandard==0.26.0"];
 
@@ -70,21 +68,14 @@ fn sdks(tally: &mut Tally) -> Result<(), String> {
 fn install() -> Result<PathBuf, String> {
     for (has, lack) in [
         (shell::data_folder().join("../cases/ledger/data").is_dir(), "needs the real data: set SLUICE_DATA"),
-        (shell::find("micromamba").is_some(), "needs micromamba, for Node.js"),
+        (shell::find("npm").is_some(), "needs Node.js 26"),
     ] {
         has.ok_or(lack)?;
     }
     let folder = shell::target_folder().join("stellar");
     tools::make_once(&folder, &tools::python()?, || {
-        shell::run(tools::conda(&folder.join("node")).arg(NODE))?;
-        let mut npm = shell::command(folder.join("node/bin/node"));
-        npm.arg(folder.join("node/bin/npm")).args([
-            "install",
-            "--silent",
-            "--ignore-scripts",
-            "--no-audit",
-            "--no-fund",
-        ]);
+        let mut npm = shell::command("npm");
+        npm.args(["install", "--silent", "--ignore-scripts", "--no-audit", "--no-fund"]);
         shell::run(npm.arg("--prefix").arg(&folder).arg(NODE_PACKAGE))?;
         shell::run(tools::venv(&folder.join("python"))?.args(PYTHON_PACKAGES))
     })?;
