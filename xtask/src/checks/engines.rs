@@ -10,8 +10,8 @@ use crate::{shell, tools};
 const PROGRAMS: [&str; 2] = ["duckdb-cli=1.5.1", "duckdb-extension-httpfs=1.5.1"];
 const CLUSTER_PROGRAMS: [&str; 1] = ["trino-server"];
 /// From the Python package index. chdb is ClickHouse as a library, and itchfeed another reader of ITCH.
-const PACKAGES: [&str; 4] = ["chdb==4.5.1", "chdb-core==26.11.1", "itchfeed==1.6.4", "tzdata"];
-const CLUSTER_PACKAGES: [&str; 2] = ["pyspark==4.3.0", "trino==0.340.0"];
+const PACKAGES: [&str; 4] = ["chdb==4.6.0", "chdb-core==26.12.0", "itchfeed==1.6.4", "tzdata"];
+const CLUSTER_PACKAGES: [&str; 2] = ["pyspark==4.3.0", "trino==0.341.0"];
 
 #[derive(clap::Args)]
 pub struct Args {

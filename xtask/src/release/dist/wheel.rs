@@ -8,7 +8,7 @@ use super::tree::Tree;
 use super::{notices, pages};
 use crate::{shell, tools};
 
-const TOOLS: [&str; 2] = ["maturin", "wheel==0.45.1"];
+const TOOLS: [&str; 2] = ["maturin", "wheel==0.48.0"];
 const MANIFEST: &str = "python/Cargo.toml";
 
 /// Makes the wheel with the program in `installed`, and returns its path in `out`.
