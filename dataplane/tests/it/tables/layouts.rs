@@ -126,7 +126,7 @@ fn a_bad_schema_is_refused_with_its_line_and_its_cause() {
     for (text, want) in [
         ("".into(), "line 1: this is not XML"),
         ("<html>\n</html>".into(), "line 1: an SBE schema begins with <messageSchema>"),
-        (with_type("").replace("</types>", "</typ>"), "line 6: ill-formed document"),
+        (with_type("").replace("</types>", "</typ>"), "line 6: ill-formed XML: expected `</types>`"),
         (with_type("").replace("</sbe:messageSchema>", ""), "line 1: the file ends inside <messageSchema>"),
         (with_type(""), "line 7: the schema has no type T"),
         (with_type(r#"<type name="T" primitiveType="u8"/>"#), "line 6: u8 is not a primitive type"),

@@ -1,5 +1,7 @@
 //! An XML file as a tree of elements, each with its line.
 
+use std::error::Error as _;
+
 use quick_xml::events::{BytesStart, Event};
 use quick_xml::{Reader, XmlVersion};
 
@@ -88,7 +90,7 @@ pub(super) fn parse(text: &str) -> Result<Element, Refusal> {
         let line = line_at(reader.buffer_position());
         let event = match reader.read_event() {
             Ok(event) => event,
-            Err(error) => return Err(Refusal { line: line_at(reader.error_position()), what: error.to_string() }),
+            Err(error) => return Err(Refusal { line: line_at(reader.error_position()), what: explained(&error) }),
         };
         let depth = open.len();
         let inner = open.last_mut().expect("the document stays");
@@ -120,6 +122,11 @@ pub(super) fn parse(text: &str) -> Result<Element, Refusal> {
     }
 }
 
+/// The library's text has only the kind of an error. The cause is in its source.
+fn explained(error: &quick_xml::Error) -> String {
+    error.source().map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"))
+}
+
 fn element(start: &BytesStart<'_>, line: usize) -> Result<Element, Refusal> {
     let mut element = Element { name: start.local_name().as_ref().into(), line, ..Element::default() };
     for (place, attribute) in start.attributes().enumerate() {
@@ -134,7 +141,7 @@ fn element(start: &BytesStart<'_>, line: usize) -> Result<Element, Refusal> {
         // A description can have anything. Decoding does not need it.
         if attribute.key.local_name().as_ref() != "description" {
             let value = attribute.normalized_value(XmlVersion::Implicit1_0);
-            let value = value.map_err(|error| element.refuse(error.to_string()))?;
+            let value = value.map_err(|error| element.refuse(explained(&error)))?;
             element.attributes.push((attribute.key.local_name().as_ref().into(), value.into_owned()));
         }
     }
