@@ -178,6 +178,31 @@ fn an_lz4_capture_after_a_big_endian_one_is_found() {
     assert_eq!(whole(&bytes, "big-endian, lz4"), [first, second].concat());
 }
 
+/// As `lz4 --content-size` writes it. The size stands where a record has its fraction of a second and its length.
+#[test]
+fn an_lz4_capture_with_its_size_is_found_after_each_kind_of_pcap() {
+    for count in [1, 2, 30, 500, 520, 3_000] {
+        let second = bodies(100, count);
+        let file = file_of(0, &second);
+        let frame = lz4_flex::frame::FrameInfo::new().content_size(Some(file.len() as u64));
+        let mut encoder = lz4_flex::frame::FrameEncoder::with_frame_info(frame, Vec::new());
+        encoder.write_all(&file).expect("memory");
+        let packed = encoder.finish().expect("memory");
+        for (format, first) in (0..3).flat_map(|format| [(format, bodies(0, 0)), (format, bodies(0, 2))]) {
+            let bytes = [file_of(format, &first), packed.clone()].concat();
+            let what = format!("{} packets in format {format}, then {count}", first.len());
+            assert_eq!(whole(&bytes, &what), [first, second.clone()].concat(), "{what}");
+        }
+    }
+}
+
+#[test]
+fn an_lz4_frame_without_its_end_mark_is_damage() {
+    let packed = lz4(&file_of(0, &bodies(0, 400)));
+    let (_, damage) = read_bytes(packed.strip_suffix(&[0; 4]).expect("an end mark")).expect("a capture");
+    assert_eq!(damage.len(), 1);
+}
+
 /// A file's format, its packing, its number of packets, and the zeros behind it.
 type Part = (usize, usize, u16, usize);
 

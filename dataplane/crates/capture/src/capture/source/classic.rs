@@ -139,7 +139,9 @@ impl Classic {
             }
         };
         let mut record = self.header.record(&head);
-        let odd_time = !record.fraction_ok && !self.beyond_a_million(&head);
+        // The first bytes of another file can look like a valid record, but of a distant day.
+        let is_near = self.last_ns.is_some_and(|last_ns| are_neighbours(last_ns, record.capture_ns));
+        let odd_time = !is_near || !record.fraction_ok;
         if odd_time || record.captured_bytes > PACKET_BYTES_MAX || record.captured_bytes | record.original_bytes == 0 {
             // Joined files and zeros also look like this.
             if joined::another(input)? {
@@ -264,7 +266,12 @@ impl Classic {
 
 #[inline(always)]
 fn may_follow(record: &PcapRecord, next: &PcapRecord) -> bool {
-    lengths_ok(next) && (next.capture_ns - record.capture_ns).abs() <= NEIGHBOUR_SECONDS * NANOS_PER_SECOND
+    lengths_ok(next) && are_neighbours(record.capture_ns, next.capture_ns)
+}
+
+#[inline(always)]
+fn are_neighbours(one_ns: i64, other_ns: i64) -> bool {
+    (one_ns - other_ns).abs() <= NEIGHBOUR_SECONDS * NANOS_PER_SECOND
 }
 
 #[inline(always)]
