@@ -173,10 +173,7 @@ enum Member<'a> {
     #[cfg(feature = "capture")]
     Bzip2(bzip2::bufread::BzDecoder<Peeked<'a>>),
     #[cfg(feature = "capture")]
-    Lz4 {
-        decoder: Box<lz4_flex::frame::FrameDecoder<Peeked<'a>>>,
-        legacy: bool,
-    },
+    Lz4(Box<lz4_flex::frame::FrameDecoder<Peeked<'a>>>),
     Skippable(Peeked<'a>),
     /// A part without compression, after a compressed one.
     Plain(Peeked<'a>),
@@ -215,8 +212,6 @@ impl<'a> Member<'a> {
             packed.consume(zeros);
         }
         let magic = packed.peek(MAGIC_BYTES);
-        #[cfg(feature = "capture")]
-        let legacy = magic.first() == Some(&2);
         if magic.is_empty() {
             return packed.failed.take().map_or(Ok(None), Err);
         }
@@ -232,7 +227,7 @@ impl<'a> Member<'a> {
             #[cfg(feature = "capture")]
             Some(Packing::Bzip2) => Member::Bzip2(bzip2::bufread::BzDecoder::new(packed)),
             #[cfg(feature = "capture")]
-            Some(Packing::Lz4) => Member::Lz4 { decoder: Box::new(lz4_flex::frame::FrameDecoder::new(packed)), legacy },
+            Some(Packing::Lz4) => Member::Lz4(Box::new(lz4_flex::frame::FrameDecoder::new(packed))),
             #[cfg(not(feature = "capture"))]
             Some(packing @ (Packing::Xz | Packing::Bzip2 | Packing::Lz4)) => {
                 let name = packing.name();
@@ -254,13 +249,7 @@ impl<'a> Member<'a> {
             #[cfg(feature = "capture")]
             Member::Bzip2(decoder) => decoder.read(buffer),
             #[cfg(feature = "capture")]
-            Member::Lz4 { decoder, legacy } => match decoder.read(buffer)? {
-                // The library reports no error for a frame that is cut between two blocks. Only the old format has no end mark.
-                0 if !buffer.is_empty() && decoder.get_ref().ended && !*legacy => {
-                    Err(io::Error::from(io::ErrorKind::UnexpectedEof))
-                }
-                read => Ok(read),
-            },
+            Member::Lz4(decoder) => decoder.read(buffer),
             Member::Skippable(packed) => skip_frame(packed).map(|()| 0),
             Member::Plain(packed) => packed.read(buffer),
         }
@@ -276,7 +265,7 @@ impl<'a> Member<'a> {
             #[cfg(feature = "capture")]
             Member::Bzip2(decoder) => Some(decoder.into_inner()),
             #[cfg(feature = "capture")]
-            Member::Lz4 { decoder, .. } => Some(decoder.into_inner()),
+            Member::Lz4(decoder) => Some(decoder.into_inner()),
             Member::Skippable(packed) => Some(packed),
             Member::Plain(_) => None,
         }
