@@ -93,13 +93,12 @@ impl Tree {
 ///
 /// Another commit must not build in the working tree's own folder. Cargo gives the crates of both the same file names.
 pub fn copy_dependencies(target: &Path) -> Result<(), String> {
-    let (from, to) = (shell::target_folder().join("release"), target.join("release"));
-    let folders = ["build", "deps", ".fingerprint"].map(|name| from.join(name));
-    if to.exists() || !folders.iter().all(|folder| folder.is_dir()) {
+    let (from, to) = (shell::target_folder().join("release/build"), target.join("release"));
+    if to.exists() || !from.is_dir() {
         return Ok(());
     }
     shell::empty_folder(&to)?;
-    shell::quiet(shell::command("cp").args(["--archive", "--reflink=auto"]).args(folders).arg(to))
+    shell::quiet(shell::command("cp").args(["--archive", "--reflink=auto"]).arg(from).arg(to))
 }
 
 #[cfg(test)]

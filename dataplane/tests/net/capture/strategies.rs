@@ -57,18 +57,20 @@ fn build(directory: &Path, ring: &str) -> [PathBuf; 3] {
 /// The compiler, with the library that cargo has built last before this test.
 fn rustc() -> Command {
     let test = std::env::current_exe().expect("a path");
-    let folder = test.parent().expect("a folder");
     let built = |path: &PathBuf| path.metadata().and_then(|file| file.modified()).ok();
-    let is_library = |name: &str| name.starts_with("libsluice_ring-") && name.ends_with(".rlib");
+    let list = |folder: PathBuf| fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
 
-    let files = fs::read_dir(folder).expect("listed").flatten();
-    let libraries = files.filter(|file| file.file_name().to_str().is_some_and(is_library)).map(|file| file.path());
+    // Cargo puts each crate into `build/PACKAGE/HASH/out`.
+    let build = test.ancestors().nth(4).expect("cargo's folder");
+    let folders: Vec<PathBuf> = list(build.into()).flat_map(list).map(|unit| unit.join("out")).collect();
+    let files = list(build.join("sluice-ring")).flat_map(|unit| list(unit.join("out")));
+    let libraries = files.filter(|path| path.extension().is_some_and(|extension| extension == "rlib"));
     let library = libraries.filter(|path| built(path) <= built(&test)).max_by_key(built).expect("a library");
 
     let mut rustc = Command::new(Path::new(env!("CARGO")).with_file_name("rustc"));
     rustc
         .arg("--edition=2024")
-        .arg(format!("-Ldependency={}", folder.display()))
+        .args(folders.iter().map(|folder| format!("-Ldependency={}", folder.display())))
         .arg(format!("--extern=sluice={}", library.display()));
     rustc
 }
