@@ -19,7 +19,7 @@ use crate::sys::net::interface::Interface;
 use crate::sys::process::host::WallClock;
 use crate::sys::process::{cpu, host};
 use crate::sys::xdp::drivers::DriverFacts;
-use crate::sys::xdp::program::{BpfError, Destination, XdpProgram, XdpSettings, is_own_program};
+use crate::sys::xdp::program::{BpfError, Destination, XdpProgram, XdpSettings, is_own_program, lacking_capabilities};
 use crate::sys::xdp::socket::{XskError, XskQueue, XskSettings, ZeroCopy};
 use crate::units::AreaId;
 
@@ -276,6 +276,10 @@ fn trial_bind(interface: &Interface, forced: bool) -> Trial {
 
 /// Loads the XDP program as a test, without attaching it, and removes it.
 pub fn load_program() -> Reading<ProgramTrial> {
+    // A trial without them would only make aya log a warning.
+    if let Some(missing) = lacking_capabilities() {
+        return Ok(ProgramTrial::NotAllowed(missing));
+    }
     let loopback = Interface::find("lo").map_err(|_| ReadError::Absent)?;
     // The program needs a destination, but never receives a frame.
     let destinations = vec![Destination { address: Ipv4Addr::LOCALHOST.into(), port: 1 }];
