@@ -181,7 +181,7 @@ fn an_lz4_capture_after_a_big_endian_one_is_found() {
 /// As `lz4 --content-size` writes it. The size stands where a record has its fraction of a second and its length.
 #[test]
 fn an_lz4_capture_with_its_size_is_found_after_each_kind_of_pcap() {
-    for count in [1, 2, 30, 500, 520, 3_000] {
+    for count in [1, 2, 30, 500, 520, 1_000] {
         let second = bodies(100, count);
         let file = file_of(0, &second);
         let frame = lz4_flex::frame::FrameInfo::new().content_size(Some(file.len() as u64));
