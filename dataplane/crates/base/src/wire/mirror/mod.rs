@@ -100,6 +100,8 @@ pub mod feature {
     pub const KEYED: u32 = 0x1;
     /// Datagrams end in a trailer.
     pub const TRAILER: u32 = 0x2;
+    /// The ring has the records of a live capture.
+    pub const LIVE: u32 = 0x8;
 }
 
 /// An invalid frame. Each cause has a counter.

@@ -2,8 +2,9 @@
 
 use super::{
     ARENA_HEADER_BYTES, BLACKBOARD_MAGIC, BLOB_ALIGN, DESCRIPTOR_BYTES, HEADER_BYTES, MAGIC, OFFSET_CHECKPOINT_MAGIC,
-    REGISTRY_ENTRY_BYTES, SEQUENCE_BYTES, VERSION, flag,
+    REGISTRY_ENTRY_BYTES, SEQUENCE_BYTES, VERSION, flag, signature,
 };
+use crate::wire::feed_record::FeedMeta;
 
 /// A ring's layout, as in its header and in GEOMETRY.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
@@ -186,6 +187,11 @@ impl Geometry {
     /// Whether records carry blobs.
     pub fn has_arena(&self) -> bool {
         self.arena_offset != 0
+    }
+
+    /// Whether the records are those of a published feed.
+    pub fn is_feed(&self) -> bool {
+        self.schema_sig == signature::<FeedMeta>() && self.has_arena()
     }
 
     /// Whether sequences may be missing.

@@ -6,9 +6,11 @@
 
 mod layout;
 mod signature;
+mod state;
 
 pub use self::layout::{Geometry, LayoutError, RingLayoutRequest, Stride, oldest, padded};
 pub use self::signature::{signature, signature_of};
+pub use self::state::RingState;
 
 /// First 8 bytes of a ring file, as a little-endian number; written last, so that a ring without it is not ready.
 pub const MAGIC: u64 = 0x5249_4E47_4649_5245;
@@ -48,6 +50,8 @@ pub mod offset {
     pub const CAPACITY: usize = 16;
     pub const MASK: usize = 24;
     pub const WRITE_SEQ: usize = 32;
+    /// Ours, in a word that only several producers use: see [`super::RingState`].
+    pub const STATE: usize = 40;
     pub const FLAGS: usize = 48;
     pub const FUTEX_WORD: usize = 52;
     pub const WAITING: usize = 56;
