@@ -12,7 +12,6 @@ use crate::offline::shown;
 use crate::ring::RingError;
 use crate::ring::feed::part_files::{has_ring_parts, ring_files};
 use crate::ring::inspect::{Inspected, inspect};
-use crate::ring::raw::RawReader;
 use crate::store::has_parts;
 use crate::values;
 
@@ -98,19 +97,10 @@ fn inspect_first(path: &Path) -> Result<Inspected, RingError> {
     Ok(all?.swap_remove(0))
 }
 
-/// Warns that a reader continues with a new ring. No ring names the one before it, so a missed ring leaves no trace.
+/// Warns that a reader continues with a new ring of a producer. Only a mirror names its next ring, so a missed ring leaves no trace.
 fn warn_of_new_ring(ring: &Path) {
     let what = "records between two rings cannot be counted, so some can be missing";
     eprintln!("sluice: warning: {} is a new ring: {what}", ring.display());
-}
-
-/// The writer of a copy is its mirror. So a reader that ends with the writer has not seen the end of the source.
-fn warn_of_stopped_mirror(ring: &Path) {
-    let is_copy = |file: &std::path::PathBuf| RawReader::open(file, false).is_ok_and(|it| it.geometry().is_sparse());
-    if ring_files(ring).is_ok_and(|files| files.iter().any(is_copy)) {
-        let what = "the mirror has stopped, but its source can have more records; --follow waits for the next mirror";
-        eprintln!("sluice: warning: {} is a copy: {what}", ring.display());
-    }
 }
 
 fn duration(text: &str) -> Result<Duration, String> {

@@ -40,7 +40,9 @@ pub struct Args {
     /// Write all records to the disk at least this often. A crash loses the records since the last write.
     #[arg(long, value_name = "TIME", default_value = "1s", value_parser = values::duration)]
     pub flush: Span,
-    /// Wait for the ring if it does not exist yet. When its producer ends or is replaced, continue with the next ring.
+    /// Wait for the ring if it does not exist yet, and continue after each restart of its producer.
+    ///
+    /// Without this flag, the command continues only after the restarts of a live capture.
     #[arg(long)]
     pub follow: bool,
     /// Print the result as one JSON object instead of text.
@@ -143,8 +145,8 @@ fn record(args: &Args, recorder: &mut RingRecorder, signals: &Signals, faults: &
             repairs_until = now + LOOK_NS;
         }
         match step(args, recorder, if now < repairs_until { REPAIR_WAIT } else { WAIT }, faults)? {
-            Received::Died if !args.follow => {
-                super::warn_of_stopped_mirror(&args.ring);
+            Received::Died if !recorder.follows() => {
+                recorder.count_unproved_ends();
                 return Ok(0);
             }
             Received::Replaced { followed: false, .. } => return Ok(0),
@@ -166,7 +168,7 @@ fn step(
             *faults += 1;
             Ok(Received::TimedOut)
         }
-        Ok(event @ Received::Replaced { followed: true, .. }) => {
+        Ok(event @ Received::Replaced { followed: true, .. }) if !recorder.has_counted_change() => {
             warn_of_new_ring(&args.ring);
             Ok(event)
         }

@@ -13,8 +13,7 @@ use crate::ring::inspect::{Inspected, held_records, inspect};
 use crate::ring::producer_liveness::{Producer, STALL_AFTER_NS};
 use crate::ring::{ConsumerSettings, RingError, StartAt, Wait};
 use crate::units::counted;
-use crate::wire::feed_record::FeedMeta;
-use crate::wire::ring::{flag, signature};
+use crate::wire::ring::flag;
 
 /// Arguments of `sluice ring stat`.
 #[derive(clap::Args, Debug)]
@@ -121,7 +120,7 @@ fn producer_label(producer: Producer) -> &'static str {
 }
 
 fn is_feed(status: &Inspected) -> bool {
-    status.header.geometry.schema_sig == signature::<FeedMeta>() && status.header.geometry.has_arena()
+    status.header.geometry.is_feed()
 }
 
 fn as_json(ring: &Path, status: &Inspected, held: u64) -> Value {

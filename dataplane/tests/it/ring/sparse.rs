@@ -39,10 +39,10 @@ fn a_copy_that_began_late_is_read_from_its_first_record() {
     let path = Shm::new("sparse-late");
     let (mut writer, _) = copy(&path, 1_000);
     let mut early = open(&path, StartAt::Oldest);
-    assert_eq!((early.cursor(), next(&mut early)), (1, None));
+    assert_eq!((early.cursor(), next(&mut early)), (984, None));
     write(&mut writer, 3);
     assert_eq!(next(&mut early), Some(line(1_000)));
-    assert_eq!((early.lapped(), early.skipped()), (999, 999));
+    assert_eq!((early.lapped(), early.skipped()), (16, 16));
     assert_eq!(next(&mut early), Some(line(1_001)));
     let mut late = open(&path, StartAt::Oldest);
     assert_eq!((late.cursor(), next(&mut late)), (987, Some(line(1_000))));

@@ -384,6 +384,8 @@ fn history_recorded_from_a_ring_survives_a_kill_and_plays_as_it_was() {
     });
     drop(feed.ring);
     feed.store.close().expect("closed");
+    wait("the last flush", || stored() == Some(3_000));
+    second.signal(nix::sys::signal::Signal::SIGTERM);
     assert!(second.wait().success());
     let original = all_of(original);
     assert_eq!(original.len(), 1 + 2_990 + 1 + 1);

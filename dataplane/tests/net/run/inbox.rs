@@ -77,6 +77,8 @@ fn repair_beside_live_packets(store_alone: bool) {
     }
     run.until("all came", |status| emitted(status) == 90);
     assert_eq!(run.stop()["stores"][0]["lost"], 0);
+    wait_for_messages(directory, "recorded", 100);
+    recorder.signal(nix::sys::signal::Signal::SIGTERM);
     assert!(recorder.wait().success());
     for store in ["store", "recorded"] {
         let expected = (1..=100).map(|number| (number, Publisher::body(number, BODY_BYTES)));

@@ -126,6 +126,10 @@ impl Host for Rings {
         (0..ring.cursors.len()).map(|part| ring.unread(part) as u64).sum()
     }
 
+    fn follows(_: &Follower) -> bool {
+        true
+    }
+
     fn capacity(_: &Follower) -> u64 {
         CAPACITY as u64
     }

@@ -257,7 +257,7 @@ impl MirrorHost for Host {
         mode: OpenMode,
     ) -> Result<MemoryRing, OpenFailed> {
         let mut disk = self.0.borrow_mut();
-        if mode == OpenMode::Adopt {
+        if mode != OpenMode::Fresh {
             return disk.file.clone().ok_or(OpenFailed);
         }
         let ring = MemoryRing::new(geometry.mirrored(), first, incarnation);

@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use sluice::internal::ring::mirror::{MirrorRing, ReadOutcome, SourceRing, WriteError};
 use sluice::internal::ring::raw::{RawReader, RawWriter};
-use sluice::internal::wire::ring::{DESCRIPTOR_BYTES, Geometry, flag};
+use sluice::internal::wire::ring::{DESCRIPTOR_BYTES, Geometry, RingState, flag};
 
 /// Slots of fixed rings: history, sequence, 8 bytes of pattern.
 pub const FIXED_PAYLOAD_BYTES: usize = 24;
@@ -153,6 +153,10 @@ impl SourceRing for MemoryRing {
         self.reader.head()
     }
 
+    fn state(&self) -> RingState {
+        self.reader.state()
+    }
+
     fn read(&mut self, sequence: u64, out: &mut Vec<u8>) -> ReadOutcome {
         self.reader.read(sequence, out).into()
     }
@@ -191,5 +195,13 @@ impl MirrorRing for MemoryRing {
         }
         log.gaps.push((writer.next(), next));
         writer.skip_to(next);
+    }
+
+    fn marked(&self) -> RingState {
+        self.reader.state()
+    }
+
+    fn mark(&mut self, state: RingState) {
+        self.state.borrow_mut().writer.mark(state);
     }
 }

@@ -215,6 +215,9 @@ impl<H: Host> Reader<H> {
             Some(FeedRecord::StreamEnd) => self.streams.touch(meta.stream_index as usize),
             _ => {}
         }
+        if self.outages.lost_until_ns.is_some() {
+            self.check_lost_end();
+        }
         self.report_outages(meta.capture_ns);
         if self.later_repairs.has_pending()
             && let Some(extent) = self.head.extent().filter(Extent::has_sequence)
@@ -451,6 +454,10 @@ impl<H: Host> Reader<H> {
         self.settings.ring.follow = true;
         self.live.await_ring();
         self.live.ring.as_mut()
+    }
+
+    pub(super) fn follows(&self) -> bool {
+        self.ring().map_or(self.settings.ring.follow, H::follows)
     }
 
     pub(super) fn ring(&self) -> Option<&H::Ring> {

@@ -17,7 +17,6 @@ use crate::store::{
 use crate::units::{Side, StreamId};
 use crate::wire::feed_record::{FeedMeta, FeedRecord, StampOrigin};
 use crate::wire::framing::marks::{Marks, Point};
-use crate::wire::ring::signature;
 use crate::wire::tri::{FLAG_DEVICE_TIME, FLAG_NIC_TIME, RangeClass};
 
 /// Bytes of a block for records with blobs, which can be large.
@@ -40,7 +39,7 @@ pub struct RingRecorder {
     losses: (u64, u64),
     /// It has stored a message, or has waited for one. Records that were gone before are the ring's past, and no loss.
     has_begun: bool,
-    /// It has read no record of this ring yet.
+    /// It has read no record of this ring yet, and the ring may begin anywhere.
     is_new_ring: bool,
     lap: Option<Lap>,
 }
@@ -106,7 +105,7 @@ impl RingRecorder {
             let text = format!("store {} has the parts of a capture: record into another directory", out.display());
             return Err(StoreError::Unsupported(text).into());
         }
-        let mut source = match layout.schema_sig == signature::<FeedMeta>() && layout.has_arena() {
+        let mut source = match layout.is_feed() {
             true => Source::Feed(Box::new(FeedRecords {
                 ring: FeedFollower::open(ring, StartAt::Oldest, attach)?,
                 streams: Streams::default(),
@@ -206,11 +205,40 @@ impl RingRecorder {
         }
         self.has_begun |= self.taken.messages > 0 || self.source.lag() == 0;
         match received {
+            Received::Replaced { .. } => self.is_new_ring = !self.has_counted_change(),
             Received::Record { .. } => self.is_new_ring = false,
-            Received::Replaced { .. } => self.is_new_ring = true,
-            _ => {}
+            _ => self.is_new_ring = self.is_new_ring && self.source.lag() > 0,
         }
         Ok(received)
+    }
+
+    /// Whether it continues with the producer's next ring.
+    pub fn follows(&self) -> bool {
+        match &self.source {
+            Source::Feed(feed) => feed.ring.follows(),
+            Source::Records(records) => records.ring().follows(),
+        }
+    }
+
+    /// Whether it has counted all that it lacks between its last two rings.
+    pub fn has_counted_change(&self) -> bool {
+        match &self.source {
+            Source::Feed(feed) => feed.ring.has_counted_change(),
+            Source::Records(records) => records.ring().change().is_some_and(|change| change.is_counted),
+        }
+    }
+
+    /// The recorder ends with its ring's writer. Counts one record for each copy whose end its mirror has not proved.
+    pub fn count_unproved_ends(&mut self) {
+        let unproved = match &self.source {
+            Source::Feed(feed) => feed.ring.unproved_ends(),
+            Source::Records(records) => records.ring().unproved_ends(),
+        };
+
+        self.taken.lapped += unproved;
+        if unproved > 0 {
+            self.lap.get_or_insert(Lap { after_ns: self.source.message_ns() });
+        }
     }
 
     /// A lap can hide whole streams of a feed, so its gaps do not show all of it. Any other ring has one stream.

@@ -116,8 +116,11 @@ impl RingRecords {
             Received::Stalled => return Ok(Received::Stalled),
             Received::Resumed => return Ok(Received::Resumed),
             Received::Replaced { followed, incarnation } => {
-                self.count_from_first();
-                (self.stream, self.is_begun) = (self.stream + 1, false);
+                if let Some(change) = self.ring.change().filter(|_| followed) {
+                    self.store_gap(store, taken, change.old_next)?;
+                    self.next = (change.start(self.ring.geometry()) != StartAt::Oldest).then_some(1);
+                    (self.stream, self.is_begun) = (self.stream + 1, false);
+                }
                 return Ok(Received::Replaced { followed, incarnation });
             }
         };
@@ -127,23 +130,11 @@ impl RingRecords {
             store.stream_begin_key(StreamId(self.stream), &key);
             self.next = self.stored.get(&key).copied().or(self.next);
         }
-        let next = self.next.unwrap_or(sequence);
-        if sequence < next {
+        if self.next.is_some_and(|next| sequence < next) {
             return Ok(done);
         }
-        let meta = |kind, sequence| RecordMeta {
-            kind,
-            side: Side::A,
-            flags: 0,
-            stream: StreamId(self.stream),
-            sequence,
-            capture_ns: clock::utc_ns(),
-            send_ns: NO_TIME,
-        };
-        if sequence > next {
-            taken.missed += sequence - next;
-            store.append(&meta(RecordKind::Gap, next), &(sequence - 1).to_le_bytes())?;
-        }
+
+        self.store_gap(store, taken, sequence)?;
         self.next = Some(sequence + 1);
         if self.ring.geometry().has_arena() {
             let at = RecordLayout::of(self.ring.geometry()).bytes;
@@ -151,12 +142,25 @@ impl RingRecords {
         }
         if self.body.len() > store.body_bytes_max() {
             taken.too_long += 1;
-            store.append(&meta(RecordKind::Gap, sequence), &sequence.to_le_bytes())?;
+            store.append(&self.meta(RecordKind::Gap, sequence), &sequence.to_le_bytes())?;
             return Ok(done);
         }
-        store.append(&meta(RecordKind::Raw, sequence), &self.body)?;
+        store.append(&self.meta(RecordKind::Raw, sequence), &self.body)?;
         taken.messages += 1;
         Ok(done)
+    }
+
+    /// Stores the records that the present stream lacks before `end` as a gap.
+    fn store_gap(&self, store: &mut SyncStore, taken: &mut Taken, end: u64) -> Result<(), HistoryError> {
+        let Some(first) = self.next.filter(|next| self.is_begun && *next < end) else { return Ok(()) };
+        taken.missed += end - first;
+        store.append(&self.meta(RecordKind::Gap, first), &(end - 1).to_le_bytes())?;
+        Ok(())
+    }
+
+    fn meta(&self, kind: RecordKind, sequence: u64) -> RecordMeta {
+        let (stream, capture_ns) = (StreamId(self.stream), clock::utc_ns());
+        RecordMeta { kind, side: Side::A, flags: 0, stream, sequence, capture_ns, send_ns: NO_TIME }
     }
 }
 

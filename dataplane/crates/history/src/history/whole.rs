@@ -37,6 +37,10 @@ impl Host for RealHost {
         ring.lag()
     }
 
+    fn follows(ring: &FeedFollower) -> bool {
+        ring.follows()
+    }
+
     fn capacity(ring: &FeedFollower) -> u64 {
         ring.capacity()
     }
@@ -184,6 +188,23 @@ impl HistoryReader {
     /// This also works after [`Received::Replaced`], which then comes again with `followed`.
     pub fn follow(&mut self) {
         self.0.follow().into_iter().for_each(FeedFollower::follow);
+    }
+
+    /// Whether the reader continues with the next ring, so that records can come after [`Received::Died`].
+    pub fn follows(&self) -> bool {
+        self.0.follows()
+    }
+
+    /// As [`FeedFollower::has_counted_change`].
+    #[doc(hidden)]
+    pub fn has_counted_change(&self) -> bool {
+        self.0.ring().is_some_and(FeedFollower::has_counted_change)
+    }
+
+    /// As [`FeedFollower::unproved_ends`].
+    #[doc(hidden)]
+    pub fn unproved_ends(&self) -> u64 {
+        self.0.ring().map_or(0, FeedFollower::unproved_ends)
     }
 
     /// Whether the past is over: the reader has caught up with the ring, and has not needed the store since then.

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::blob::BlobProducer;
-use super::consumer::{ConsumerSettings, ExpectedRing, Reader, Received, SlotState, StartAt};
+use super::consumer::{ConsumerSettings, ExpectedRing, Reader, Received, RingChange, SlotState, StartAt};
 use super::error::RingError;
 use super::producer::{Core, RingSettings};
 use super::raw::{RawReader, append_record};
@@ -202,6 +202,7 @@ impl BytesProducer {
 #[derive(Debug)]
 pub struct BytesConsumer {
     reader: Reader,
+    keeps_descriptors: bool,
 }
 
 impl BytesConsumer {
@@ -217,7 +218,15 @@ impl BytesConsumer {
             schema_sig: signature,
             type_name: "the record of the ring before",
         };
-        Ok(BytesConsumer { reader: Reader::open(path, start, settings, expected)? })
+        Ok(BytesConsumer { reader: Reader::open(path, start, settings, Some(expected))?, keeps_descriptors: false })
+    }
+
+    /// As [`BytesConsumer::open`], but it follows to any ring, and a record is the whole payload of its slot.
+    ///
+    /// # Errors
+    /// No such file, or an unknown format.
+    pub fn open_any(path: &Path, start: StartAt, settings: &ConsumerSettings) -> Result<BytesConsumer, RingError> {
+        Ok(BytesConsumer { reader: Reader::open(path, start, settings, None)?, keeps_descriptors: true })
     }
 
     /// Waits for the next record, at most `timeout`. Its bytes replace the content of `out`, then those of its blob. Returns the
@@ -266,7 +275,7 @@ impl BytesConsumer {
 
     /// Removes the descriptor of the blob, and returns its flags.
     fn without_descriptor(&self, out: &mut Vec<u8>) -> u32 {
-        if !self.reader.view.geometry.has_arena() {
+        if !self.reader.view.geometry.has_arena() || self.keeps_descriptors {
             return 0;
         }
         let end = self.reader.view.geometry.payload_bytes();
@@ -276,15 +285,28 @@ impl BytesConsumer {
     }
 
     /// Records that this reader missed, and those of them that a mirror never had.
-    #[cfg(feature = "store")]
     pub fn losses(&self) -> (u64, u64) {
         (self.reader.lapped, self.reader.skipped)
     }
 
     /// Published records that this reader has not read yet.
-    #[cfg(feature = "store")]
     pub fn lag(&self) -> u64 {
         self.reader.lag()
+    }
+
+    /// Whether the reader continues with the producer's next ring.
+    pub fn follows(&self) -> bool {
+        self.reader.follows()
+    }
+
+    /// How the reader has come to this ring; `None` in its first one.
+    pub fn change(&self) -> Option<RingChange> {
+        self.reader.change
+    }
+
+    /// The further loss of a reader that ends here: 1 in a copy whose end its mirror has not proved.
+    pub fn unproved_ends(&self) -> u64 {
+        self.reader.may_lack_records(None).into()
     }
 
     /// The layout of the ring.

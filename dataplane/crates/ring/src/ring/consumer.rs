@@ -1,6 +1,7 @@
 //! Reads the records of a ring. Counts lost records, checks the producer, and follows it to its next ring.
 
 mod expected;
+mod leave;
 mod moved;
 mod pace;
 mod polls;
@@ -10,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 pub(super) use self::expected::ExpectedRing;
+pub use self::leave::RingChange;
 use self::moved::Move;
 use self::pace::Pace;
 use self::polls::Polls;
@@ -22,7 +24,7 @@ use super::wait::{Wait, WaitStep, Waiting};
 use crate::sync::reader_registry;
 use crate::sync::slots::{self, SlotRead};
 use crate::sys::clock::monotonic_ns;
-use crate::wire::ring::{Geometry, MOVED};
+use crate::wire::ring::{Geometry, MOVED, RingState};
 
 /// The first record that a reader gets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -71,20 +73,39 @@ pub struct ConsumerSettings {
     /// A program that only polls, and calls neither `recv` nor `producer`, follows too: the reader's `incarnation` then changes.
     /// Its next `recv` still returns [`Received::Replaced`]. Only `recv` can report a new ring with other records.
     pub follow: bool,
+    /// Follow a live capture also without `follow`. A replay, a run of files and a ring of your own records are not live.
+    pub follow_live: bool,
     /// Map every page before the first record is read.
     pub prefault: bool,
 }
 
 impl Default for ConsumerSettings {
     fn default() -> Self {
-        ConsumerSettings { name: "consumer".into(), register: true, sleeps: true, follow: false, prefault: true }
+        ConsumerSettings {
+            name: "consumer".into(),
+            register: true,
+            sleeps: true,
+            follow: false,
+            follow_live: true,
+            prefault: true,
+        }
     }
 }
 
 impl ConsumerSettings {
-    /// The default settings, for a reader that continues when its producer is restarted.
+    /// The default settings, for a reader that continues when any producer is restarted, and not only a live capture.
     pub fn following() -> ConsumerSettings {
         ConsumerSettings { follow: true, ..ConsumerSettings::default() }
+    }
+
+    /// Whether a reader continues with the ring after one with this state.
+    pub(super) fn follows(&self, ring: RingState) -> bool {
+        self.follow || (self.follow_live && ring.is_live)
+    }
+
+    /// The same settings for a reader that stays in its ring.
+    pub(super) fn staying(&self) -> ConsumerSettings {
+        ConsumerSettings { follow: false, follow_live: false, ..self.clone() }
     }
 }
 
@@ -100,7 +121,7 @@ pub enum Received<T> {
     },
     /// No record came in time.
     TimedOut,
-    /// The producer has ended, and every record was read. Returned once.
+    /// The producer has ended, and every record was read. Returned once. The producer of a copy is its mirror.
     Died,
     /// The producer still holds the ring, but does not update it. Returned once.
     Stalled,
@@ -118,8 +139,9 @@ pub enum Received<T> {
 
 impl<T> Received<T> {
     /// The record, or else the same event for records of another type.
+    #[doc(hidden)]
     #[inline(always)]
-    pub(super) fn into_record<U>(self) -> Result<T, Received<U>> {
+    pub fn into_record<U>(self) -> Result<T, Received<U>> {
         match self {
             Received::Record { record, .. } => Ok(record),
             Received::TimedOut => Err(Received::TimedOut),
@@ -159,7 +181,10 @@ pub(super) struct Reader {
     reported: Producer,
     settings: ConsumerSettings,
     path: PathBuf,
-    expected: ExpectedRing,
+    /// `None` accepts each ring.
+    expected: Option<ExpectedRing>,
+    /// How it has come to this ring; `None` in its first one.
+    pub change: Option<RingChange>,
 }
 
 /// Empty polls of a sparse ring before the reader searches it for a gap. The search reads the producer's cache line.
@@ -173,9 +198,9 @@ impl Reader {
         path: &Path,
         start: StartAt,
         settings: &ConsumerSettings,
-        expected: ExpectedRing,
+        expected: Option<ExpectedRing>,
     ) -> Result<Reader, RingError> {
-        let view = open_view(path, settings, &expected)?;
+        let view = open_view(path, settings, expected.as_ref())?;
         let watch = ProducerWatch::new(&view);
         let mut reader = Reader {
             is_sparse: view.geometry.is_sparse(),
@@ -193,6 +218,7 @@ impl Reader {
             settings: settings.clone(),
             path: anchored(path),
             expected,
+            change: None,
         };
         reader.begin(start)?;
         Ok(reader)
@@ -340,15 +366,13 @@ impl Reader {
     /// Checks the producer if it is time. Returns a change of its state.
     fn check_producer<T>(&mut self, now_ns: i64) -> Result<Option<Received<T>>, RingError> {
         let found = self.watch.check(&self.view, now_ns);
-        if self.ring_continues(found) || found == self.reported {
-            return Ok(None);
-        }
-        if self.has_more() {
+        let Some(found) = self.state_of_ring(found).filter(|found| *found != self.reported) else { return Ok(None) };
+        if self.has_unread() {
             // Return the rest of the records first, then the new state.
             self.watch.make_due();
             return Ok(None);
         }
-        if found == Producer::Replaced && self.settings.follow {
+        if found == Producer::Replaced && self.follows() {
             return self.try_follow();
         }
         self.reported = found;
@@ -361,35 +385,50 @@ impl Reader {
     }
 
     /// Whether the ring has unread records.
-    fn has_more(&self) -> bool {
+    fn has_unread(&self) -> bool {
         let sequence = slots::sequence(self.view.slot(self.cursor));
         sequence != slots::BUSY && sequence >= self.cursor || self.is_sparse && self.view.head() >= self.cursor
     }
 
+    /// Whether the reader continues with the producer's next ring.
+    pub fn follows(&self) -> bool {
+        self.settings.follows(self.view.state())
+    }
+
     /// Attaches to the new ring if it is ready.
     fn try_follow<T>(&mut self) -> Result<Option<Received<T>>, RingError> {
-        match self.follow() {
-            Ok(incarnation) => Ok(Some(Received::Replaced { followed: true, incarnation })),
+        match self.attach_to_path() {
+            Ok(is_new) => {
+                Ok(is_new.then_some(Received::Replaced { followed: true, incarnation: self.view.incarnation }))
+            }
             Err(error) if error.is_not_yet() => Ok(None),
             Err(error) => Err(error),
         }
     }
 
-    /// Attaches to the ring that is at the path now, at its oldest record.
+    /// Attaches to the ring that is at the path now.
     pub fn follow(&mut self) -> Result<u64, RingError> {
-        if self.view.move_mark() != 0 && self.move_on() {
-            return Ok(self.view.incarnation);
+        self.attach_to_path().map(|_| self.view.incarnation)
+    }
+
+    /// Returns whether the reader begins another ring. In a new file of the same ring, it keeps its position.
+    fn attach_to_path(&mut self) -> Result<bool, RingError> {
+        let view = open_view(&self.path, &self.settings, self.expected.as_ref())?;
+        if self.view.is_continued_by(&view) {
+            self.move_to(view);
+            return Ok(false);
         }
-        let view = open_view(&self.path, &self.settings, &self.expected)?;
+
+        let change = self.leave_for(&view);
         self.unregister();
         self.moving = Move::NotTried;
         self.polls.has_followed = false;
         self.watch = ProducerWatch::new(&view);
         self.reported = self.watch.producer();
         self.is_sparse = view.geometry.is_sparse();
-        self.view = view;
-        self.begin(StartAt::Oldest.after_wait(&self.view.geometry))?;
-        Ok(self.view.incarnation)
+        (self.view, self.change) = (view, Some(change));
+        self.begin(change.start(&self.view.geometry))?;
+        Ok(true)
     }
 
     /// Sets [`ConsumerSettings::follow`]. A new ring that was reported already is reported again, when the reader has followed.
@@ -406,8 +445,8 @@ impl Reader {
         let found = self.watch.check(&self.view, now_ns);
         // Between two checks, a file that the writer has left says nothing about the producer.
         let is_left = self.moving != Move::GivenUp && found != Producer::Alive && self.view.move_mark() == MOVED;
-        let continues = if now_ns >= due_ns { self.ring_continues(found) } else { is_left };
-        if continues { Producer::Alive } else { found }
+        let of_ring = if now_ns >= due_ns { self.state_of_ring(found) } else { (!is_left).then_some(found) };
+        of_ring.unwrap_or(Producer::Alive)
     }
 
     pub fn is_registered(&self) -> bool {
@@ -447,7 +486,11 @@ impl Drop for Reader {
 
 /// Maps the ring: registry or header writable as the settings need it. Without write permission a ring that is not lossless is mapped
 /// read-only.
-fn open_view(path: &Path, settings: &ConsumerSettings, expected: &ExpectedRing) -> Result<MappedRing, RingError> {
+fn open_view(
+    path: &Path,
+    settings: &ConsumerSettings,
+    expected: Option<&ExpectedRing>,
+) -> Result<MappedRing, RingError> {
     let front = match (settings.register, settings.sleeps) {
         (true, _) => WritablePart::Registry,
         (false, true) => WritablePart::Header,
@@ -463,7 +506,7 @@ fn open_view(path: &Path, settings: &ConsumerSettings, expected: &ExpectedRing) 
         }
         result => result?,
     };
-    expected.check(path, &view.geometry)?;
+    expected.map_or(Ok(()), |expected| expected.check(path, &view.geometry))?;
     view.file = view.file.take().map(|file| file.with_absolute_path());
     Ok(view)
 }
@@ -496,7 +539,7 @@ impl<T: Record> RingConsumer<T> {
     /// No such file, an unknown format, other records, or no free entry in the registry of a lossless ring.
     pub fn open(path: &Path, start: StartAt, settings: &ConsumerSettings) -> Result<RingConsumer<T>, RingError> {
         const { assert!(align_of::<T>() <= 8, "a slot's payload is aligned to 8") };
-        let reader = Reader::open(path, start, settings, ExpectedRing::of::<T>(false))?;
+        let reader = Reader::open(path, start, settings, Some(ExpectedRing::of::<T>(false)))?;
         Ok(RingConsumer { reader, pace: Pace::default(), record: PhantomData })
     }
 
@@ -586,8 +629,8 @@ impl<T: Record> RingConsumer<T> {
     }
 
     /// Attaches to the ring that is at the path now, at its oldest record, and returns its incarnation. Sequences begin again; the
-    /// counters continue. Records that the new ring has overwritten already count as lapped, except in a sparse ring, which may
-    /// begin with any sequence.
+    /// counters continue. Records that the new ring has overwritten already count as lapped, and so do those that a mirror has missed.
+    /// In a new file of the same ring, the reader keeps its position.
     ///
     /// # Errors
     /// As [`RingConsumer::open`]: the reader stays on the old ring. If the registry of a lossless ring is full, the reader is on the
@@ -606,8 +649,8 @@ impl<T: Record> RingConsumer<T> {
         self.reader.cursor
     }
 
-    /// Records that this reader missed: overwritten before it read them, or in gaps of a sparse ring. A later file of the ring
-    /// that was deleted before the reader reached it counts as 1.
+    /// Records that this reader missed: overwritten before it read them, or in gaps of a sparse ring. An unknown number
+    /// counts as 1: in a later file of the ring that was deleted, or behind a copy whose end its mirror has not proved.
     pub fn lapped(&self) -> u64 {
         self.reader.lapped
     }

@@ -60,7 +60,7 @@ impl ExistingRing {
 }
 
 /// The oldest record in a ring file.
-pub(super) fn oldest(path: &Path) -> Option<u64> {
+fn oldest(path: &Path) -> Option<u64> {
     let reader = RawReader::open(path, false).ok()?;
     let (mut next, mut record) = (reader.oldest(), Vec::new());
     while next <= reader.head() {

@@ -13,10 +13,9 @@ use crate::sys::shared_memory::{
     HalfAt, Halves, MapOptions, Mapping, ReadRows, ReadWord, ReadWordAt, ReadWords, RingFile, WordAt, Words,
     process_exists,
 };
-use crate::wire::feed_record::FeedMeta;
 use crate::wire::ring::{
-    ARENA_HEADER_BYTES, Arena, DESCRIPTOR_BYTES, Descriptor, Geometry, HEADER_BYTES, Header, LayoutError,
-    REGISTRY_ENTRY_BYTES, offset, oldest, signature,
+    ARENA_HEADER_BYTES, Arena, DESCRIPTOR_BYTES, Descriptor, Geometry, HEADER_BYTES, Header, LayoutError, MOVED,
+    REGISTRY_ENTRY_BYTES, RingState, offset, oldest,
 };
 
 /// How many records ahead a reader prefetches. A line from another core takes 80 to 140 ns, and a record that is in the cache about 3 ns.
@@ -43,6 +42,7 @@ pub(super) struct MappedRing {
     head: ReadWordAt,
     life: ReadWordAt,
     move_mark: ReadWordAt,
+    state: ReadWordAt,
     pub arena: Option<ArenaView>,
     pub gate: Option<SleeperWords>,
     pub registry: Option<Registry>,
@@ -194,6 +194,7 @@ impl MappedRing {
             head: mapping.read_word(offset::WRITE_SEQ),
             life: mapping.read_word(offset::PRODUCER_PID),
             move_mark: mapping.read_word(offset::MOVE),
+            state: mapping.read_word(offset::STATE),
             arena,
             gate: None,
             registry: None,
@@ -232,10 +233,21 @@ impl MappedRing {
         self.move_mark.load(std::sync::atomic::Ordering::Acquire)
     }
 
-    /// Whether `next` is another file of the same ring.
+    /// What the writer states about this file. A file that it has left lacks the later records, and so has no proved end.
+    pub fn state(&self) -> RingState {
+        // Belongs to the `Release` store in `Writer::set_state`: a reader that sees the end also sees the last head.
+        let state = RingState::decode(self.state.load(std::sync::atomic::Ordering::Acquire));
+        if self.move_mark() == MOVED {
+            return RingState { has_ended: false, is_counted: true, next_ring: None, ..state };
+        }
+        state
+    }
+
+    /// Whether `next` is another file of the same ring. Without an incarnation, only the writer's mark shows that.
     pub fn is_continued_by(&self, next: &MappedRing) -> bool {
         let inode = |view: &MappedRing| view.file.as_ref().map(RingFile::inode);
-        (next.incarnation, next.geometry) == (self.incarnation, self.geometry) && inode(next) != inode(self)
+        let is_same = (next.incarnation, next.geometry) == (self.incarnation, self.geometry);
+        is_same && inode(next) != inode(self) && (self.incarnation != 0 || self.move_mark() != 0)
     }
 
     /// The oldest sequence that can be in the ring after `seen` was.
@@ -261,7 +273,7 @@ impl MappedRing {
         let from = from.max(oldest(head, self.geometry.capacity));
         let Some(arena) = &self.arena else { return from };
 
-        let is_feed = self.geometry.schema_sig == signature::<FeedMeta>();
+        let is_feed = self.geometry.is_feed();
         let is_kept = |sequence: &u64| match self.descriptor(*sequence) {
             SlotRead::Record(blob) => !arena.lapped(blob.offset) || (blob.len == 0 && !is_feed),
             SlotRead::Busy | SlotRead::Newer(_) => false,

@@ -31,7 +31,7 @@ pub use crate::ring::producer_liveness::Producer;
 pub use crate::wire::feed_record::{FeedMeta, FeedRecord, StampOrigin};
 pub use blob::{BlobConsumer, BlobProducer, BlobRecord, BlobView};
 pub use bytes::{BytesConsumer, BytesProducer, RecordLayout, RecordType};
-pub use consumer::{ConsumerSettings, Received, RingConsumer, StartAt};
+pub use consumer::{ConsumerSettings, Received, RingChange, RingConsumer, StartAt};
 pub use error::RingError;
 pub use feed::follow::{FeedFollower, Followed};
 pub use producer::{InlineSender, Record, RingProducer, RingSettings, fills_lines};

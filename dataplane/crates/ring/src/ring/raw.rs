@@ -12,7 +12,7 @@ use super::producer_liveness::{Producer, ProducerWatch};
 use super::writer::{RingFileOptions, Writer};
 use crate::sync::slots::{self, SlotRead};
 use crate::sys::shared_memory::PathState;
-use crate::wire::ring::{DESCRIPTOR_BYTES, Descriptor, Geometry, Header};
+use crate::wire::ring::{DESCRIPTOR_BYTES, Descriptor, Geometry, Header, RingState};
 
 /// The result of reading one record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -89,11 +89,6 @@ impl RawReader {
         self.view.life().0
     }
 
-    /// Device and inode of the file; `None` if there is no file.
-    pub fn inode(&self) -> Option<(u64, u64)> {
-        self.view.file.as_ref().map(|file| file.inode())
-    }
-
     /// The producer's state. Checks it at most once in 100 ms, with two system calls.
     pub fn producer(&mut self, now_ns: i64) -> Producer {
         self.watch.check(&self.view, now_ns)
@@ -113,18 +108,9 @@ impl RawReader {
         }
     }
 
-    /// For a file whose producer seems ended or replaced: continues in the file at the path, if the producer has made that one for
-    /// the same ring. `None`: it has made one, but that is gone with its records.
-    #[cfg(feature = "cli")]
-    #[doc(hidden)]
-    pub fn move_on(&mut self, path: &Path) -> Option<bool> {
-        let mark = self.view.move_mark();
-        let next = (mark != 0).then(|| RawReader::open(path, self.view.gate.is_some()).ok()).flatten();
-        match next.filter(|next| self.view.is_continued_by(&next.view)) {
-            Some(next) => *self = next,
-            None => return (mark != crate::wire::ring::MOVED).then_some(false),
-        }
-        Some(true)
+    /// What the writer states about the ring.
+    pub fn state(&self) -> RingState {
+        self.view.state()
     }
 
     /// Whether the path now leads to another ring or to no file (one system call).
@@ -313,9 +299,11 @@ impl RawWriter {
         incarnation: u64,
         settings: &RawSettings,
     ) -> Result<RawWriter, RingError> {
-        let header = Writer::header(source.mirrored(), incarnation, settings.heartbeat);
+        // Readers that attach before the first record begin with it.
+        let write_seq = first.saturating_sub(1);
+        let header = Header { write_seq, ..Writer::header(source.mirrored(), incarnation, settings.heartbeat) };
         let writer = Writer::create(&settings.place(path), &header, first)?;
-        Ok(RawWriter { writer, unpublished: first > 1 })
+        Ok(RawWriter { writer, unpublished: false })
     }
 
     /// Takes over the ring at `path`. Returns `None` if it is not a copy of a source with this layout. The caller must compare incarnations
@@ -486,6 +474,10 @@ mod machines {
             self.head()
         }
 
+        fn state(&self) -> RingState {
+            self.state()
+        }
+
         fn first_kept(&self) -> u64 {
             RawReader::oldest(self)
         }
@@ -516,6 +508,14 @@ mod machines {
 
         fn skip_to(&mut self, next: u64) {
             self.skip_to(next);
+        }
+
+        fn marked(&self) -> RingState {
+            self.writer.state()
+        }
+
+        fn mark(&mut self, state: RingState) {
+            self.writer.set_state(state);
         }
     }
 }

@@ -1,5 +1,6 @@
 //! `sluice ring tail`: prints the records of a ring as they come. Records of a feed are decoded.
 
+mod bytes;
 mod past;
 
 use std::io::{BufWriter, Write};
@@ -13,21 +14,16 @@ use crate::cli::{Exit, Failure, Outcome};
 use crate::feed::messages::{Message, Value as Field};
 use crate::ring::feed::follow::{FeedFollower, Followed};
 use crate::ring::inspect::Inspected;
-use crate::ring::producer_liveness::Producer;
-use crate::ring::raw::{RawRead, RawReader};
 use crate::ring::{ConsumerSettings, Received, RingError, StartAt, Wait};
 use crate::sys::clock;
 use crate::units::counted;
 use crate::values;
 use crate::wire::feed_record::{FeedMeta, FeedRecord};
-use crate::wire::ring::signature;
 
 /// Longest wait for a record. A new record ends it early.
 const WAIT: Duration = Duration::from_millis(100);
 /// Checks before a sleep: printing need not be fast.
 const SPINS: u32 = 0;
-/// Pause between two checks of a ring with unknown records.
-const LOOK_EVERY: Duration = Duration::from_millis(1);
 
 /// Pause between two checks for the writer.
 const WRITER_EVERY: Duration = Duration::from_millis(20);
@@ -69,7 +65,9 @@ pub struct Args {
     /// End after this time without a record (as `500ms`, `2s`).
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub idle: Option<Duration>,
-    /// Wait for a writer if there is none. When it ends or is replaced, continue with the next ring.
+    /// Wait for a writer if there is none, and continue after each of its restarts.
+    ///
+    /// Without this flag, the command continues only after the restarts of a live capture.
     #[arg(long)]
     pub follow: bool,
     /// Exit with code 0 even if records are missing.
@@ -148,9 +146,9 @@ pub fn run(mut args: Args) -> Outcome {
         if let Some(store) = &args.store {
             break past::feed(&args, store, &mut out);
         }
-        let result = match is_feed(&ring_of(&mut args, began, &mut out)?) && !args.hex {
+        let result = match ring_of(&mut args, began, &mut out)?.header.geometry.is_feed() && !args.hex {
             true => feed(&args, args.start()?, &mut out),
-            false => bytes(&args, args.start()?, &mut out),
+            false => bytes::print(&args, args.start()?, &mut out),
         };
         // The ring was deleted before it was opened.
         if !matches!(result, Err(Ended::NotYet)) {
@@ -164,10 +162,6 @@ pub fn run(mut args: Args) -> Outcome {
         Err(Ended::Ring(failure)) => Err(failure),
         Ok(()) | Err(Ended::NotYet) => out.finish(args.partial),
     }
-}
-
-fn is_feed(ring: &Inspected) -> bool {
-    ring.header.geometry.schema_sig == signature::<FeedMeta>() && ring.header.geometry.has_arena()
 }
 
 /// The ring at the path. With `--follow`, waits for its writer. Then the output begins with its first record.
@@ -264,19 +258,21 @@ impl Out<'_> {
     }
 
     /// Prints a change of the producer. Returns whether more records can come.
-    fn producer_event<T>(&mut self, event: &Received<T>, args: &Args) -> std::io::Result<bool> {
+    fn producer_event<T>(&mut self, event: &Received<T>, course: Course, args: &Args) -> std::io::Result<bool> {
         let (what, details, continues) = match *event {
             Received::Record { .. } | Received::TimedOut => return Ok(true),
             Received::Died => {
-                if !args.follow {
-                    super::warn_of_stopped_mirror(&args.ring);
+                if !course.follows && course.unproved_ends > 0 {
+                    self.marker("records were missed", json!({"lapped": course.unproved_ends}))?;
+                    let what = "the mirror has stopped before the end of its ring; --follow waits for the next mirror";
+                    self.missing.push(what.into());
                 }
-                ("the producer has ended", Value::Null, args.follow)
+                ("the producer has ended", Value::Null, course.follows)
             }
             Received::Stalled => ("the producer stalls", Value::Null, true),
             Received::Resumed => ("the producer is back", Value::Null, true),
             Received::Replaced { followed, incarnation } => {
-                if followed {
+                if followed && !course.has_counted_change {
                     warn_of_new_ring(&args.ring);
                 }
                 ("another ring is at this path", json!({"incarnation": format!("{incarnation:#018x}")}), followed)
@@ -286,14 +282,47 @@ impl Out<'_> {
     }
 }
 
+/// What a reader knows at a change of its producer.
+#[derive(Clone, Copy)]
+struct Course {
+    follows: bool,
+    has_counted_change: bool,
+    unproved_ends: u64,
+}
+
+/// Prints and counts the records that a reader of a ring misses.
+struct Losses {
+    /// The reader's lapped and skipped records at the last marker.
+    printed: (u64, u64),
+    /// Records that were gone before it began are no loss.
+    has_begun: bool,
+}
+
+impl Losses {
+    fn new(out: &Out<'_>) -> Losses {
+        Losses { printed: (0, 0), has_begun: out.was_first }
+    }
+
+    /// `now` has the reader's lapped and skipped records. `has_begun`: it has got a record, or has reached the head.
+    fn note(&mut self, out: &mut Out<'_>, now: (u64, u64), has_begun: bool) -> std::io::Result<()> {
+        let (lapped, skipped) = std::mem::replace(&mut self.printed, now);
+        out.missed += if self.has_begun { now.0 - lapped } else { 0 };
+        self.has_begun |= has_begun;
+
+        if now == (lapped, skipped) {
+            return Ok(());
+        }
+        out.marker("records were missed", json!({"lapped": now.0 - lapped, "skipped": now.1 - skipped}))
+    }
+}
+
 fn feed(args: &Args, start: StartAt, out: &mut Out<'_>) -> Result<(), Ended> {
     let settings =
         ConsumerSettings { name: "sluice ring tail".into(), follow: args.follow, ..ConsumerSettings::default() };
     let mut follower = FeedFollower::open(&args.ring, start, &settings).map_err(|error| unopened(args, error))?;
-    let (mut records, mut losses, mut not_held) = (0, (0, 0), 0_u64);
-    // Records that were gone before the first printed one are no loss, unless the command was there first.
-    let mut before = out.was_first.then_some(0);
+    let (mut records, mut losses, mut not_held) = (0, Losses::new(out), 0_u64);
     let mut idle_since = clock::monotonic_ns();
+
     while args.count.is_none_or(|count| records < count) {
         let received = match follower.recv(Wait::Futex { spins: SPINS }, WAIT) {
             Err(error) if error.is_of_part() => {
@@ -302,46 +331,36 @@ fn feed(args: &Args, start: StartAt, out: &mut Out<'_>) -> Result<(), Ended> {
             }
             received => received.map_err(|error| Ended::Ring(failure(error)))?,
         };
-        match received {
-            Received::Record { record, .. } => {
-                before.get_or_insert(record.lapped);
-                missed(out, &mut losses, (record.lapped, record.skipped))?;
+
+        let event = match received.into_record::<()>() {
+            Ok(record) => {
+                losses.note(out, (record.lapped, record.skipped), true)?;
                 print_feed(out, &record)?;
                 if let Some(last) = record.gap_last.filter(|_| record.meta.flags & FeedMeta::FLAG_NOT_HELD != 0) {
                     not_held = not_held.saturating_add(last.saturating_sub(record.meta.sequence)).saturating_add(1);
                 }
-                records += 1;
-                idle_since = clock::monotonic_ns();
+                (records, idle_since) = (records + 1, clock::monotonic_ns());
+                continue;
             }
-            Received::TimedOut => {
-                out.out.flush()?;
-                // In a new mirror, a message can wait for the key of its stream.
-                if follower.lag() == 0 && is_over(args.idle, idle_since) {
-                    break;
-                }
-            }
-            event => {
-                if !out.producer_event(&event, args)? {
-                    break;
-                }
-            }
+            Err(event) => event,
+        };
+
+        losses.note(out, (follower.lapped(), follower.skipped()), follower.lag() == 0)?;
+        let (follows, has_counted_change) = (follower.follows(), follower.has_counted_change());
+        let course = Course { follows, has_counted_change, unproved_ends: follower.unproved_ends() };
+        let continues = out.producer_event(&event, course, args)?;
+        out.out.flush()?;
+
+        // In a new mirror, a message can wait for the key of its stream.
+        if !continues || (event == Received::TimedOut && follower.lag() == 0 && is_over(args.idle, idle_since)) {
+            break;
         }
-        missed(out, &mut losses, (follower.lapped(), follower.skipped()))?;
     }
-    out.missed += before.map_or(0, |before| follower.lapped() - before);
+
     if not_held > 0 {
         out.missing.push(format!("{} missing between two rings, or in the played store", counted(not_held, "message")));
     }
     Ok(())
-}
-
-/// Reports records that were lost before this one.
-fn missed(out: &mut Out<'_>, losses: &mut (u64, u64), now: (u64, u64)) -> std::io::Result<()> {
-    let before = std::mem::replace(losses, now);
-    if now == before {
-        return Ok(());
-    }
-    out.marker("records were missed", json!({"lapped": now.0 - before.0, "skipped": now.1 - before.1}))
 }
 
 fn is_over(idle: Option<Duration>, since_ns: i64) -> bool {
@@ -446,90 +465,4 @@ fn hex(bytes: &[u8]) -> String {
         let _ = write!(text, "{byte:02x}");
         text
     })
-}
-
-/// Prints records of an unknown type as bytes.
-fn bytes(args: &Args, start: StartAt, out: &mut Out<'_>) -> Result<(), Ended> {
-    let open = || RawReader::open(&args.ring, false);
-    let mut reader = open().map_err(|error| unopened(args, error))?;
-    let mut next = first_of(start, &reader);
-    let (mut records, mut idle_since, mut record) = (0, clock::monotonic_ns(), Vec::new());
-    let (mut read_after_end, mut lost_at) = (false, None);
-    while args.count.is_none_or(|count| records < count) {
-        record.clear();
-        match reader.read(next, &mut record) {
-            RawRead::Record => {
-                match out.json {
-                    true => writeln!(out.out, "{}", json!({"ring_sequence": next, "bytes": hex(&record)}))?,
-                    false => writeln!(out.out, "{next} {}", hex(&record))?,
-                }
-                (next, records, idle_since) = (next + 1, records + 1, clock::monotonic_ns());
-            }
-            RawRead::Lapped { oldest } => {
-                out.marker("records were missed", json!({"lapped": oldest - next}))?;
-                out.missed += if records > 0 || out.was_first { oldest - next } else { 0 };
-                next = oldest;
-            }
-            RawRead::Absent { next: there } => {
-                out.marker("records were missed", json!({"skipped": there - next}))?;
-                out.missed += if records > 0 { there - next } else { 0 };
-                next = there;
-            }
-            RawRead::NotYet => {
-                out.out.flush()?;
-                let found = reader.producer(clock::monotonic_ns());
-                let ended = matches!(found, Producer::Died | Producer::Replaced);
-                if ended && !std::mem::replace(&mut read_after_end, ended) {
-                    // It may have written its last records between the check and its end.
-                    continue;
-                }
-                read_after_end = ended;
-                match if ended { reader.move_on(&args.ring) } else { Some(false) } {
-                    Some(true) => continue,
-                    // Their number is unknown.
-                    None if lost_at.replace(reader.inode()) != Some(reader.inode()) => {
-                        out.marker("records were missed", json!({"lapped": 1}))?;
-                        out.missed += 1;
-                    }
-                    _ => {}
-                }
-                match found {
-                    Producer::Replaced if args.follow => match open() {
-                        Ok(successor) => {
-                            reader = successor;
-                            next = first_of(StartAt::Oldest.after_wait(reader.geometry()), &reader);
-                            out.was_first = !reader.geometry().is_sparse();
-                            warn_of_new_ring(&args.ring);
-                            out.marker("another ring is at this path", Value::Null)?;
-                        }
-                        // The ring is not ready, or was deleted.
-                        Err(error) if error.is_not_yet() && !is_over(args.idle, idle_since) => clock::sleep(LOOK_EVERY),
-                        Err(error) if error.is_not_yet() => return Ok(()),
-                        Err(error) => return Err(Ended::Ring(failure(error))),
-                    },
-                    Producer::Replaced => {
-                        out.marker("another ring is at this path", Value::Null)?;
-                        return Ok(());
-                    }
-                    Producer::Died if !args.follow => {
-                        super::warn_of_stopped_mirror(&args.ring);
-                        out.marker("the producer has ended", Value::Null)?;
-                        return Ok(());
-                    }
-                    _ if is_over(args.idle, idle_since) => return Ok(()),
-                    _ => clock::sleep(LOOK_EVERY),
-                }
-            }
-        }
-    }
-    Ok(())
-}
-
-fn first_of(from: StartAt, reader: &RawReader) -> u64 {
-    match from {
-        StartAt::Latest => reader.head().max(1),
-        StartAt::Head => reader.head() + 1,
-        StartAt::Oldest => reader.oldest(),
-        StartAt::Sequence(sequence) => sequence,
-    }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use super::{Args, Ended, First, Out, WRITER_EVERY, is_feed, is_over, print_feed};
+use super::{Args, Course, Ended, First, Out, WRITER_EVERY, is_over, print_feed};
 use crate::cli::ring::{history_failure, inspect_first};
 use crate::cli::store::interrupt::Interrupt;
 use crate::cli::{Exit, Failure};
@@ -39,7 +39,7 @@ fn failed(error: HistoryError) -> Ended {
 /// Opens the feed. With `--follow`, waits for its store. Then the output begins with its first record.
 fn open(args: &Args, store: &Path) -> Result<CursorReader, Ended> {
     let (path, began) = (args.ring.display(), clock::monotonic_ns());
-    if inspect_first(&args.ring).is_ok_and(|found| !is_feed(&found)) {
+    if inspect_first(&args.ring).is_ok_and(|found| !found.header.geometry.is_feed()) {
         let message = format!("ring tail: {path} is not the ring of a feed: leave out --store");
         return Err(Ended::Ring(Failure::usage(message)));
     }
@@ -162,7 +162,11 @@ pub(super) fn feed(args: &Args, store: &Path, out: &mut Out<'_>) -> Result<(), E
             // The line at the start has explained that there is no producer.
             Ok(Received::Died) if !args.follow && !has_ring => break,
             Ok(event) => {
-                if !out.producer_event(&event, args)? {
+                let Err(event) = event.into_record::<()>() else { continue };
+                let feed = reader.reader();
+                let (follows, has_counted_change) = (feed.follows(), feed.has_counted_change());
+                let course = Course { follows, has_counted_change, unproved_ends: feed.unproved_ends() };
+                if !out.producer_event(&event, course, args)? {
                     break;
                 }
             }

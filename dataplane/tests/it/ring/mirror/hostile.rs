@@ -84,6 +84,18 @@ fn four_hundred_silent_sockets_use_no_thread_and_are_closed() {
     }
 }
 
+#[test]
+fn a_connection_above_a_limit_is_logged() {
+    for key in ["connections_max", "connections_per_address_max"] {
+        let (ring, bind) = (Shm::new("source"), tcp_address());
+        let (mut served, _config) = appliance(&ring, &bind, &format!("hello_timeout = \"60s\"\n{key} = 1"));
+        let _sockets = [connect(&bind), connect(&bind)];
+        served.logs(&format!("open: raise {key}"));
+        let line = served.log().lines().find(|line| line.contains(&format!("raise {key}"))).map(str::to_owned);
+        assert!(line.is_some_and(|line| line.contains("WARN") && line.contains("127.0.0.1")), "{}", served.log());
+    }
+}
+
 /// Blind PUNCH datagrams neither take a mirror's stream nor start one.
 #[test]
 fn blind_punches_get_nothing() {

@@ -42,9 +42,9 @@ fn a_restarted_mirror_keeps_its_copied_records() {
     }
 }
 
-/// A copy that began late has less than the source: who asks for the oldest gets all.
+/// A new file would give attached readers nothing, and would cost the records that only the copy still has.
 #[test]
-fn older_records_than_the_copy_has_are_fetched_when_they_are_asked_for() {
+fn a_copy_that_began_late_is_continued_although_the_source_has_older_records() {
     let (ring, copy) = (Shm::new("source"), Shm::new("copy"));
     let mut source = Source::create(&ring, 1 << 12, 2);
     source.push(1_000, 0);
@@ -53,13 +53,13 @@ fn older_records_than_the_copy_has_are_fetched_when_they_are_asked_for() {
     let late = mirror(&bind, &copy, "900", &[]);
     copied(&copy, 1_000);
     late.terminate();
-    let whole = mirror(&bind, &copy, "oldest", &[]);
-    until("a copy from the first record on", || {
-        let mut reader = Checker::attach(&copy, 2);
-        reader.take();
-        (reader.first == Some(1) && reader.last == 1_000).then_some(())
-    });
-    whole.terminate();
+
+    source.push(10, 0);
+    let _again = mirror(&bind, &copy, "oldest", &[]);
+    copied(&copy, 1_010);
+    let mut reader = Checker::attach(&copy, 2);
+    reader.whole_until(1_010);
+    assert_eq!(reader.first, Some(900));
 }
 
 #[test]

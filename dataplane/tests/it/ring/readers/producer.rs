@@ -201,7 +201,7 @@ fn a_copy_is_adopted_only_if_it_is_the_same_ring() {
     let mut writer = RawWriter::create(&path, &source, 5, 77, &settings).expect("made");
     assert!(writer.geometry().is_sparse() && !writer.geometry().is_lossless());
     let reader = RawReader::open(&path, false).expect("a ring");
-    assert_eq!((reader.head(), writer.next()), (0, 5));
+    assert_eq!((reader.head(), writer.next()), (4, 5));
     writer.write(&[1; 24], &[9; 100]).expect("short");
     writer.publish();
     assert_eq!((reader.head(), reader.incarnation()), (5, 77));

@@ -30,6 +30,9 @@ pub trait Host {
     /// The number of unread records.
     fn lag(ring: &Self::Ring) -> u64;
 
+    /// Whether it continues with the next ring.
+    fn follows(ring: &Self::Ring) -> bool;
+
     /// The slots of the ring.
     fn capacity(ring: &Self::Ring) -> u64;
 

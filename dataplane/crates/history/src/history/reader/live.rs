@@ -83,6 +83,8 @@ pub(super) struct Live<H: Host> {
     /// By their numbers in the ring.
     names: BTreeMap<u32, Name>,
     lapped: u64,
+    /// The ring's skipped records at its last record, and whether it was replaced since then.
+    skipped: (u64, bool),
     /// Until then, the store can still write records that the ring has lost.
     written_ns: i64,
     copied: VecDeque<Copied>,
@@ -102,6 +104,7 @@ impl<H: Host> Live<H> {
             has_stopped: false,
             names: BTreeMap::new(),
             lapped: 0,
+            skipped: (0, false),
             written_ns: i64::MIN,
             copied: VecDeque::new(),
             copied_bytes: 0,
@@ -469,7 +472,7 @@ impl<H: Host> Reader<H> {
 
     /// Reads the next record of the ring.
     fn fresh(&mut self, wait: Wait, timeout: Duration, now_ns: i64) -> Result<Fresh, HistoryError> {
-        let Live { ring: Some(ring), names, lapped, body, is_complete, .. } = &mut self.live else {
+        let Live { ring: Some(ring), names, lapped, skipped, body, is_complete, .. } = &mut self.live else {
             return Ok(Fresh::Nothing);
         };
         let record = match H::recv(ring, wait, timeout) {
@@ -480,7 +483,7 @@ impl<H: Host> Reader<H> {
             Ok(event) => {
                 if matches!(event, Received::Replaced { .. }) {
                     names.clear();
-                    *is_complete = false;
+                    (*is_complete, skipped.1) = (false, true);
                 }
                 return Ok(Fresh::Event(without_record(&event)));
             }
@@ -491,6 +494,12 @@ impl<H: Host> Reader<H> {
             Err(error) => return Err(error.into()),
         };
         let Followed { ring_sequence, meta, record: kind, gap_last, .. } = record;
+        if let (before, true) = std::mem::replace(skipped, (record.skipped, false))
+            && before != record.skipped
+        {
+            self.outages.lost_until_ns = Some(meta.capture_ns);
+        }
+
         let is_new = |name: &Name| name.pad != meta.pad || kind == Some(FeedRecord::StreamBegin);
         let mut named = None;
         if let Some(key) = record.stream.filter(|_| names.get(&meta.stream_index).is_none_or(is_new)) {

@@ -195,7 +195,7 @@ impl<H: Host> Reader<H> {
 
     /// Whether the capture was restarted with several cores. A reader that ends with its ring ignores that.
     fn has_got_parts(&self) -> bool {
-        (self.settings.ring.follow || !self.has_ring())
+        self.ring().is_none_or(H::follows)
             && (without_parts(&self.store.path).is_err() || self.host.has_parts(&self.live.path))
     }
 

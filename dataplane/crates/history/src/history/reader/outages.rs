@@ -1,13 +1,14 @@
 //! Warns an open reader of an outage after which a channel returns in a new run. No gap record shows such a loss.
 //!
 //! A run without its first messages shows it at once. Whether the run before has lost its end, only the store's verdict knows.
+//! A mirror can also lose records between two rings, and a store that records its copy lacks them too.
 
 use std::path::Path;
 
 use super::{Host, Reader};
 use crate::history::DISORDER_NS;
 use crate::history::disk_thread::DiskThread;
-use crate::history::streams::EarlierRun;
+use crate::history::streams::{EarlierRun, Extent, QuietStream};
 use crate::store::coverage::{self, Cause, Question, Span};
 use crate::units::NANOS_PER_SECOND;
 use crate::wire::feed_record::FeedMeta;
@@ -23,6 +24,8 @@ pub(super) struct Outages {
     pub judged_until_ns: Option<i64>,
     /// The reader has warned of an outage since then.
     pub has_warned: bool,
+    /// A mirror has lost records before its new ring, which begins at this capture time.
+    pub lost_until_ns: Option<i64>,
     /// The capture times of the pauses that wait for a verdict, and when it is due.
     pause: Option<(i64, i64)>,
     due_ns: Option<i64>,
@@ -39,8 +42,9 @@ struct Judged {
 
 /// The lines for the losses in a pause that have no sequence numbers. The others come as gaps.
 fn judge(store: &Path, pause: (i64, i64)) -> Judged {
-    let is_outage =
-        |loss: &Span| matches!(loss.cause, Cause::NotRunning | Cause::EndMissing) && loss.messages.is_none();
+    let is_outage = |loss: &Span| {
+        loss.is_lap() || (matches!(loss.cause, Cause::NotRunning | Cause::EndMissing) && loss.messages.is_none())
+    };
     let verdict = coverage::warnings(store, &Question::between_packets(pause), pause, None, is_outage);
     Judged { lines: verdict.lines(&coverage::verdict_command(store)), is_loss: !verdict.losses.is_empty() }
 }
@@ -68,8 +72,29 @@ impl<H: Host> Reader<H> {
         // The loops of a snapshot channel follow each other closely, and must not cost a verdict each.
         let Some(from_ns) = last_ns.or(self.outages.judged_until_ns) else { return };
         if begin.capture_ns.saturating_sub(from_ns) > DISORDER_NS {
-            let (earliest_ns, latest_ns) = self.outages.pause.unwrap_or((i64::MAX, i64::MIN));
-            self.outages.pause = Some((earliest_ns.min(from_ns + 1), latest_ns.max(begin.capture_ns)));
+            self.outages.add_pause(from_ns, begin.capture_ns);
+        }
+    }
+
+    /// At the first message behind a mirror's loss, the reader has got all that the store has of the rings before.
+    #[cold]
+    pub(super) fn check_lost_end(&mut self) {
+        let Some(record) = self.head.extent().filter(Extent::has_sequence) else { return };
+        let Some(until_ns) = self.outages.lost_until_ns.take_if(|until_ns| record.capture_ns >= *until_ns) else {
+            return;
+        };
+
+        let open = self.streams.quiet_since(until_ns).filter(|stream| !stream.has_ended);
+        if let Some(QuietStream { key, next, .. }) = open.max_by_key(|stream| stream.last_ns) {
+            let command = coverage::verdict_command(&self.store.path);
+            self.store_warnings.push(format!(
+                "messages can be missing: neither the mirror nor the store has the end of the last ring, and {key} has \
+                 stopped before message {next}; next: {command}"
+            ));
+            self.outages.has_warned = true;
+        } else if let Some(from_ns) = self.streams.quiet_since(until_ns).map(|stream| stream.last_ns).max() {
+            // Whole streams can be missing, which only the store's verdict shows.
+            self.outages.add_pause(from_ns, record.capture_ns);
         }
     }
 
@@ -86,6 +111,12 @@ impl<H: Host> Reader<H> {
 }
 
 impl Outages {
+    /// Adds the time between two messages to the next verdict.
+    fn add_pause(&mut self, from_ns: i64, until_ns: i64) {
+        let (earliest_ns, latest_ns) = self.pause.unwrap_or((i64::MAX, i64::MIN));
+        self.pause = Some((earliest_ns.min(from_ns + 1), latest_ns.max(until_ns)));
+    }
+
     /// Asks for the verdict when it is due, and returns its lines when they are there.
     fn verdict(&mut self, store: &Path, may_wait: bool, now_ns: i64) -> Option<Judged> {
         self.thread.take_if(|thread| !thread.is_alive() || !thread.is_busy());

@@ -1,9 +1,10 @@
-//! Takes a reader to the new file of its ring, after the writer has made the file again. The reader keeps its position.
+//! Takes a reader to a new file of its ring, which a writer makes when the old one is deleted. The reader keeps its position.
 
 use super::{Reader, open_view};
 use crate::ring::mapping::{MappedRing, WritablePart};
 use crate::ring::producer_liveness::{Producer, ProducerWatch};
 use crate::ring::registration::Registration;
+use crate::sys::shared_memory::RingFile;
 use crate::wire::ring::{MOVED, MOVING};
 
 /// What a reader has done about a file that its writer has left.
@@ -12,7 +13,7 @@ pub(super) enum Move {
     NotTried,
     /// Only the checks of the producer try again.
     Failed,
-    /// The new file is gone, and its records count as lost.
+    /// The records behind this file are gone, and count as one.
     GivenUp,
 }
 
@@ -26,38 +27,62 @@ impl Reader {
         self.move_on()
     }
 
-    /// Whether `found` is only about a file that the writer has left, and not about the ring. Moves the reader if it can.
-    pub(super) fn ring_continues(&mut self, found: Producer) -> bool {
+    /// The state of the ring, if `found` is that of its file. `None`: the ring continues in another file. Moves the reader if it can.
+    pub(super) fn state_of_ring(&mut self, found: Producer) -> Option<Producer> {
         let mark = self.view.move_mark();
-        if mark != MOVED && (mark != MOVING || matches!(found, Producer::Alive | Producer::Stalled)) {
-            return false;
+        if mark == MOVED || (mark == MOVING && matches!(found, Producer::Died | Producer::Replaced)) {
+            let is_held = |reader: &Reader| reader.view.file.as_ref().is_some_and(|file| !file.creator_is_gone());
+            if self.has_unread() || self.move_on() || is_held(self) {
+                return None;
+            }
+            if self.view.move_mark() == MOVED {
+                self.count_unproved_end(None);
+            }
         }
-        if self.has_more() || self.move_on() || self.view.file.as_ref().is_some_and(|file| !file.creator_is_gone()) {
-            return true;
+
+        // Only a mirror makes a ring again that an earlier process has written.
+        if found != Producer::Replaced || !self.is_sparse || self.view.incarnation == 0 {
+            return Some(found);
         }
-        // The number of records in the lost file is unknown.
-        if self.view.move_mark() == MOVED && std::mem::replace(&mut self.moving, Move::GivenUp) != Move::GivenUp {
-            self.lapped = self.lapped.wrapping_add(1);
+
+        match MappedRing::open(&self.path, WritablePart::ReadOnly, false) {
+            Ok(next) if self.view.is_continued_by(&next) => (!self.has_unread() && !self.move_on()).then_some(found),
+            // Only its header will tell which ring the file has.
+            Err(error) if error.is_not_yet() => {
+                let is_coming = RingFile::open(&self.path, false).is_ok_and(|file| !file.creator_is_gone());
+                (!is_coming).then_some(Producer::Died)
+            }
+            next => {
+                if !self.has_unread() {
+                    self.count_unproved_end(Some(next.map_or(0, |next| next.incarnation)));
+                }
+                Some(found)
+            }
         }
-        false
     }
 
     /// Continues in the file at the path, if it has the same ring.
-    pub(super) fn move_on(&mut self) -> bool {
+    fn move_on(&mut self) -> bool {
         // The first check maps no pages.
         if !MappedRing::open(&self.path, WritablePart::ReadOnly, false)
             .is_ok_and(|view| self.view.is_continued_by(&view))
         {
             return false;
         }
-        let view = open_view(&self.path, &self.settings, &self.expected).ok();
+
+        let view = open_view(&self.path, &self.settings, self.expected.as_ref()).ok();
         let Some(view) = view.filter(|view| self.view.is_continued_by(view)) else { return false };
+        self.move_to(view);
+        true
+    }
+
+    /// `view` is another file of the reader's ring.
+    pub(super) fn move_to(&mut self, view: MappedRing) {
         // A lossless producer must find the reader in one of the two registries at all times.
         let register = |_| Registration::new(&view, &self.settings.name, self.cursor);
         let registration = self.registration.as_ref().and_then(register);
         self.unregister();
         self.watch = ProducerWatch::new(&view);
         (self.view, self.registration, self.moving) = (view, registration, Move::NotTried);
-        true
     }
 }

@@ -37,7 +37,9 @@ impl Reader {
     #[inline(never)]
     fn follow_if_replaced(&mut self) {
         let polls = &mut self.polls;
-        if polls.is_watched || !self.settings.follow {
+        // A writer states that its ring is live only after it has made the file.
+        let may_follow = self.settings.follow || (self.settings.follow_live && self.view.geometry.is_feed());
+        if polls.is_watched || !may_follow {
             polls.left = u32::MAX;
             return;
         }

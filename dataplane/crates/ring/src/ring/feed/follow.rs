@@ -95,7 +95,7 @@ impl RingFollower {
     pub fn open(path: &Path, start: StartAt, settings: &ConsumerSettings) -> Result<RingFollower, RingError> {
         let mut keys = StreamKeys::default();
         // The search comes before the start is fixed, so that the ring does not overwrite the start meanwhile.
-        let unseen = ConsumerSettings { register: false, sleeps: false, follow: false, ..settings.clone() };
+        let unseen = ConsumerSettings { register: false, sleeps: false, ..settings.staying() };
         let before = BlobConsumer::<FeedMeta>::open(path, start, &unseen)?;
         keys.search(before.ring(), before.cursor(), None, 0);
         let consumer = BlobConsumer::open(path, start, settings)?;

@@ -168,6 +168,9 @@ impl PublishWorker {
                 Record::SideState { key, side, live, capture_ns } => ring.side_state(&key, side, live, capture_ns),
                 Record::Finish => {
                     input.is_finished = true;
+                    if self.drained() {
+                        self.ring.finish();
+                    }
                     return taken + 1;
                 }
             }

@@ -5,7 +5,7 @@
 use core::net::SocketAddr;
 
 use crate::wire::mirror::SEQUENCE_END;
-use crate::wire::ring::Geometry;
+use crate::wire::ring::{Geometry, RingState};
 
 pub mod auth;
 mod burst;
@@ -45,6 +45,9 @@ pub trait SourceRing {
 
     /// The last published sequence; 0 while there is none.
     fn head(&self) -> u64;
+
+    /// What the ring's writer states about it.
+    fn state(&self) -> RingState;
 
     /// The oldest sequence that may still be read: `head − capacity + 1`, at least 1.
     fn oldest(&self) -> u64 {
@@ -97,6 +100,12 @@ pub trait MirrorRing {
     /// Records up to `next − 1` will not come: the ring continues at `next`. Readers see the same as a slow reader of
     /// the source.
     fn skip_to(&mut self, next: u64);
+
+    /// What the ring states to its readers.
+    fn marked(&self) -> RingState;
+
+    /// Changes that. An end needs its last record published first.
+    fn mark(&mut self, state: RingState);
 }
 
 /// The destination of a datagram.
@@ -171,8 +180,8 @@ pub enum CloseReason {
     #[error("the source has another history than the local ring: a new file begins")]
     OtherHistory,
     /// The source's ring is larger than the configured maximum.
-    #[error("the source's ring is larger than the configured maximum")]
-    GeometryLimit,
+    #[error("the source's ring needs {bytes} bytes, but the limit is {bytes_max}: raise geometry_max (--geometry-max)")]
+    GeometryLimit { bytes: u64, bytes_max: u64 },
     /// The local ring could not be opened or created.
     #[error("the local ring could not be created")]
     RingFailed,

@@ -7,7 +7,7 @@ use crate::sync::slots::{self, SlotRead};
 use crate::sync::wakeup;
 use crate::sys::futex;
 use crate::sys::shared_memory::{Mapping, Rows, WordAt, Words};
-use crate::wire::ring::{ARENA_HEADER_BYTES, Arena, Descriptor, Geometry, offset};
+use crate::wire::ring::{ARENA_HEADER_BYTES, Arena, Descriptor, Geometry, RingState, offset};
 
 pub(super) fn slots_of(mapping: &Mapping, geometry: &Geometry) -> Rows {
     mapping.rows(geometry.slots_offset as usize, geometry.capacity, geometry.element_size as usize / 8)
@@ -51,6 +51,13 @@ pub(super) fn records(from: &Mapping, to: &Mapping, geometry: &Geometry, sequenc
     }
     to.half(offset::SOURCE).store(from.half(offset::SOURCE).load(Ordering::Acquire), Ordering::Release);
     to.word(offset::WRITE_SEQ).store(head, Ordering::Release);
+
+    let mut state = RingState::decode(from.word(offset::STATE).load(Ordering::Acquire));
+    if head_of(from) != head {
+        // An end belongs to the later head, which the next call copies.
+        (state.has_ended, state.next_ring) = (false, None);
+    }
+    to.word(offset::STATE).store(state.encode(), Ordering::Release);
     wake(to);
 }
 

@@ -105,24 +105,38 @@ fn the_first_new_connections_come_soon() {
 }
 
 #[test]
-fn readers_of_a_copy_say_that_only_the_mirror_has_stopped() {
+fn a_reader_that_ends_with_a_copy_is_whole_only_if_the_ring_has_ended() {
     let folder = tempfile::tempdir().expect("a directory");
     let (ring, copy, bind) = (Shm::new("source"), Shm::new("copy"), tcp_address());
     let mut source = Source::create_kept(&ring, CAPACITY, 1, true);
     source.push(10, 0);
     let _server = serve(&ring, &bind, &[]);
+    let codes = |ring: &Shm| {
+        let lines =
+            [format!("ring tail {} --from oldest", ring.text()), format!("ring record {} --out out", ring.text())];
+        lines.map(|line| sluice_line(folder.path(), &line).status.code())
+    };
+
     let mirrored = mirror(&bind, &copy, "oldest", &[]);
     await_head(&copy, 10);
     mirrored.terminate();
-    drop(source);
+    assert_eq!(codes(&copy), [Some(3); 2]);
 
-    for (path, is_copy) in [(copy.text(), true), (ring.text(), false)] {
-        for line in [format!("ring tail {path} --from oldest"), format!("ring record {path} --out {is_copy}")] {
-            let output = sluice_line(folder.path(), &line);
-            let has_warning = String::from_utf8_lossy(&output.stderr).contains("the mirror has stopped");
-            assert!(output.status.success() && has_warning == is_copy, "{line}: {output:?}");
-        }
-    }
+    drop(source);
+    let mut mirrored = mirror(&bind, &copy, "oldest", &[]);
+    mirrored.logs("gone or stalls");
+    mirrored.terminate();
+    assert_eq!([codes(&copy), codes(&ring)], [[Some(0); 2]; 2]);
+}
+
+#[test]
+fn a_ring_above_the_limit_is_refused_with_both_sizes() {
+    let (ring, copy, bind) = (Shm::new("source"), Shm::new("copy"), tcp_address());
+    let _source = Source::create(&ring, CAPACITY, 1);
+    let _server = serve(&ring, &bind, &[]);
+    let mut mirrored = mirror(&bind, &copy, "oldest", &["--geometry-max", "512KiB"]);
+    mirrored
+        .logs("the source's ring needs 1048704 bytes, but the limit is 524288: raise geometry_max (--geometry-max)");
 }
 
 #[test]

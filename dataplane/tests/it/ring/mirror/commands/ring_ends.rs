@@ -67,9 +67,9 @@ fn a_producer_that_ends_before_its_server_leaves_no_gap() {
     });
 }
 
-/// A capture that serves its own ring runs until its server has stopped.
+/// A feed's sequence numbers can begin again, so they do not show such a loss.
 #[test]
-fn the_restart_of_a_feed_with_its_server_is_a_warning_and_no_gap() {
+fn a_feed_that_outlasts_its_server_has_a_gap_at_its_end() {
     let folder = tempfile::tempdir().expect("a directory");
     for line in ["feed generate --protocol deep --messages 9k --out a.pcapng", "feed arbitrate a.pcapng --out store"] {
         assert!(sluice_line(folder.path(), line).status.success(), "{line}");
@@ -86,8 +86,57 @@ fn the_restart_of_a_feed_with_its_server_is_a_warning_and_no_gap() {
     server.terminate();
     player.terminate();
     let _again = [play(), serve(&ring, &bind, &[])];
-    tail.logs("is a new ring");
-    assert_eq!(terminate_json(mirrored)["gaps"], 0);
+    tail.until("a loss", |tail| tail.printed().find("records were missed"));
+    assert_eq!(terminate_json(mirrored)["gaps"], 1);
+}
+
+/// The hub's copy has no mark, so its server must not call its head the end.
+#[test]
+fn a_leaf_counts_the_end_that_its_hub_has_not_proved() {
+    together(Way::ALL, |way| {
+        let (ring, hub, leaf) = (Shm::new("source"), Shm::new("hub"), Shm::new("leaf"));
+        let (bind, site) = (tcp_address(), tcp_address());
+        let mut source = Source::create(&ring, CAPACITY, 1);
+        source.push(100, 0);
+        let _servers = [serve(&ring, &bind, &[]), serve(&hub, &site, &way.serve())];
+        let first = mirror(&bind, &hub, "oldest", &[]);
+        let _leaf = mirror(&site, &leaf, "oldest", way.mirror());
+        let mut reader = Checker::attach(&leaf, 1);
+        reader.whole_until(100);
+
+        first.terminate();
+        std::fs::remove_file(hub.path()).expect("a copy");
+        source.push(50, 0);
+        drop(source);
+        let mut source = Source::create(&ring, CAPACITY, 2);
+        source.push(10, 0);
+        // A new server cannot have the old ring any more.
+        let other = tcp_address();
+        let _again = [serve(&ring, &other, &[]), mirror(&other, &hub, "oldest", &[])];
+
+        Checker::attach_new(&leaf, 2).whole_until(10);
+        until("the end of the old copy", || (reader.take() == 0 && reader.ring.lag() == 0).then_some(()));
+        assert_eq!(reader.lapped(), 1, "{way:?}");
+    });
+}
+
+#[test]
+fn a_paused_reader_counts_a_copy_that_it_has_never_seen() {
+    let (ring, copy, bind) = (Shm::new("source"), Shm::new("copy"), tcp_address());
+    let _programs = [serve(&ring, &bind, &[]), mirror(&bind, &copy, "oldest", &[])];
+    let produce = |history| {
+        let mut source = Source::create(&ring, CAPACITY, history);
+        source.push(10, 0);
+        let mut reader = Checker::attach_new(&copy, history);
+        reader.whole_until(10);
+        reader.ring
+    };
+
+    let mut readers = [1, 2, 3].map(produce);
+    for (reader, lapped) in readers.iter_mut().zip([1, 0]) {
+        reader.follow().expect("a copy");
+        assert_eq!((reader.try_recv().map(|record| record[1]), reader.lapped()), (Some(3), lapped));
+    }
 }
 
 #[test]

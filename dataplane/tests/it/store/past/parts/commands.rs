@@ -99,6 +99,12 @@ fn the_ring_commands_take_a_directory_or_name_its_files() {
     got.read(&mut reader, |got| got.all_at(50));
     assert_eq!(got.texts(), ["1..50"; 4], "rings of parts beside a store without parts");
     capture.stop();
+
+    // A live capture comes back, so the recorder stays.
+    let capture = Capture::start(&site, Some(&ring), Cores::Parts(2)).send_all(51..=60);
+    got.read(&mut reader, |got| got.all_at(60));
+    capture.stop();
+    recorder.signal(nix::sys::signal::Signal::SIGTERM);
     assert_eq!(recorder.wait().code(), Some(0));
-    expect(&recorded, NO_RING, &["--from", "oldest"], 0, ["1..50"; 4]);
+    expect(&recorded, NO_RING, &["--from", "oldest"], 0, ["1..60"; 4]);
 }

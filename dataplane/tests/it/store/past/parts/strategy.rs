@@ -62,7 +62,10 @@ fn a_reader_can_decide_to_follow_after_a_restart() {
     for cores in [Cores::One, Cores::Parts(2)] {
         let (site, ring) = (Site::new(), Shm::new("strategy"));
         let capture = Capture::start(&site, Some(&ring), cores).send_all(1..=5).flush();
-        let (mut reader, mut got) = (site.open(&ring, Begin::Oldest, Save::OnRequest).expect("opens"), Got::default());
+        let staying = ConsumerSettings { follow_live: false, ..ConsumerSettings::default() };
+        let settings = HistorySettings { ring: staying, ..HistorySettings::default() };
+        let opened = CursorReader::open(&ring, &site.store, &Begin::Oldest, settings, None, Save::OnRequest);
+        let (mut reader, mut got) = (opened.expect("opens"), Got::default());
         got.read(&mut reader, |got| got.all_at(5));
         capture.stop();
 

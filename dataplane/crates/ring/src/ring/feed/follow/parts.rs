@@ -71,7 +71,7 @@ struct Part {
 impl Part {
     fn open(path: PathBuf, start: StartAt, settings: &ConsumerSettings) -> Result<Part, RingError> {
         // No part follows by itself: a stream can continue in another part, which must wait for the old one.
-        let ring = RingFollower::open(&path, start, &ConsumerSettings { follow: false, ..settings.clone() })?;
+        let ring = RingFollower::open(&path, start, &settings.staying())?;
         let (producer, is_before_first) = (Producer::Alive, start == StartAt::Oldest);
         Ok(Part { ring, path, producer, counted: (0, 0), is_before_first, streams: Vec::new(), checked_count: 0 })
     }
@@ -227,6 +227,7 @@ impl Parts {
                     self.producers.note_change();
                 }
                 part.count_losses(&mut self.losses);
+                part.is_before_first = part.is_before_first && part.ring.lag() > 0;
                 return Ok(false);
             }
         };
@@ -299,6 +300,11 @@ impl Parts {
         self.parts.iter_mut().for_each(|part| part.ring.seek(start));
         self.is_held = false;
         self.earlier = Earlier::default();
+    }
+
+    /// Without rings, it has followed a single ring that parts replace.
+    pub(super) fn follows(&self) -> bool {
+        self.parts.is_empty() || self.rings().any(|ring| self.settings.follows(ring.consumer.ring().state()))
     }
 
     pub(super) fn keep_following(&mut self) {

@@ -95,8 +95,29 @@ impl FeedFollower {
     /// This also works after [`Received::Replaced`], which then comes again with `followed`.
     pub fn follow(&mut self) {
         self.settings.follow = true;
-        self.ring.iter_mut().for_each(|ring| ring.consumer.keep_following());
+        self.ring.iter_mut().for_each(|ring| ring.consumer.reader_mut().keep_following());
         self.parts.iter_mut().for_each(|parts| parts.keep_following());
+    }
+
+    /// Whether the reader continues with the next ring, so that records can come after [`Received::Died`].
+    pub fn follows(&self) -> bool {
+        match &self.parts {
+            Some(parts) => parts.follows(),
+            None => self.ring.as_ref().is_some_and(|ring| ring.consumer.reader().follows()),
+        }
+    }
+
+    /// Whether it has counted all that it lacks between its last two rings.
+    #[doc(hidden)]
+    pub fn has_counted_change(&self) -> bool {
+        let mut changes = self.rings().filter_map(|ring| ring.consumer.reader().change).peekable();
+        changes.peek().is_some() && changes.all(|change| change.is_counted)
+    }
+
+    /// The further loss of a reader that ends here: 1 for each copy whose end its mirror has not proved.
+    #[doc(hidden)]
+    pub fn unproved_ends(&self) -> u64 {
+        self.rings().filter(|ring| ring.consumer.reader().may_lack_records(None)).count() as u64
     }
 
     /// Leaves out all records that are published so far. They do not count as lapped.

@@ -19,6 +19,11 @@ pub struct ResumePoint {
 pub enum OpenMode {
     /// Continue the file that [`MirrorHost::resume_point`] described.
     Adopt,
+    /// The same, only to end it. This fails if a new file for the given incarnation may not replace it.
+    End {
+        /// The file's ring has ended at this source, whichever way the copy took.
+        is_of_source: bool,
+    },
     /// Create a new file.
     Fresh,
 }
@@ -36,13 +41,8 @@ pub trait MirrorHost {
     /// The state of the file, if it can be continued. Called while no ring is open.
     fn resume_point(&mut self) -> Option<ResumePoint>;
 
-    /// The oldest sequence in the file. Called while no ring is open. 0: the file is always continued.
-    fn oldest(&mut self) -> u64 {
-        0
-    }
-
     /// Opens the local ring, with all its memory allocated. `first` is the first sequence to write, `incarnation` the
-    /// source's (0: none). With [`OpenMode::Adopt`] the file stays as it is, and `first` is its next sequence.
+    /// source's (0: none). Unless the mode is [`OpenMode::Fresh`], the file stays as it is, and `first` is its next sequence.
     ///
     /// # Errors
     /// It cannot be opened. The session ends, and the next one tries again.

@@ -20,6 +20,7 @@ pub use self::host::{MirrorHost, OpenFailed, OpenMode, ResumePoint};
 pub use self::settings::{MirrorSettings, Start};
 pub use self::status::{MirrorStatus, ReceiverCounters, Transport};
 
+mod ends;
 mod fallback;
 mod group_quality;
 mod handshake;
@@ -85,8 +86,6 @@ pub struct Receiver<H: MirrorHost> {
     heads: HeadHistory,
     /// The last sequence of the open ring, once the source has reported its end.
     ring_end: Option<u64>,
-    /// The records of the last session came over TCP, also in a fallback, and it has not brought the HEAD of a source that stops.
-    lacks_closing_head: bool,
     repair: RepairState,
     /// The last PUNCH.
     punch: Vec<u8>,
@@ -116,7 +115,6 @@ impl<H: MirrorHost> Receiver<H> {
             awaits_ring: false,
             heads: HeadHistory::new(HEAD_STEP_NS),
             ring_end: None,
-            lacks_closing_head: false,
             repair,
             punch: Vec::with_capacity(HEADER_BYTES + TRAILER_BYTES),
             session: Session::new(Phase::Down),
@@ -226,6 +224,8 @@ impl<H: MirrorHost> Receiver<H> {
             self.end_copy(last, now);
             self.start_over = true;
         }
+        self.mark_end();
+
         let heard_ns = self.session.heard_ns;
         self.session = Session::new(Phase::Down);
         self.session.heard_ns = heard_ns;

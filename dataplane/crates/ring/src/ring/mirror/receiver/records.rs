@@ -85,6 +85,7 @@ impl<H: MirrorHost> Receiver<H> {
                 self.session.producer_gone = gone && self.session.ext.is_some();
                 let has_ended = self.session.producer_gone && header.flags & heartbeat_flag::MAY_GROW == 0;
                 self.ring_end = has_ended.then(|| self.known_head().max(header.sequence));
+                self.mark_end();
                 self.session.source_head = self.session.source_head.max(header.sequence);
                 if !streams {
                     self.repair.announced_at_least(header.sequence);

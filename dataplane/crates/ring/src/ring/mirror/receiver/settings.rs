@@ -6,8 +6,7 @@ use crate::ring::mirror::InjectedBug;
 use crate::ring::mirror::auth::PresharedKey;
 use crate::units::{NANOS_PER_MILLI, NANOS_PER_SECOND};
 
-/// The first record of a mirror. The local ring may have records of the same history from an earlier mirror. They stay, unless the
-/// source has all of them and also older ones that the mirror requests.
+/// The first record of a mirror. A local ring with the same history is always continued.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Start {
     /// After the last sequence of the local ring. If the source has a new ring, with its oldest record. Without a local ring, with the

@@ -106,15 +106,18 @@ impl<R: SourceRing> Sender<R> {
         if extended {
             session.nonce = self.random.bytes();
             let trailer = session.delivery != Delivery::Stream;
+            let features = [
+                (keyed, feature::KEYED),
+                (trailer, feature::TRAILER),
+                (reports, FEATURE_REPORTS),
+                (ring.state().is_live, feature::LIVE),
+            ];
             let ext = Ext {
                 incarnation: ring.incarnation(),
                 session: number,
                 token: session.token,
                 nonce: session.nonce,
-                features: [(keyed, feature::KEYED), (trailer, feature::TRAILER), (reports, FEATURE_REPORTS)]
-                    .into_iter()
-                    .filter_map(|(has, feature)| has.then_some(feature))
-                    .sum(),
+                features: features.into_iter().filter_map(|(has, feature)| has.then_some(feature)).sum(),
             };
             session.outbox.extend_from_slice(&ext.encode());
             session.tag = (session.delivery == Delivery::Unicast).then_some(TagKey::Number(number));

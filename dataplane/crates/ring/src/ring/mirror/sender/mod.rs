@@ -152,9 +152,13 @@ impl<R: SourceRing> Sender<R> {
         self.producer_flags = if alive { 0 } else { heartbeat_flag::NO_PRODUCER | heartbeat_flag::MAY_GROW };
     }
 
-    /// The producer has ended, so the ring has its last record. Only a hub's copy is continued by the next process.
+    /// The producer writes no more, so the ring has its last record. But the next mirror continues a hub's copy that is not complete.
     pub(crate) fn set_producer_ended(&mut self) {
-        match self.ring.as_ref().is_some_and(|ring| ring.geometry().is_sparse()) {
+        let may_grow = self.ring.as_ref().is_some_and(|ring| {
+            let state = ring.state();
+            !state.has_ended && (state.is_counted || ring.geometry().is_sparse())
+        });
+        match may_grow {
             true => self.set_producer_alive(false),
             false => self.producer_flags = heartbeat_flag::NO_PRODUCER,
         }

@@ -3,7 +3,6 @@
 use std::fs;
 use std::path::PathBuf;
 
-use crate::ring::existing;
 use crate::ring::existing::ExistingRing;
 use crate::ring::feed::part_files::count_of;
 use crate::ring::mirror::receiver::{MirrorHost, OpenFailed, OpenMode, ResumePoint};
@@ -25,20 +24,20 @@ pub(crate) struct Host {
 
 impl Host {
     /// Whether a new history may replace the file of an earlier process. If not, `failure` has the reason.
-    fn may_replace(&mut self, incarnation: u64) -> bool {
+    fn may_replace(&mut self, incarnation: u64, is_of_source: bool) -> bool {
         self.refused = false;
         let Some(existing) = ExistingRing::at(&self.path).filter(|_| !self.begun) else { return true };
         if incarnation != 0 && existing.incarnation == incarnation {
             return true;
         }
-        self.failure = existing.refusal(&self.path, self.source);
+        self.failure = existing.refusal(&self.path, self.source).filter(|_| !is_of_source);
         self.refused = self.failure.is_some();
         if let (false, Some((first, last))) = (self.refused, existing.records) {
             crate::log::warn!(
                 ring = %self.path.display(),
                 first,
                 last,
-                "the source began a new history: the records of the one before it are replaced, and its last ones can be missing"
+                "the source began a new history: the records of the one before it are replaced"
             );
         }
         !self.refused
@@ -68,10 +67,6 @@ impl MirrorHost for Host {
         Some(ResumePoint { next: found.next, incarnation: found.incarnation, geometry: found.geometry })
     }
 
-    fn oldest(&mut self) -> u64 {
-        existing::oldest(&self.path).unwrap_or(0)
-    }
-
     fn open(
         &mut self,
         geometry: &Geometry,
@@ -79,24 +74,20 @@ impl MirrorHost for Host {
         incarnation: u64,
         mode: OpenMode,
     ) -> Result<RawWriter, OpenFailed> {
-        if mode == OpenMode::Fresh && !self.may_replace(incarnation) {
+        if mode != OpenMode::Adopt && !self.may_replace(incarnation, mode == (OpenMode::End { is_of_source: true })) {
             return Err(OpenFailed);
         }
         let opened = match mode {
-            OpenMode::Adopt => RawWriter::adopt(&self.path, geometry, &self.settings),
+            OpenMode::Adopt | OpenMode::End { .. } => RawWriter::adopt(&self.path, geometry, &self.settings),
             OpenMode::Fresh => {
                 self.create_directory()?;
-                RawWriter::create(&self.path, geometry, first, incarnation, &self.settings).map(|mut ring| {
-                    // Readers that attach before the first record begin with it.
-                    ring.publish();
-                    Some(ring)
-                })
+                RawWriter::create(&self.path, geometry, first, incarnation, &self.settings).map(Some)
             }
         };
         let what = match opened {
             Ok(Some(mut ring)) => {
                 ring.set_source(self.source);
-                self.begun = true;
+                (self.begun, self.failure) = (true, None);
                 return Ok(ring);
             }
             Ok(None) => format!("ring {}: it is no longer a copy of the source's ring", self.path.display()),

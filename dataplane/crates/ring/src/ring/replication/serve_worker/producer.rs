@@ -56,7 +56,7 @@ impl ServeWorker {
         // Producers of ringfire do not lock their files, so the lock shows only the state of sluice's.
         match producer {
             _ if ring.incarnation() == 0 => self.sender.set_producer_alive(true),
-            Producer::Died => self.sender.set_producer_ended(),
+            _ if producer == Producer::Died || ring.state().has_ended => self.sender.set_producer_ended(),
             _ => self.sender.set_producer_alive(producer != Producer::Stalled),
         }
         Some(producer)

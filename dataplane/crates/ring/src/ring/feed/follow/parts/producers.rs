@@ -1,7 +1,7 @@
 //! Turns the states of the parts' producers into the events of one feed, and follows the feed to its next rings.
 
 use super::{Part, Parts, TURN_RECORDS};
-use crate::ring::consumer::{Received, StartAt};
+use crate::ring::consumer::{Received, RingChange, StartAt};
 use crate::ring::error::RingError;
 use crate::ring::feed::part_files::{fault, ring_files};
 use crate::ring::producer_liveness::Producer;
@@ -69,6 +69,13 @@ impl Part {
         matches!(self.producer, Producer::Died | Producer::Replaced)
     }
 
+    /// Adds what the reader lacks before the ring of `next` to the sums.
+    fn leave_for(&mut self, next: &Part, sums: &mut (u64, u64)) -> RingChange {
+        let change = self.ring.consumer.reader_mut().leave_for(next.ring.consumer.ring());
+        self.count_losses(sums);
+        change
+    }
+
     fn is_running(&mut self) -> bool {
         !self.has_ended() && matches!(self.ring.consumer.producer(), Producer::Alive | Producer::Stalled)
     }
@@ -87,7 +94,8 @@ impl Parts {
         let is_over = ended.count_ones() as usize == self.parts.len();
         self.producers.failed &= ended;
         self.producers.ended = (ended != 0 || is_over).then_some((since_ns, now_ns + CHECK_EVERY_NS));
-        if self.settings.follow && self.producers.ended.is_some() && self.follow(is_over, now_ns - since_ns)? {
+        let follows = self.follows();
+        if follows && self.producers.ended.is_some() && self.follow(is_over, now_ns - since_ns)? {
             // Parts that are still old are noted again.
             self.producers = Producers { is_changed: true, failed: self.producers.failed, ..Producers::default() };
             return Ok(Some(Received::Replaced { followed: true, incarnation: self.incarnation() }));
@@ -101,7 +109,7 @@ impl Parts {
         }
         let has = |state| self.parts.iter().any(|part| part.producer == state);
         let found = match is_over {
-            true if has(Producer::Replaced) && !self.settings.follow => Producer::Replaced,
+            true if has(Producer::Replaced) && !follows => Producer::Replaced,
             // The reader follows soon.
             true if has(Producer::Replaced) => return Ok(None),
             true => Producer::Died,
@@ -152,21 +160,32 @@ impl Parts {
             return Ok(false);
         }
         self.parts.iter().for_each(|part| self.earlier.add(&part.ring.keys));
+
+        // With another number of parts, no new ring continues an old one.
+        let mut of_all = None;
         if !is_same {
-            self.parts.clear();
+            for mut old in self.parts.drain(..) {
+                of_all = Some(old.leave_for(&opened[0].1, &mut self.losses));
+            }
         }
-        opened.into_iter().for_each(|(place, part)| self.replace(place, part));
+        opened.into_iter().for_each(|(place, part)| self.replace(place, part, of_all));
         self.parts.iter_mut().flat_map(|part| &mut part.streams).for_each(|stream| stream.has_message = false);
         self.turn = (0, TURN_RECORDS);
         Ok(true)
     }
 
-    fn replace(&mut self, place: usize, mut part: Part) {
+    fn replace(&mut self, place: usize, mut part: Part, of_all: Option<RingChange>) {
         part.ring.earlier.clone_from(&self.earlier);
-        // A producer's ring begins with 1, so records that are overwritten already count as lapped.
-        if !part.ring.consumer.geometry().is_sparse() {
-            self.losses.0 = self.losses.0.wrapping_add(part.ring.consumer.cursor() - 1);
+        let of_part = || self.parts.get_mut(place).map(|old| old.leave_for(&part, &mut self.losses));
+        let change = of_all.or_else(of_part).unwrap_or(RingChange { old_next: 1, is_counted: false });
+
+        let reader = part.ring.consumer.reader_mut();
+        reader.change = Some(change);
+        if change.start(&reader.view.geometry) != StartAt::Oldest {
+            self.losses.0 = self.losses.0.wrapping_add(reader.cursor - 1);
+            part.is_before_first = false;
         }
+
         match self.parts.get_mut(place) {
             Some(old) => *old = part,
             None => self.parts.push(part),
