@@ -5,6 +5,7 @@ mod arguments;
 mod delivery;
 mod feeds;
 mod losses;
+mod new_files;
 mod restarts;
 mod ring_ends;
 mod steps;
