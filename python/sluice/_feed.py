@@ -27,7 +27,7 @@ class Feed(_native.Feed, Reader[Message]):
         *,
         start: Begin = "oldest",
         events: bool = False,
-        follow: bool = False,
+        follow: bool | None = None,
         store: Path | None = None,
         stream: str | None = None,
         cursor: Path | None = None,
@@ -161,7 +161,7 @@ def feed(
     *,
     start: Begin = "oldest",
     events: bool = False,
-    follow: bool = False,
+    follow: bool | None = None,
     store: Path | None = None,
     stream: str | None = None,
     cursor: Path | None = None,
@@ -176,9 +176,10 @@ def feed(
     ring_sequence: begin at this record of the ring, as `sluice ring stat` counts them. Not for a feed with parts.
     events: also yield gaps, begin and end of streams, sides that go up or down, and the number of records that this
         reader was too slow for. Without it the loop yields messages only, and each loss is a `LossWarning`.
-    follow: wait for a feed that does not exist yet, and continue when its producer is restarted. Without it the loop
-        ends with the producer. A reader that has waited begins with the first record, also with "latest" and "new".
-        In a running event loop, the first read waits in place of this call.
+    follow: by default, the loop continues when a live capture is restarted, and ends with a replay or a run of files.
+        With False it ends with any producer. With True it continues after any producer, and waits for a feed that does
+        not exist yet. A reader that has waited begins with the first record, also with "latest" and "new". In a
+        running event loop, the first read waits in place of this call.
     store: the store of the same feed. Records that the ring no longer has come from the store. Every message comes
         once, in order. Messages that neither has are a gap with `not_held`, or without `events` a `LossWarning`.
         Without a ring, the loop yields what the store has. "oldest" is then the oldest record in the store.

@@ -36,7 +36,7 @@ class _Plain(Reader[_Item]):
     next = 1
     """The sequence that is read next."""
     lapped = 0
-    """Records that this reader did not get, because it was too slow."""
+    """Records that this reader did not get, because it was too slow or its mirror has missed them."""
     restarts = 0
     """Changes to a new producer, with `follow`. It rises with the first records of that producer."""
 
@@ -133,7 +133,7 @@ class _Plain(Reader[_Item]):
                 finally:
                     self._lock.release()
                 if lost:
-                    loss(f"the reader was too slow for {lost} records of the ring {self._path}")
+                    loss(f"the reader was too slow for {lost} records of {self._path}, or its mirror has missed them")
                     continue
                 if got is not None:
                     return got

@@ -21,11 +21,16 @@ type Batch<'py> = (Bound<'py, PyArray1<u8>>, u32);
 pub struct Records {
     /// `None` after `close`.
     consumer: Option<BytesConsumer>,
-    follow: bool,
     /// The last record of the consumer. If it is not in a batch yet, `held` has its sequence and its flags.
     record: Vec<u8>,
     held: Option<(u64, u32)>,
     held_error: Option<PyErr>,
+    /// The consumer's lapped and skipped records that are counted, and the loss that is not in `lapped` yet.
+    counted: (u64, u64),
+    new_lapped: u64,
+    /// It has no record of this ring yet, which is a copy that may begin anywhere.
+    is_before_first: bool,
+    has_ended: bool,
     /// Changes of the producer since the last record.
     new_restarts: u64,
     /// Changes of the producer before the last record.
@@ -42,12 +47,9 @@ pub struct Records {
     /// Sequence that is read next.
     #[pyo3(get)]
     next: u64,
-    /// Records that this reader did not get, because it was too slow.
+    /// Records that this reader did not get, because it was too slow or its mirror has missed them.
     #[pyo3(get)]
     lapped: u64,
-    /// Whether the producer has stopped, and all its records were read.
-    #[pyo3(get)]
-    stopped: bool,
 }
 
 #[pymethods]
@@ -68,10 +70,13 @@ impl Records {
         let RecordLayout { bytes, blobs, signature } = RecordLayout::of(consumer.geometry());
         Ok(Records {
             consumer: Some(consumer),
-            follow,
             record: Vec::new(),
             held: None,
             held_error: None,
+            counted: (0, 0),
+            new_lapped: 0,
+            is_before_first: false,
+            has_ended: false,
             new_restarts: 0,
             restarts: 0,
             record_bytes: bytes,
@@ -79,8 +84,13 @@ impl Records {
             signature,
             next,
             lapped: 0,
-            stopped: false,
         })
+    }
+
+    /// Whether the producer has stopped, and all its records were read or counted.
+    #[getter]
+    fn stopped(&self) -> bool {
+        self.has_ended && self.new_lapped == 0
     }
 
     /// Whether it is the ring of a feed.
@@ -112,6 +122,11 @@ impl Records {
             records.extend_from_slice(&self.record);
             last_flags = Some(flags);
         }
+
+        // A loss behind a batch belongs to the next call.
+        if last_flags.is_none() {
+            self.lapped += std::mem::take(&mut self.new_lapped);
+        }
         Ok(last_flags.map(|flags| (PyArray1::from_vec(py, records), flags)))
     }
 
@@ -123,29 +138,45 @@ impl Records {
 impl Records {
     /// Reads the next record into `record`, and returns its sequence and its flags.
     fn take(&mut self, py: Python<'_>, timeout: Duration) -> Result<Option<(u64, u32)>, RingError> {
-        let Some(consumer) = self.consumer.as_mut().filter(|_| self.held.is_none() && !self.stopped) else {
+        let Some(consumer) = self.consumer.as_mut().filter(|_| self.held.is_none() && !self.has_ended) else {
             return Ok(self.held.take());
         };
         let record = &mut self.record;
         let mut recv = || consumer.recv(Wait::default(), timeout, record);
         match if timeout.is_zero() { recv() } else { py.detach(recv) }? {
             Received::Record { sequence, record } => return Ok(Some((sequence, record))),
-            Received::Replaced { followed: true, .. } => self.new_restarts += 1,
-            Received::Replaced { .. } | Received::Died => self.stopped = !self.follow,
+            Received::Replaced { followed: true, .. } => {
+                let start = consumer.change().map(|change| change.start(consumer.geometry()));
+                self.count_losses();
+                self.is_before_first = start == Some(StartAt::Oldest);
+                self.new_restarts += 1;
+            }
+            Received::Died if consumer.follows() => {}
+            Received::Replaced { .. } | Received::Died => {
+                self.new_lapped += consumer.unproved_ends();
+                self.count_losses();
+                self.has_ended = true;
+            }
             Received::TimedOut | Received::Stalled | Received::Resumed => {}
         }
         Ok(None)
     }
 
+    fn count_losses(&mut self) {
+        let Some((lapped, skipped)) = self.consumer.as_ref().map(BytesConsumer::losses) else { return };
+        let before = std::mem::replace(&mut self.counted, (lapped, skipped));
+        let never_there = if self.is_before_first { skipped - before.1 } else { 0 };
+        self.new_lapped += lapped - before.0 - never_there;
+    }
+
     /// Counts the records that are missing before this one.
     fn pass(&mut self, sequence: u64) {
-        if self.new_restarts > 0 {
+        if sequence != self.next || self.new_restarts > 0 {
+            self.count_losses();
+            self.lapped += std::mem::take(&mut self.new_lapped);
             self.restarts += std::mem::take(&mut self.new_restarts);
-            // A producer's ring begins with 1. A copy begins where its source was.
-            let is_copy = self.consumer.as_ref().is_some_and(|consumer| consumer.geometry().is_sparse());
-            self.next = if is_copy { sequence } else { 1 };
+            self.is_before_first = false;
         }
-        self.lapped += sequence.saturating_sub(self.next);
         self.next = sequence + 1;
     }
 }

@@ -75,7 +75,8 @@ pub fn exception(error: HistoryError) -> PyErr {
 pub struct Opening {
     pub path: PathBuf,
     pub start: StartAt,
-    pub follow: bool,
+    /// `None` follows only a live capture, and waits for no ring.
+    pub follow: Option<bool>,
     pub past: Option<Past>,
     /// An attempt has found no ring, or no store. All its records are new for this reader.
     pub lacked_ring: bool,
@@ -90,7 +91,7 @@ impl Opening {
             Err(HistoryError::Ring(RingError::Element { path, .. } | RingError::Schema { path, .. })) => {
                 return Err(failed(format!("ring {} holds no feed: open it with sluice.bodies()", path.display())));
             }
-            Err(error) if !self.follow || !error.is_not_yet() => return Err(exception(error)),
+            Err(error) if self.follow != Some(true) || !error.is_not_yet() => return Err(exception(error)),
             Err(HistoryError::Ring(_)) => self.lacked_ring = true,
             Err(_) => self.lacked_store = true,
         }
@@ -98,7 +99,8 @@ impl Opening {
     }
 
     fn open(&mut self) -> Result<Source, HistoryError> {
-        let ring = ConsumerSettings { name: "python".into(), follow: self.follow, ..ConsumerSettings::default() };
+        let (follow, follow_live) = (self.follow == Some(true), self.follow != Some(false));
+        let ring = ConsumerSettings { name: "python".into(), follow, follow_live, ..ConsumerSettings::default() };
         let Some(Past { store, stream, cursor, autosave, time_ns, sequence }) = self.past.clone() else {
             if self.lacked_ring {
                 self.start = self.start.after_wait(RawReader::open(&ring_files(&self.path)?[0], false)?.geometry());
@@ -152,6 +154,24 @@ impl Source {
         match self {
             Source::Ring(ring) => ring.lapped(),
             Source::Past(..) => 0,
+        }
+    }
+
+    /// Whether more records can come after this event of the producer.
+    pub fn continues_after(&self, event: &Received<()>) -> bool {
+        match (event, self) {
+            (Received::Replaced { followed, .. }, _) => *followed,
+            (Received::Died, Source::Ring(ring)) => ring.follows(),
+            (Received::Died, Source::Past(reader, _)) => reader.reader().follows(),
+            _ => true,
+        }
+    }
+
+    /// The further loss of a reader that ends here: 1 for each copy whose end its mirror has not proved.
+    pub fn unproved_ends(&self) -> u64 {
+        match self {
+            Source::Ring(ring) => ring.unproved_ends(),
+            Source::Past(reader, _) => reader.reader().unproved_ends(),
         }
     }
 

@@ -35,6 +35,46 @@ class EdgeCase(Case):
         return self.folder / name
 
 
+def set_state(ring: Path, state: int) -> None:
+    """Write the flags at byte 40, as docs/formats/ring.md lists them."""
+    with ring.open("r+b") as file:
+        file.seek(40)
+        file.write(bytes([state]))
+
+
+class StateTests(EdgeCase):
+    """What the writer states about its ring decides how a reader ends."""
+
+    LIVE, ENDED, COUNTED = 1, 2, 4
+
+    def test_only_a_reader_of_a_live_capture_outlasts_its_producer_by_default(self) -> None:
+        ring = self.played(store_of("1..100"))
+        table = [(0, None, True), (self.LIVE, False, True), (self.LIVE, None, False), (0, True, False)]
+        for state, follow, ends in table:
+            set_state(ring, state)
+            with self.subTest(state=state, follow=follow), sluice.feed(ring, follow=follow, events=True) as feed:
+                before_stop = itertools.takewhile(lambda record: record.kind != "stopped", feed)
+                self.assertEqual(sum(record.kind == "message" for record in before_stop), 100)
+                self.assertEqual(feed.stopped, ends)
+
+    def test_a_loop_that_ends_with_an_unproved_copy_warns(self) -> None:
+        feed, records = self.played(store_of("1..100")), self.folder / "records"
+        with sluice.writer(self.folder / "source", "u8") as writer:
+            writer.write(np.arange(5, dtype="u8"))
+            os.link(self.folder / "source", records)
+
+        for state, lapped in (self.COUNTED, 1), (self.COUNTED | self.ENDED, 0):
+            set_state(feed, state)
+            set_state(records, state)
+            with caught() as found, sluice.feed(feed) as messages, sluice.feed(feed) as batches:
+                self.assertEqual(len(list(messages)), 100)
+                self.assertEqual(len(found), lapped)
+                self.assertTrue(list(batches.batches()))
+                self.assertEqual((messages.lapped, batches.lapped), (lapped, lapped))
+            with caught() as found, sluice.ring(records, "u8") as ring:
+                self.assertEqual((len(np.concatenate(list(ring))), ring.lapped, len(found)), (5, lapped, lapped))
+
+
 class CursorTests(EdgeCase):
     """The beginning is in the file before the first record."""
 

@@ -47,7 +47,7 @@ impl Feed {
     fn new(
         path: PathBuf,
         start: &Bound<'_, PyAny>,
-        follow: bool,
+        follow: Option<bool>,
         past: Option<Past>,
         reports: Reports,
         number: u64,

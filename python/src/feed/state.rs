@@ -66,6 +66,14 @@ impl Losses {
         new
     }
 
+    /// The same behind the last record, where no record shows it. A reader that ends adds what its mirrors have not proved.
+    fn behind_records(&mut self, source: &Source, ends: bool) -> u64 {
+        let unproved = if ends { source.unproved_ends() } else { 0 };
+        let new = self.overwritten(source.lapped()) + unproved;
+        self.lapped += unproved;
+        new
+    }
+
     /// Counts the record if it is a gap, and returns whether it is one.
     fn count_gap(&mut self, record: &Followed<'_>) -> bool {
         let Some(last) = record.gap_last else { return false };
@@ -86,7 +94,6 @@ pub struct State {
     pub names: Names,
     pub losses: Losses,
     events: bool,
-    follow: bool,
     /// The number of this reader in its tickets.
     number: u64,
     /// The source's count of records when the program got its last one.
@@ -108,7 +115,6 @@ pub struct State {
 impl State {
     pub fn new(opening: Opening, events: bool, number: u64) -> State {
         State {
-            follow: opening.follow,
             opening: Some(opening),
             source: None,
             names: Names::default(),
@@ -168,8 +174,8 @@ impl State {
             Ok(received) => received,
             Err(error) => return Ok(Step::Failed(error)),
         };
-        let kind = match received {
-            Received::Record { record, .. } => {
+        let event = match received.into_record() {
+            Ok(record) => {
                 let (lapped, is_gap) = (self.losses.overwritten(record.lapped), self.losses.count_gap(&record));
                 let is_wanted = self.events || record.record == Some(FeedRecord::Message);
                 let message = is_wanted.then(|| message_of(py, &mut self.names, &record));
@@ -184,16 +190,29 @@ impl State {
                 }
                 return Ok(message.map_or(Step::Again, |message| self.deliver(message)));
             }
+            Err(event) => event,
+        };
+
+        let kind = match event {
             Received::Replaced { .. } => {
                 self.has_old_names = source.has_new_numbers();
                 "restarted"
             }
             Received::Died => "stopped",
-            Received::Stalled | Received::Resumed => return Ok(Step::Again),
             Received::TimedOut => return Ok(Step::Nothing),
+            _ => return Ok(Step::Again),
         };
-        self.is_stopped = !self.follow;
-        Ok(if self.events { self.deliver(Message::event(py, kind, 0)) } else { Step::Again })
+        self.is_stopped = !source.continues_after(&event);
+
+        let lapped = self.losses.behind_records(source, self.is_stopped);
+        if !self.events {
+            return Ok(loss_text(lapped, None).map_or(Step::Again, Step::Loss));
+        }
+        if lapped > 0 {
+            self.held = Some(Message::event(py, kind, 0));
+            return Ok(Step::Got(Message::event(py, "lapped", lapped)));
+        }
+        Ok(self.deliver(Message::event(py, kind, 0)))
     }
 
     /// Waits for a record, at most `part`, then reads all that are there, at most `size`.
@@ -218,14 +237,16 @@ impl State {
             if count % RECORDS_PER_CLOCK == RECORDS_PER_CLOCK - 1 && since(begun) > BATCH_TIME_MAX {
                 break;
             }
-            let record = match source.recv(py, if count == 0 { part } else { Duration::ZERO }, count > 0) {
-                Ok(Received::Record { record, .. }) => record,
-                Ok(Received::TimedOut) if count == 0 => return Ok(Step::Nothing),
-                Ok(Received::TimedOut | Received::Stalled | Received::Resumed) => break,
+            let received = source.recv(py, if count == 0 { part } else { Duration::ZERO }, count > 0);
+            let record = match received.map(Received::into_record) {
+                Ok(Ok(record)) => record,
+                Ok(Err(Received::TimedOut)) if count == 0 => return Ok(Step::Nothing),
+                Ok(Err(Received::TimedOut | Received::Stalled | Received::Resumed)) => break,
                 // A new producer numbers its streams again: they do not belong into one batch.
-                Ok(event) => {
-                    let is_replaced = matches!(event, Received::Replaced { .. });
-                    (self.has_old_names, self.is_stopped) = (is_replaced && source.has_new_numbers(), !self.follow);
+                Ok(Err(event)) => {
+                    self.has_old_names = matches!(event, Received::Replaced { .. }) && source.has_new_numbers();
+                    self.is_stopped = !source.continues_after(&event);
+                    lapped += self.losses.behind_records(source, self.is_stopped);
                     break;
                 }
                 Err(error) => {
@@ -248,7 +269,7 @@ impl State {
             }
         }
         if records.is_empty() {
-            return Ok(Step::Again);
+            return Ok(loss_text(lapped, None).map_or(Step::Again, Step::Loss));
         }
         let batch = Batch { records, bodies, ticket: (self.number, source.returned()) };
         let gaps = self.losses.gaps - gaps_before;
@@ -337,12 +358,12 @@ impl State {
         Ok(Step::Again)
     }
 
-    /// No more records come. Reports those that were lost behind the last one.
+    /// No more records come.
     fn end<T>(&mut self, py: Python<'_>) -> PyResult<Step<T>> {
         let Some(source) = &mut self.source else { return Ok(Step::End) };
         self.is_processing = false;
         source.finish(py)?;
-        Ok(loss_text(self.losses.overwritten(source.lapped()), None).map_or(Step::End, Step::Loss))
+        Ok(Step::End)
     }
 }
 
@@ -360,7 +381,7 @@ fn loss_text(lapped: u64, gap: Option<String>) -> Option<String> {
     if lapped == 0 {
         return gap;
     }
-    let text = format!("the reader was too slow for {lapped} records of the feed");
+    let text = format!("the reader was too slow for {lapped} records of the feed, or its mirror has missed them");
     Some(gap.map_or_else(|| text.clone(), |gap| format!("{text}; {gap}")))
 }
 
