@@ -177,7 +177,7 @@ fn ledger_workers(config: &Config, core: &str) -> Vec<String> {
             "ledger fan-out: {}, {tls}, {tokens}, at most {} subscribers; {} ledgers in segments of {} in {}",
             serve.listen,
             serve.subscribers_max,
-            serve.retention,
+            serve.expected_retention().map_or_else(|| "any number of".into(), |count| count.to_string()),
             serve.segment_bytes,
             serve.segments_dir().display()
         ));

@@ -30,7 +30,7 @@ const PLAN: Plan = Plan {
 /// Retention of every kind, small enough to be overrun.
 pub fn settings(random: &mut Pcg64Mcg) -> WriterSettings {
     let bounds = Bounds {
-        ledgers_max: random.random_range(2..60),
+        ledgers_max: Some(random.random_range(2..60)),
         bytes_max: random.random::<bool>().then_some(60_000),
         age_ns_max: random.random::<bool>().then_some(3_000_000_000),
     };

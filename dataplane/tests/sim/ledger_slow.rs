@@ -200,7 +200,7 @@ impl Slow {
         let run = Run { id: [1; 16], network: [0; 8], epoch: 1, start: first, source: "script".into() };
         // Kept for long: what is slow must be able to catch up, mostly.
         let mut kept = settings(&mut tools.random);
-        kept.bounds.ledgers_max = kept.bounds.ledgers_max.max(8);
+        kept.bounds.ledgers_max = kept.bounds.ledgers_max.max(Some(8));
         (kept.bounds.bytes_max, kept.bounds.age_ns_max) = (None, None);
         let node = Node::new(run, kept, Feed::None, 16, PLAN.flows_max);
         let mut subscribers = Vec::new();

@@ -14,7 +14,12 @@ use crate::{docs, shell, surface};
 
 /// The lines of the last release's surface.txt that are changed or deleted on purpose, each without its ": " and the values after it.
 /// The changelog of the next version must have the last word of each. A release empties this list.
-const CHANGED: &[&str] = &["key store[].blocks_in_flight", "key store[].upload_manifest"];
+const CHANGED: &[&str] = &[
+    "flag sluice ledger serve --retention",
+    "key ledger.serve.retention",
+    "key store[].blocks_in_flight",
+    "key store[].upload_manifest",
+];
 
 pub const STEPS: [Step; 2] = [("released-names", names), ("released-rust", rust::check)];
 

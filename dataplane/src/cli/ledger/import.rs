@@ -206,7 +206,8 @@ fn full(args: &Args, (oldest, latest): (u32, u32), taken: u32, unwritten: Unwrit
 }
 
 fn open(args: &Args) -> Result<(Recorder, Opened), Failure> {
-    let ledgers_max = args.retention.unwrap_or(u32::MAX);
+    // An import keeps generated ledgers too.
+    let ledgers_max = args.retention.or(Some(u32::MAX));
     let bounds = Bounds { ledgers_max, bytes_max: None, age_ns_max: None };
     let settings = ArchiveSettings {
         directory: directory_of(&args.data_dir),

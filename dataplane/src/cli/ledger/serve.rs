@@ -281,7 +281,7 @@ mod tests {
         let expected = LedgerServe {
             listen: Listen::Port(9000),
             source: LedgerSource::Captive,
-            retention: 7,
+            retention: Some(7),
             start_ledger: 5,
             pipe_size: Bytes(65_536),
             data_dir: "d".into(),

@@ -324,7 +324,7 @@ impl Node {
         // What is older than everything that was found has left by a bound, which what was just written counts for as well.
         let has_left = |sequence: u32| {
             found.first().is_some_and(|first| sequence < first.sequence)
-                && (found.len() >= bounds.ledgers_max as usize
+                && (bounds.ledgers_max.is_some_and(|most| found.len() >= most as usize)
                     || bounds.bytes_max.is_some_and(|most| found_bytes + 2 * tools.plan.ledger_bytes_max > most)
                     || bounds.age_ns_max.is_some())
         };

@@ -36,7 +36,7 @@ pub fn ledger(sequence: u32) -> Vec<u8> {
 
 pub fn keeper(ledgers_max: u32) -> WriterSettings {
     WriterSettings {
-        bounds: Bounds { ledgers_max, bytes_max: None, age_ns_max: None },
+        bounds: Bounds { ledgers_max: Some(ledgers_max), bytes_max: None, age_ns_max: None },
         segment_bytes: 1 << 20,
         sync: SyncPolicy::EveryLedger,
         retry_ns: 1_000_000,

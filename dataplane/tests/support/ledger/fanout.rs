@@ -77,7 +77,7 @@ impl Fanout {
     /// With a retention directory: `bounds` ledgers are kept.
     pub fn start_keeping(settings: FanoutSettings, directory: &Path, ledgers_max: u32) -> Fanout {
         let keeper = WriterSettings {
-            bounds: Bounds { ledgers_max, bytes_max: None, age_ns_max: None },
+            bounds: Bounds { ledgers_max: Some(ledgers_max), bytes_max: None, age_ns_max: None },
             segment_bytes: 8 << 20,
             ..WriterSettings::default()
         };

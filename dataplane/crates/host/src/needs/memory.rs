@@ -177,11 +177,13 @@ fn links_bytes(config: &Config, feed: &Feed, links: &Links) -> u64 {
 }
 
 /// Most ledgers in a server's index. A start reads all stored ones, before retention deletes any.
+/// Without a limit the index grows with the store, so only its beginning can be planned.
 fn indexed_ledgers(config: &Config, serve: &LedgerServe) -> u64 {
+    let count = u64::from(serve.retention.unwrap_or(LedgerServe::GENERATED_RETENTION));
     let retained = match serve.retention_bytes.0 {
         _ if config.serves_only_stored_ledgers() => 0,
-        0 => u64::from(serve.retention),
-        bytes => u64::from(serve.retention).min(bytes / RECORD_HEADER_BYTES as u64),
+        0 => count,
+        bytes => count.min(bytes / RECORD_HEADER_BYTES as u64),
     };
     retained.max(sealed_ledgers(&serve.segments_dir()))
 }

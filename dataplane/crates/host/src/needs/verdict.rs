@@ -24,8 +24,10 @@ pub struct DiskNeed<'a> {
     pub keep: u64,
     pub keep_key: &'static str,
     pub free_min: u64,
-    /// The limit for the number of ledgers, which always exists. `None` for a store.
+    /// The limit for the number of ledgers. `None` for a store.
     pub kept_max: Option<u32>,
+    /// The two keys that can limit the size.
+    pub limit_keys: [&'static str; 2],
 }
 
 /// The stores, then the ledger archive.
@@ -40,6 +42,7 @@ pub fn disks(config: &Config) -> Vec<DiskNeed<'_>> {
         keep_key: "retain",
         free_min: store.free_min.0,
         kept_max: None,
+        limit_keys: ["retain", "free_min"],
     });
     let ledgers = config.ledger.serve.iter().filter(|_| !config.serves_only_stored_ledgers()).map(|serve| DiskNeed {
         section: "ledger.serve".into(),
@@ -49,7 +52,8 @@ pub fn disks(config: &Config) -> Vec<DiskNeed<'_>> {
         keep: serve.retention_bytes.0,
         keep_key: "retention_bytes",
         free_min: 0,
-        kept_max: Some(serve.retention),
+        kept_max: serve.expected_retention(),
+        limit_keys: ["retention", "retention_bytes"],
     });
     stores.chain(ledgers).collect()
 }
@@ -227,6 +231,7 @@ mod tests {
                 keep_key: "",
                 free_min,
                 kept_max: None,
+                limit_keys: ["", ""],
             };
             assert_eq!(disk(&need, DiskSpace { free, total: 1_000, own }), verdict, "{keep} {free_min} {free} {own}");
         }

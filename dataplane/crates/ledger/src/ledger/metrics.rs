@@ -154,7 +154,9 @@ impl Source for LedgerStatus {
             status["rpc"] = rpc.status();
         }
         if let Some(bounds) = &self.bounds {
-            let bounds = **bounds.clone().look();
+            // The first ledger of an empty store may be real.
+            let may_be_real = self.close_time().is_some() || view.get(FanoutCounter::Latest) == 0;
+            let bounds = bounds.clone().look().for_ledgers(may_be_real);
             status["bounds"] = json!({
                 "ledgers_max": bounds.ledgers_max, "bytes_max": bounds.bytes_max,
                 "age_seconds_max": bounds.age_ns_max.map(|age| age as f64 / 1e9),
@@ -325,7 +327,7 @@ mod tests {
             bounds: None,
             silent_ns: 0,
         };
-        let bounds = Bounds { ledgers_max: 40, bytes_max: None, age_ns_max: Some(90_000_000_000) };
+        let bounds = Bounds { ledgers_max: Some(40), bytes_max: None, age_ns_max: Some(90_000_000_000) };
         let status = LedgerStatus { bounds: Some(Latest::new(bounds)), ..status };
         let mut samples = Vec::new();
         status.samples(&mut samples);

@@ -252,9 +252,7 @@ pub(super) fn with_own_numbers(serve: &LedgerServe) -> LedgerServe {
 
 /// Who numbers the source's ledgers.
 pub(super) fn numbering(serve: &LedgerServe) -> Numbering {
-    let is_generated =
-        serve.source == LedgerSource::Synthetic || serve.source != LedgerSource::Follow && serve.renumber();
-    if is_generated { Numbering::Generated } else { Numbering::Own }
+    if serve.generates() { Numbering::Generated } else { Numbering::Own }
 }
 
 /// The passphrase that the source's ledgers must prove.

@@ -131,8 +131,9 @@ fn warn_stored(serve: &LedgerServe, has_source: bool) -> Vec<Finding> {
         findings.push(finding("data_dir", format!("has {count} that cannot be served: {path}: {}", first.what)));
     }
     // Another check refuses a retention of 0.
-    if has_source && serve.retention > 0 {
-        let warning = retention_warning(reader.records(), &plan::bounds(serve), crate::sys::clock::utc_ns());
+    if has_source && serve.retention != Some(0) {
+        let bounds = plan::bounds(serve).for_ledgers(reader.latest().is_some());
+        let warning = retention_warning(reader.records(), &bounds, crate::sys::clock::utc_ns());
         findings.extend(warning.map(|what| finding("retention", what)));
     }
     let Some(latest) = reader.latest() else { return findings };

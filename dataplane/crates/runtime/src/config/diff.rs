@@ -148,8 +148,8 @@ mod tests {
         );
         assert_eq!(reported(|file| file.replace("cpu = 1", "cpu = 3")), ["core \"disk\": cpu = 3 (before: 1)"]);
         assert_eq!(
-            reported(|file| format!("{file}retention = 7\n[control]\ndrain = \"1s\"")),
-            ["control: drain = \"1s\" (before: \"10s\")", "ledger.serve: retention = 7 (before: 10000)"]
+            reported(|file| format!("{file}flows_max = 7\n[control]\ndrain = \"1s\"")),
+            ["control: drain = \"1s\" (before: \"10s\")", "ledger.serve: flows_max = 7 (before: 8)"]
         );
         assert_eq!(
             reported(|file| file.replace("\"main\"", "\"other\"")),

@@ -144,7 +144,7 @@ pub fn ledger_bounds(ledger: &Value) -> Option<String> {
     bounds.is_object().then(|| {
         format!(
             "limits: retention {}, retention_bytes {}, retention_age {}",
-            grouped(number(&bounds["ledgers_max"])),
+            bounds["ledgers_max"].as_u64().map_or_else(|| "none".into(), grouped),
             size(&bounds["bytes_max"]),
             age(&bounds["age_seconds_max"])
         )
@@ -189,6 +189,8 @@ mod tests {
         let ledger = json!({"bounds": {"ledgers_max": 10_000, "bytes_max": null, "age_seconds_max": 172_800.0}});
         let message = "limits: retention 10,000, retention_bytes none, retention_age 2 days";
         assert_eq!(ledger_bounds(&ledger).as_deref(), Some(message));
+        let unlimited = ledger_bounds(&json!({"bounds": {"ledgers_max": null}}));
+        assert_eq!(unlimited.as_deref(), Some("limits: retention none, retention_bytes none, retention_age none"));
         assert_eq!((store_bounds(&json!({})), kept(&json!({}))), (None, None), "another version's status");
     }
 

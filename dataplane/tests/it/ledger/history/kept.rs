@@ -41,7 +41,7 @@ pub fn stream(ledgers: &[(u32, Vec<u8>)]) -> Vec<u8> {
 }
 
 /// Adds a new run to `data`, as a copy from another host does. Each ledger has a segment, with numbers after `after`.
-fn copy_in(site: &Site, after: u64, ledgers: &[(u32, Vec<u8>)]) {
+pub(super) fn copy_in(site: &Site, after: u64, ledgers: &[(u32, Vec<u8>)]) {
     let directory = site.path("elsewhere");
     let placeholder = directory.join(segment_name(after));
     fs::create_dir_all(&directory).and_then(|()| fs::write(&placeholder, "")).expect("written");
@@ -57,7 +57,7 @@ fn copy_in(site: &Site, after: u64, ledgers: &[(u32, Vec<u8>)]) {
 
 /// Runs a script that must succeed, under a command such as `unshare`. Returns its output.
 #[track_caller]
-fn shell(site: &Site, under: &[&str], script: &str) -> String {
+pub(super) fn shell(site: &Site, under: &[&str], script: &str) -> String {
     let tools = r#"
         sluice() { "$SLUICE" "$@"; }
         serve() { "$SLUICE" ledger serve --listen 127.0.0.1:0 --spin never "$@" > log 2>&1 & server=$!; await 'grep -qs "serving ledgers" log'; }
@@ -72,7 +72,7 @@ fn shell(site: &Site, under: &[&str], script: &str) -> String {
 }
 
 /// As [`shell`], with mounts of its own.
-fn with_mounts(site: &Site, script: &str) -> Option<String> {
+pub(super) fn with_mounts(site: &Site, script: &str) -> Option<String> {
     let allowed = Command::new("unshare").args(["--mount", "true"]).stderr(Stdio::null()).status();
     if !allowed.is_ok_and(|status| status.success()) {
         support::skip("no mount namespace for this user (unshare --mount)", false);
@@ -82,12 +82,12 @@ fn with_mounts(site: &Site, script: &str) -> Option<String> {
 }
 
 #[track_caller]
-fn sluice(site: &Site, code: i32, words: &str) -> String {
+pub(super) fn sluice(site: &Site, code: i32, words: &str) -> String {
     run_command(code, &mut site.command(&Vec::from_iter(words.split(' '))))
 }
 
 #[track_caller]
-fn gaps(site: &Site, code: i32) -> Value {
+pub(super) fn gaps(site: &Site, code: i32) -> Value {
     let output = Process::run(&mut site.command(&["ledger", "gaps", "data", "--json"]));
     printed(code, &output);
     serde_json::from_slice(&output.stdout).expect("JSON")
@@ -106,7 +106,7 @@ fn files(site: &Site) -> usize {
         .count()
 }
 
-const SILENT: &str = "source = \"pipe\"\npipe_cmd = \"exec sleep 600\"\n";
+pub(super) const SILENT: &str = "source = \"pipe\"\npipe_cmd = \"exec sleep 600\"\n";
 
 #[test]
 fn a_full_disk_deletes_only_while_that_frees_space() {

@@ -8,5 +8,6 @@ pub(super) mod kept;
 mod node;
 mod rebuilds;
 mod restarts;
+mod retention;
 pub(super) mod site;
 mod wrong_ledger;

@@ -131,7 +131,7 @@ fn a_page_ends_at_a_gap_and_a_relay_answers_too() {
     site.set(&[("lcl", "23"), ("tip", "27")]);
     let server = site.pipe(&RPC);
     let mut client = Client::of(&server);
-    assert_eq!(client.reach(24, 27)["ledgerRetentionWindow"], 10_000);
+    assert_eq!(client.reach(24, 27)["ledgerRetentionWindow"], 4);
     assert_eq!([client.page(18), client.page(24)], [(18, 20), (24, 27)]);
     let message = "cursor ('20') must be between the oldest ledger: 24 and the latest ledger: 27 for this rpc instance";
     assert_eq!(client.call("getLedgers", json!({ "pagination": { "cursor": "20" } })), error(-32_602, message));

@@ -123,23 +123,25 @@ fn space(report: &mut Report<'_>, directory: &Directory, wanted: &DiskNeed<'_>) 
         };
         report.fail(&SPACE, key, seen, remedy);
     } else if wanted.keep == 0 && wanted.free_min == 0 {
-        unbounded(report, key, &seen, wanted.kept_max);
+        unbounded(report, key, &seen, wanted);
     } else {
         report.ok(&SPACE, key, seen);
     }
 }
 
-/// There is no limit in bytes. Ledgers have a limit for their number.
-fn unbounded(report: &mut Report<'_>, key: &str, seen: &str, kept_max: Option<u32>) {
-    if let Some(count) = kept_max {
+/// There is no limit in bytes. Ledgers can have a limit for their number.
+fn unbounded(report: &mut Report<'_>, key: &str, seen: &str, wanted: &DiskNeed<'_>) {
+    if let Some(count) = wanted.kept_max {
         return report.ok(
             &SPACE,
             key,
             format!("{seen}; the limit is retention = {count} ledgers; retention_bytes is not set"),
         );
     }
-    let remedy = report.set("set retain or free_min");
-    report.warn(&SPACE, key, format!("{seen}; the store has no limit: neither retain nor free_min is set"), remedy);
+
+    let [one, other] = wanted.limit_keys;
+    let remedy = report.set(format!("set {one} or {other}"));
+    report.warn(&SPACE, key, format!("{seen}; the store has no limit: neither {one} nor {other} is set"), remedy);
 }
 
 fn direct(report: &mut Report<'_>, key: &str, directory: &Directory, wanted: bool) {

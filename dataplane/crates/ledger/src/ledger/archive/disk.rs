@@ -19,7 +19,7 @@ use crate::sys::modes;
 
 /// One reads while the other waits for a sync.
 const THREADS: usize = 2;
-/// Segments that stay open. The default retention fills 17.
+/// Segments that stay open. A limit for the number of ledgers fills 17.
 const OPEN_MAX: usize = 20;
 
 /// The result of a thread's work.

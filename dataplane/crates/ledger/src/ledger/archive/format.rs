@@ -9,6 +9,7 @@ use std::io;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 pub use super::run::{Run, SOURCE_BYTES_MAX, network_of, run_parts};
+use crate::config::LedgerServe;
 use crate::ledger::buffer::StoredLedger;
 use crate::wire::ledger::{LEDGER_BYTES_MAX, SEQUENCE_MAX};
 
@@ -547,12 +548,22 @@ pub fn run(checks: &[FrameCheck], bytes_max: u64) -> (usize, u64) {
 /// How many ledgers are stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Bounds {
-    /// Most ledgers; at least 1.
-    pub ledgers_max: u32,
+    /// Most ledgers; at least 1. For `None`, see [`Bounds::for_ledgers`].
+    pub ledgers_max: Option<u32>,
     /// Most bytes of records.
     pub bytes_max: Option<u64>,
     /// Longest time since a ledger was complete, ns.
     pub age_ns_max: Option<i64>,
+}
+
+impl Bounds {
+    /// The bounds that apply. Without a given number only generated ledgers have one: real ones may be the only copy.
+    ///
+    /// The ledgers decide, and not their source: a relay or a pipe can bring either kind.
+    pub(crate) fn for_ledgers(self, are_real: bool) -> Bounds {
+        let default = (!are_real).then_some(LedgerServe::GENERATED_RETENTION);
+        Bounds { ledgers_max: self.ledgers_max.or(default), ..self }
+    }
 }
 
 /// The oldest ledger within the bounds; `None` without ledgers. The latest is always within them.
@@ -561,13 +572,13 @@ pub fn oldest_within(
     bounds: &Bounds,
     now_utc_ns: i64,
 ) -> Option<u32> {
-    assert!(bounds.ledgers_max >= 1, "at least one ledger is stored");
+    assert!(bounds.ledgers_max != Some(0), "at least one ledger is stored");
     let mut bytes = 0_u64;
     let stays = |(index, record): &(usize, Record)| {
         bytes = bytes.saturating_add(record.bytes());
         let age_ns = now_utc_ns.saturating_sub(record.completed_ns);
         *index == 0
-            || (*index < bounds.ledgers_max as usize
+            || (bounds.ledgers_max.is_none_or(|most| *index < most as usize)
                 && bounds.bytes_max.is_none_or(|most| bytes <= most)
                 && bounds.age_ns_max.is_none_or(|most| age_ns <= most))
     };

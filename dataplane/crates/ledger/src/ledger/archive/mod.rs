@@ -214,8 +214,9 @@ impl Archive {
             // The writer neither seals nor deletes a segment that it does not know.
             segments.clear();
         }
+        let bounds = settings.keeper.bounds.for_ledgers(inventory.latest.is_some());
         if decision.began == ArchiveStart::GoesOn
-            && let Some(warning) = writer::retention_warning(&inventory.records, &settings.keeper.bounds, utc_ns)
+            && let Some(warning) = writer::retention_warning(&inventory.records, &bounds, utc_ns)
         {
             crate::log::warn!("retention {warning}");
         }
@@ -592,7 +593,7 @@ impl Archive {
 /// One line for the user.
 #[cfg(feature = "cli")]
 pub fn delete_all(directory: &Path) -> Result<u64, String> {
-    let bounds = Bounds { ledgers_max: u32::MAX, bytes_max: None, age_ns_max: None };
+    let bounds = Bounds { ledgers_max: Some(u32::MAX), bytes_max: None, age_ns_max: None };
     let keeper = WriterSettings { bounds, ..WriterSettings::default() };
     let settings = ArchiveSettings {
         directory: directory.into(),

@@ -163,7 +163,7 @@ impl ArchiveWriter {
         let joined = serveable.len() as u64;
         // Generated ledgers in earlier segments are of another run, or before a gap.
         let first_segment = serveable.first().map_or(u64::MAX, |first| first.stored.segment);
-        let outside = limits::outside(&serveable, &settings.bounds, utc_ns);
+        let outside = limits::outside(&serveable, &settings.bounds.for_ledgers(latest.is_some()), utc_ns);
         let kept_from = outside.bounds().map_or(0, |(_, last)| last + 1);
         let records = serveable.within(kept_from, u32::MAX);
         let last_written = segments.iter().rev().find_map(|segment| segment.records.last());

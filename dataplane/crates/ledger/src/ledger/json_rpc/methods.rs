@@ -166,7 +166,7 @@ impl Methods {
             )));
         }
         let (oldest, latest) = (oldest.link, latest.link);
-        let window = self.bounds.clone().map(|mut bounds| bounds.look().ledgers_max);
+        let window = self.bounds.clone().and_then(|mut bounds| bounds.look().ledgers_max);
         Ok(json!({
             "status": "healthy",
             "latestLedger": latest.sequence,

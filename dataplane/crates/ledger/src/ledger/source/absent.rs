@@ -13,7 +13,7 @@ pub(crate) fn settings(serve: &LedgerServe) -> LedgerServe {
         source: LedgerSource::Pipe,
         renumber: Some(false),
         compress: Compress::Never,
-        retention: u32::MAX,
+        retention: Some(u32::MAX),
         retention_bytes: Bytes(0),
         retention_age: Span(std::time::Duration::ZERO),
         ..serve.clone()

@@ -38,8 +38,10 @@ pub(super) fn check_ledger(config: &Config, findings: &mut Findings) {
 }
 
 fn check_limits(serve: &LedgerServe, findings: &mut Findings) {
+    if let Some(count) = serve.retention {
+        findings.limits(SECTION, SECTION, &[("retention", count.into())]);
+    }
     let values = [
-        ("retention", serve.retention.into()),
         ("segment_bytes", serve.segment_bytes.into()),
         ("backlog_bytes", serve.backlog_bytes.into()),
         ("start_ledger", serve.start_ledger.into()),

@@ -211,8 +211,9 @@ pub struct LedgerServe {
     /// When a core without work polls instead of sleeping: open (while the source is writing a ledger) or never.
     pub spin: LedgerSpin,
 
-    /// The maximum number of stored ledgers.
-    pub retention: u32,
+    /// The maximum number of stored ledgers. Without it, real ledgers have no limit, and generated ones have 10,000.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retention: Option<u32>,
     /// The most bytes of stored ledgers; 0: no limit.
     pub retention_bytes: Bytes,
     /// The age at which a stored ledger is deleted; 0s: never.
@@ -352,7 +353,7 @@ impl Default for LedgerServe {
             encoder_cores: Vec::new(),
             listen: Listen::Address(SocketAddr::from((Ipv4Addr::LOCALHOST, LedgerServe::PORT))),
             source: LedgerSource::Synthetic,
-            retention: 10_000,
+            retention: None,
             retention_bytes: Bytes(0),
             retention_age: Span(Duration::ZERO),
             segment_bytes: Bytes(1 << 30),
@@ -407,6 +408,9 @@ impl LedgerServe {
     /// An eighth of a chunk. So the end of a ledger is encoded, sent and decoded in an eighth of the time.
     pub const TAIL_SIZE: Bytes = Bytes(32 << 10);
 
+    /// Most generated ledgers without `retention`. Their source has no end and can make them again: 2 GB at the default size.
+    pub const GENERATED_RETENTION: u32 = 10_000;
+
     /// A server with every default.
     pub fn new(core: impl Into<String>) -> LedgerServe {
         LedgerServe { core: core.into(), ..LedgerServe::default() }
@@ -455,6 +459,16 @@ impl LedgerServe {
     /// The ledger node's own directory.
     pub fn storage_dir(&self) -> PathBuf {
         self.storage_dir.clone().unwrap_or_else(|| self.data_dir.join("captive-core"))
+    }
+
+    /// Whether the server numbers the ledgers itself. Those of any other source may be real.
+    pub fn generates(&self) -> bool {
+        self.source == LedgerSource::Synthetic || self.source != LedgerSource::Follow && self.renumber()
+    }
+
+    /// The limit for the number of stored ledgers, if each source that may give real ledgers does so.
+    pub fn expected_retention(&self) -> Option<u32> {
+        self.retention.or(self.generates().then_some(LedgerServe::GENERATED_RETENTION))
     }
 
     /// Whether ledgers get new numbers.

@@ -86,7 +86,7 @@ fn forecast(bounds: &Value, bytes_max: Option<f64>, [kept, free]: [f64; 2], rate
     (level, format!("the disk is full in {}", about(free / rate)))
 }
 
-/// The archive's limit is a number of ledgers. Their size is the mean of those written since the start.
+/// The archive's limit can be a number of ledgers. Their size is the mean of those written since the start.
 fn ledgers(status: &Value) -> Option<Row> {
     let ledger = &status["ledger"];
     let (bounds, free, rate) = (&ledger["bounds"], ledger["free_bytes"].as_f64(), rate(status, ledger));
@@ -103,9 +103,9 @@ fn ledgers(status: &Value) -> Option<Row> {
         (Some(rate), Some(free)) => {
             let each = count("written_bytes") / count("written").max(1.0);
             let kept = each * (count("latest") - count("oldest") + 1.0 - count("missing_ledgers"));
-            let by_count = each * number(&bounds["ledgers_max"]) as f64;
-            let most = bounds["bytes_max"].as_f64().map_or(by_count, |most| most.min(by_count));
-            forecast(bounds, Some(most), [kept, free], rate)
+            let by_count = bounds["ledgers_max"].as_f64().map(|count| each * count);
+            let most = by_count.into_iter().chain(bounds["bytes_max"].as_f64()).reduce(f64::min);
+            forecast(bounds, most, [kept, free], rate)
         }
         _ => (Level::Good, "no estimate yet".into()),
     };

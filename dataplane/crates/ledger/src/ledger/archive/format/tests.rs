@@ -131,7 +131,7 @@ fn only_ledgers_without_a_gap_to_the_latest_are_served() {
 fn count_bytes_and_age_are_limited() {
     let (_, records) = segment(1, 1, 10, 19, false);
     let oldest = |ledgers_max, bytes_max, age_ns_max| {
-        oldest_within(records.iter().copied(), &Bounds { ledgers_max, bytes_max, age_ns_max }, 2_000)
+        oldest_within(records.iter().copied(), &Bounds { ledgers_max: Some(ledgers_max), bytes_max, age_ns_max }, 2_000)
     };
     assert_eq!(oldest(100, None, None), Some(10));
     assert_eq!(oldest(3, None, None), Some(17));
@@ -142,7 +142,7 @@ fn count_bytes_and_age_are_limited() {
     assert_eq!(oldest(100, Some(0), None), Some(19), "the latest stays");
     assert_eq!(oldest(100, None, Some(300)), Some(17));
     assert_eq!(
-        oldest_within(std::iter::empty(), &Bounds { ledgers_max: 1, bytes_max: None, age_ns_max: None }, 0),
+        oldest_within(std::iter::empty(), &Bounds { ledgers_max: Some(1), bytes_max: None, age_ns_max: None }, 0),
         None
     );
 }

@@ -1,7 +1,8 @@
 //! Makes the writer's next write. Small ledgers that wait share one: each operation wakes two threads, which can take
 //! milliseconds on a busy host.
 
-use super::{ArchiveWriter, DiskOperation, InFlight, Record, SEGMENT_LEDGERS_MAX, SEGMENTS_WANTED, UnwrittenLedger};
+use super::limits::segment_share;
+use super::{ArchiveWriter, DiskOperation, InFlight, Record, SEGMENT_LEDGERS_MAX, UnwrittenLedger};
 use crate::ledger::archive::format::{self, INDEX_ENTRY_BYTES, RECORD_HEADER_BYTES};
 use crate::ledger::buffer::{LedgerBuffer, LedgerLocation, wire_bytes};
 
@@ -23,7 +24,7 @@ impl ArchiveWriter {
     /// Whether a segment of `count` records takes `next` after its `last` one: no ledger is missing, and it has room.
     pub(super) fn takes(&self, count: usize, last: &Record, next: &UnwrittenLedger) -> bool {
         last.stored.sequence.checked_add(1) == Some(next.facts.sequence)
-            && count < (self.settings.bounds.ledgers_max / SEGMENTS_WANTED).min(SEGMENT_LEDGERS_MAX) as usize
+            && count < segment_share(&self.settings.bounds, &self.records).min(SEGMENT_LEDGERS_MAX as usize)
             && last.stored.offset + last.bytes() + next.record_bytes() <= self.settings.segment_bytes
     }
 

@@ -1,6 +1,7 @@
 //! Decides which ledgers the archive's writer deletes: the oldest ones, by the limits of retention or for a full disk.
 
 use super::{ArchiveWriter, Bounds, ClosedSegment, InFlight, SEGMENTS_WANTED};
+use crate::config::LedgerServe;
 use crate::ledger::archive::format::oldest_within;
 use crate::ledger::archive::index::Index;
 use crate::ledger::buffer::LedgerBuffer;
@@ -24,16 +25,23 @@ pub(super) fn outside(records: &Index, bounds: &Bounds, utc_ns: i64) -> Ranges {
     last.map(|last| records.ranges().within(0, last)).unwrap_or_default()
 }
 
+/// The ledgers of a usual segment. Without a limit, segments grow with the store: a full disk then deletes only a small part of it.
+pub(super) fn segment_share(bounds: &Bounds, records: &Index) -> usize {
+    let unlimited = records.len().max(LedgerServe::GENERATED_RETENTION as usize);
+    bounds.ledgers_max.map_or(unlimited, |most| most as usize) / SEGMENTS_WANTED as usize
+}
+
 /// Names the ledgers that a start with these bounds deletes, as a text about `retention`. `None` for a part of one usual
 /// segment: each restart finds that.
 pub(crate) fn retention_warning(records: &Index, bounds: &Bounds, utc_ns: i64) -> Option<String> {
     let ledgers = outside(records, bounds, utc_ns);
     let oldest_kept = records.get(records.ranges().above(ledgers.bounds()?.1)?)?;
     let is_usual = records.first()?.stored.segment == oldest_kept.stored.segment
-        && ledgers.count() <= u64::from(bounds.ledgers_max / SEGMENTS_WANTED);
+        && ledgers.count() <= segment_share(bounds, records) as u64;
     let all = records.len();
     let kept = all - ledgers.count() as usize;
-    let by = if kept < bounds.ledgers_max as usize { " within retention_bytes and retention_age" } else { "" };
+    let is_below_count = bounds.ledgers_max.is_none_or(|most| kept < most as usize);
+    let by = if is_below_count { " within retention_bytes and retention_age" } else { "" };
     (!is_usual).then(|| format!("keeps only {kept} of {all} stored ledgers{by}: ledgers {ledgers} will be deleted"))
 }
 
@@ -123,13 +131,13 @@ impl ArchiveWriter {
     /// Deletes ledgers outside the bounds, and segments without any other.
     pub(super) fn enforce(&mut self, ledgers: &mut LedgerBuffer, now: i64, utc_ns: i64) {
         self.clock.update(now, utc_ns);
-        let bounds = self.settings.bounds;
+        let bounds = self.settings.bounds.for_ledgers(ledgers.is_real());
         // A real ledger gives its place only to one that is written: the disk may never take the others.
         let waiting = if self.keeps_when_full || ledgers.is_real() { 0 } else { self.queue.len() };
         while let Some((oldest, _)) = self.records.ranges().bounds()
             && self.records.len() > 1
         {
-            let over = self.records.len() + waiting > bounds.ledgers_max as usize
+            let over = bounds.ledgers_max.is_some_and(|most| self.records.len() + waiting > most as usize)
                 || bounds.bytes_max.is_some_and(|most| self.record_bytes > most)
                 || bounds.age_ns_max.is_some_and(|most| self.oldest_age_ns(utc_ns) > most);
             // The buffer may have dropped this ledger already.

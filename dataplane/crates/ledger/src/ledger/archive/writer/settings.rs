@@ -30,7 +30,7 @@ impl Default for WriterSettings {
     fn default() -> WriterSettings {
         WriterSettings {
             // The default of remote-core-poc.
-            bounds: Bounds { ledgers_max: 10_000, bytes_max: None, age_ns_max: None },
+            bounds: Bounds { ledgers_max: None, bytes_max: None, age_ns_max: None },
             segment_bytes: 1 << 30,
             sync: SyncPolicy::Interval(1_000_000_000),
             retry_ns: 200_000_000,

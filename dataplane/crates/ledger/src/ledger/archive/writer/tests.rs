@@ -4,7 +4,7 @@ use crate::units::NANOS_PER_SECOND;
 use crate::wire::ledger::{Begin, End};
 
 const SETTINGS: WriterSettings = WriterSettings {
-    bounds: Bounds { ledgers_max: 32, bytes_max: None, age_ns_max: None },
+    bounds: Bounds { ledgers_max: Some(32), bytes_max: None, age_ns_max: None },
     segment_bytes: 1 << 20,
     sync: SyncPolicy::EveryLedger,
     retry_ns: 50,
@@ -63,7 +63,7 @@ fn new_limits_take_effect_at_once() {
         kit.all();
     }
     assert_eq!(kit.ledgers.bounds(), (1, 20));
-    let bounds = Bounds { ledgers_max: 5, ..SETTINGS.bounds };
+    let bounds = Bounds { ledgers_max: Some(5), ..SETTINGS.bounds };
     kit.writer.set_bounds(bounds, &mut kit.ledgers, 0, 0);
     assert_eq!(kit.ledgers.bounds(), (16, 20), "fewer");
     kit.writer.set_bounds(SETTINGS.bounds, &mut kit.ledgers, 0, 0);
@@ -247,7 +247,7 @@ fn found(number: u64, first: u32, last: u32, sealed: bool) -> Segment {
 #[test]
 fn an_existing_directory_is_continued_within_the_limits() {
     let segments = || vec![found(3, 1, 4, true), found(4, 9, 12, true), found(5, 13, 14, false)];
-    let bounds = Bounds { ledgers_max: 3, ..SETTINGS.bounds };
+    let bounds = Bounds { ledgers_max: Some(3), ..SETTINGS.bounds };
     for (bounds, oldest, left_out) in [(SETTINGS.bounds, 9, 4), (bounds, 12, 4)] {
         let (writer, opened) = ArchiveWriter::of_segments(segments(), run(1), WriterSettings { bounds, ..SETTINGS }, 0);
         let mut kit = Kit { ledgers: LedgerBuffer::of(writer.stored()), writer, now: 0, utc_ns: 0 };
@@ -256,7 +256,7 @@ fn an_existing_directory_is_continued_within_the_limits() {
         kit.ledger(15);
         assert!(kit.all().contains(&"write 6 at 512".to_string()), "a new segment");
     }
-    let bounds = Bounds { ledgers_max: 2, ..SETTINGS.bounds };
+    let bounds = Bounds { ledgers_max: Some(2), ..SETTINGS.bounds };
     let (writer, _) = ArchiveWriter::of_segments(segments(), run(1), WriterSettings { bounds, ..SETTINGS }, 0);
     let mut kit = Kit { ledgers: LedgerBuffer::of(writer.stored()), writer, now: 0, utc_ns: 0 };
     assert_eq!(kit.all()[..2], ["delete 3", "delete 4"]);

@@ -126,7 +126,8 @@ impl Fill {
             _ => start,
         };
         let newest = listed.at_or_after(ranges.newest().1).map(|(first, last)| Missing { first, last });
-        let older = missing(&Vec::from_iter(ranges.iter()), start, self.parts.bounds.look().ledgers_max);
+        let ledgers_max = self.parts.bounds.look().ledgers_max.unwrap_or(u32::MAX);
+        let older = missing(&Vec::from_iter(ranges.iter()), start, ledgers_max);
         newest.into_iter().chain(older).collect()
     }
 

@@ -50,7 +50,7 @@ impl Host {
     pub(super) fn new(tools: &mut Tools<'_>) -> Host {
         let ledgers_max = [5, 20, 70, 200][tools.random.random_range(0..4)];
         let settings = WriterSettings {
-            bounds: Bounds { ledgers_max, bytes_max: None, age_ns_max: None },
+            bounds: Bounds { ledgers_max: Some(ledgers_max), bytes_max: None, age_ns_max: None },
             segment_bytes: tools.random.random_range(1_500..9_000),
             sync: SyncPolicy::Seal,
             retry_ns: 0,
@@ -178,7 +178,7 @@ impl Host {
     fn check_deletions(&mut self, was_full: bool, tools: &mut Tools<'_>) {
         let ranges = self.ledgers.ranges();
         let served: u32 = ranges.iter().map(|(first, last)| last - first + 1).sum();
-        let is_retention = was_full || served >= self.settings.bounds.ledgers_max;
+        let is_retention = was_full || self.settings.bounds.ledgers_max.is_some_and(|most| served >= most);
         self.owed.retain(|&sequence| {
             let is_served = ranges.contains(sequence);
             let was_oldest = served == 0 || sequence < ranges.bounds().unwrap_or_default().0;
