@@ -165,7 +165,7 @@ def full_disk(trial: Trial, random: Random) -> None:
 
 @event
 def full_disk_with_reader(trial: Trial, random: Random) -> None:
-    """Fill the disk while an export waits for a slow backup."""
+    """Fill the disk while an export waits for a slow backup. It pins no segment."""
     # More bytes than the export keeps in its buffer.
     add_segments(trial, 4, 20_000)
     first = max((gap["last"] + 1 for gap in trial.server.status()["gaps"]), default=trial.server.status()["oldest"])
@@ -173,11 +173,7 @@ def full_disk_with_reader(trial: Trial, random: Random) -> None:
     reader = trial.host.start("ledger", "export", trial.account.data_dir, *flags, stdout=subprocess.PIPE)
     assert reader.stdout
     reader.stdout.read(1)
-    pinned = set()
-    for descriptor in Path(f"/proc/{reader.pid}/fd").iterdir():
-        with suppress(FileNotFoundError):
-            pinned.add(descriptor.readlink())
-    _fill_disk(trial, random, pinned & set(segments(trial.account.data_dir)))
+    _fill_disk(trial, random, set())
     reader.kill()
 
 

@@ -27,6 +27,7 @@ const COMMAND: &str = "ledger export";
 ///
 /// The directory is only read, also while a server writes to it. Each ledger is verified. A data lake gets only the objects that it
 /// lacks, and only if they fit its network, layout and history. If ledgers are missing in the result, the exit code is 1.
+/// If a ledger or a segment is damaged, it is 3.
 #[derive(clap::Args, Debug)]
 #[command(allow_negative_numbers = true)]
 pub struct Args {
@@ -95,7 +96,8 @@ pub fn run(args: Args) -> Outcome {
             "--out {out}: is the directory of the stored ledgers: write to another directory"
         )));
     }
-    let mut reader = Reader::open(&directory).map_err(|error| Failure::host(error.to_string()))?;
+    // An open segment would keep the server from making room on a full disk.
+    let mut reader = Reader::on_demand(&directory).map_err(|error| Failure::host(error.to_string()))?;
     for bad in reader.unreadable() {
         tracing::warn!("{}: {}", bad.path.display(), bad.what);
     }
@@ -221,6 +223,7 @@ fn exit_of(error: &ExportError) -> Exit {
         ExportError::Read(_)
         | ExportError::Interrupted { .. }
         | ExportError::Damaged { .. }
+        | ExportError::Unreadable { .. }
         | ExportError::Newer { .. } => Exit::Damage,
         // The file belongs to another program.
         ExportError::Place(LocationError::Io { source, .. }) if source.kind() == ErrorKind::AlreadyExists => {

@@ -82,7 +82,9 @@ fn a_released_archive_with_a_gap_is_exported_and_names_the_gap() {
 #[test]
 fn a_released_archive_names_the_ledgers_that_a_full_disk_has_cost() {
     let Some(released) = Released::copy(FOURTH) else { return };
-    released.output(&["ledger", "export", "ledgers", "--out", "exported"]);
+    let output = sluice_in(released.folder.path(), &["ledger", "export", "ledgers", "--out", "exported"]);
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    assert!(text(&output.stderr).contains("11 to 12"), "{output:?}");
     holds_the_sums(&released, "exported", 9);
     assert_eq!(released.names("exported", ".xdr").len(), 9);
     let output = sluice_in(released.folder.path(), &["ledger", "gaps", "ledgers"]);

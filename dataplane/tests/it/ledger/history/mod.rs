@@ -2,6 +2,7 @@
 //! history joins it.
 
 mod disk;
+mod export;
 mod failures;
 mod gaps;
 pub(super) mod kept;

@@ -102,6 +102,12 @@ impl Index {
         part
     }
 
+    /// The ledgers that are read from this segment. It looks at each record.
+    pub fn in_segment(&self, segment: u64) -> Ranges {
+        let inside = self.0.iter().filter(|(_, entry)| entry.segment == segment);
+        inside.map(|(sequence, _)| (sequence, sequence)).collect()
+    }
+
     pub fn catch_up(&mut self, original: &Index, changed: &Ranges) {
         self.0.catch_up(&original.0, changed);
     }

@@ -1,5 +1,5 @@
 //! Reads stored ledgers for an export, or for a source that repeats them. A server may write to the directory at the same time.
-//! The oldest segments stay open, so their ledgers stay readable here when it deletes them.
+//! [`Reader::open`] keeps the oldest segments open, so their ledgers stay readable here when it deletes them.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -71,8 +71,12 @@ impl Reader {
         Reader::holding(directory, HELD_MAX)
     }
 
-    /// As [`Reader::open`], but each read opens its segment. So a deleted segment frees its space at once.
-    pub(crate) fn on_demand(directory: &Path) -> Result<Reader, DirectoryError> {
+    /// As [`Reader::open`], but each read opens its segment. So a server can delete any segment of a full disk, and a later read
+    /// fails with [`std::io::ErrorKind::NotFound`].
+    ///
+    /// # Errors
+    /// See [`DirectoryError`].
+    pub fn on_demand(directory: &Path) -> Result<Reader, DirectoryError> {
         Reader::holding(directory, 0)
     }
 

@@ -1,5 +1,7 @@
 //! Exports stored ledgers: one file for each, or the layout of a Galexie data lake.
 
+use std::path::PathBuf;
+
 use super::galexie::{Batch, LayoutError, Manifest};
 use crate::disk::location::{Location, LocationError};
 use crate::ledger::archive::{ReadError, Reader};
@@ -136,6 +138,9 @@ pub enum ExportError {
     /// The selection has gaps.
     #[error("ledgers {0} are not stored, and a stream must not have a gap: choose one part with --start and --end")]
     StreamWithGaps(Ranges),
+    /// A segment that is not served may have selected ledgers.
+    #[error("{}: {what}: ledgers may be missing: restore that file or move it away, or name stored ledgers with --start and --end", .path.display())]
+    Unreadable { path: PathBuf, what: String },
 }
 
 const ONE_WRONG_LEDGER: &str = "if you have taken that ledger back, move this file away, and export again";
@@ -179,8 +184,15 @@ pub struct Report {
     pub present: u64,
     /// Ledgers that the location lacks.
     pub gaps: Ranges,
-    /// The first stored ledger that was damaged.
-    pub damage: Option<ReadError>,
+    /// The first stored ledger that was damaged, or else a segment that cannot be read.
+    pub damage: Option<ExportError>,
+}
+
+/// The ledgers that a destination lacks: the `wanted` ones, and all between those that it has. An earlier export may have left these.
+fn gaps(held: &Ranges, wanted: &Ranges) -> Ranges {
+    let mut gaps: Ranges = held.gaps().collect();
+    gaps.extend(wanted.minus(held).iter());
+    gaps
 }
 
 /// Exports all selected ledgers that are stored. `progress` gets the sequence of each written ledger, and the number of all.
@@ -192,8 +204,8 @@ pub fn export(
     settings: &Settings,
     progress: impl FnMut(u32, u64),
 ) -> Result<Report, ExportError> {
-    let mut stored = Stored::new(reader);
-    let range = stored.chosen(selection)?;
+    let mut stored = Stored::new(reader, selection);
+    let range = stored.chosen()?;
     match form {
         Form::Plain => plain::files(&mut stored, place, range, settings.replace, progress),
         Form::Galexie(manifest) => lake::export(&mut stored, place, range, manifest, settings, progress),
@@ -207,8 +219,8 @@ pub fn stream(
     out: &mut impl std::io::Write,
     progress: impl FnMut(u32, u64),
 ) -> Result<(), ExportError> {
-    let mut stored = Stored::new(reader);
-    let range = stored.chosen(selection)?;
+    let mut stored = Stored::new(reader, selection);
+    let range = stored.chosen()?;
     plain::stream(&mut stored, range, out, progress)
 }
 

@@ -44,7 +44,7 @@ impl Watch {
             _ => false,
         };
         if !is_appended {
-            *reader = Reader::open(&self.directory)?;
+            *reader = Reader::on_demand(&self.directory)?;
         }
         self.seen = now;
         Ok(true)

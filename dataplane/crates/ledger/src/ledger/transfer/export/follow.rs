@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use super::lake::{Compare, Lake, complete};
 use super::stored::Stored;
-use super::{ExportError, Report, Selection, Settings};
+use super::{ExportError, Report, Selection, Settings, gaps};
 use crate::disk::location::Location;
-use crate::ledger::archive::{Reader, Watch};
+use crate::ledger::archive::{Reader, UnreadableFile, Watch};
 use crate::ledger::ranges::Ranges;
 use crate::ledger::transfer::galexie::Manifest;
 use crate::sys::clock;
@@ -30,21 +30,23 @@ pub fn follow(
     if let Some(start) = selection.start.filter(|start| *start > end) {
         return Err(ExportError::Nothing(format!("ledgers {start} to {end}: the end is before the start")));
     }
-    let mut stored = Stored::new(reader);
-    let oldest = stored.ranges().bounds().map(|(oldest, _)| oldest);
+    let mut stored = Stored::new(reader, selection);
+    let oldest = stored.bounds().map(|(oldest, _)| oldest);
     // The lowest ledger that the lake must have.
     let mut lowest = selection.start.or(oldest);
     let mut lake = Lake::open(place, manifest, settings, (lowest.unwrap_or(end), end))?;
     let (mut wanted, mut logged, mut checked) = (Ranges::default(), Ranges::default(), None);
     crate::log::info!(lake = place.name(""), has = %lake.held(), "following the stored ledgers");
+    let mut logged_files = stored.reader.unreadable().to_vec();
     let mut is_changed = true;
     while !stop::asked() {
         if is_changed {
             // An import or a relay may have replaced the damaged ledgers.
-            (stored.damaged, stored.damage) = (Ranges::default(), None);
+            (stored.unread, stored.damage) = (Ranges::default(), None);
+            log_unreadable(stored.reader.unreadable(), &mut logged_files);
         }
         let ranges = stored.ranges();
-        if let Some((oldest, latest)) = ranges.bounds().filter(|_| is_changed) {
+        if let Some((oldest, latest)) = stored.bounds().filter(|_| is_changed) {
             // A reset of the server begins another run, and a node may give another network after a gap.
             let history = Some((stored.reader.run().cloned(), Ranges::from_iter(ranges.gaps())));
             if history != checked {
@@ -65,7 +67,7 @@ pub fn follow(
                 }
                 added => added?,
             }
-            log_gaps(&lake.gaps(&wanted), &mut logged);
+            log_gaps(&gaps(lake.held(), &wanted), &mut logged);
             if latest >= end {
                 break;
             }
@@ -74,10 +76,18 @@ pub fn follow(
         is_changed = watch.refresh(stored.reader).map_err(std::io::Error::other)?;
     }
     // Another export may have filled gaps meanwhile.
-    if let Some(lowest) = lowest.filter(|_| !lake.gaps(&wanted).is_empty()) {
+    if let Some(lowest) = lowest.filter(|_| !gaps(lake.held(), &wanted).is_empty()) {
         lake.list((lowest, end))?;
     }
     Ok(lake.report(&mut stored, &wanted))
+}
+
+/// Logs each unreadable segment once.
+fn log_unreadable(files: &[UnreadableFile], logged: &mut Vec<UnreadableFile>) {
+    for file in files.iter().filter(|file| !logged.contains(file)) {
+        crate::log::warn!("{}: {}", file.path.display(), file.what);
+    }
+    *logged = files.to_vec();
 }
 
 /// Logs each gap once.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::stored::Stored;
-use super::{ExportError, Exported, Replace, Report, Settings, interrupted};
+use super::{ExportError, Exported, Replace, Report, Settings, gaps, interrupted};
 use crate::disk::location::Location;
 use crate::ledger::meta_stream::chain::Link;
 use crate::ledger::meta_stream::copies::PoorerCopy;
@@ -132,20 +132,13 @@ impl<'a> Lake<'a> {
         &self.listing.held
     }
 
-    /// The gaps between the known objects, and the `wanted` ledgers that are missing.
-    pub(super) fn gaps(&self, wanted: &Ranges) -> Ranges {
-        let mut gaps: Ranges = self.held().gaps().collect();
-        gaps.extend(wanted.minus(self.held()).iter());
-        gaps
-    }
-
     /// The result of an export of the `wanted` ledgers.
     pub(super) fn report(&self, stored: &mut Stored<'_>, wanted: &Ranges) -> Report {
         let there = wanted.minus(&wanted.minus(self.held()));
         let (first, last) = there.bounds().unwrap_or_default();
         let present = there.count().saturating_sub(self.exported.ledgers);
         let exported = Exported { first, last, ..self.exported };
-        Report { exported, present, gaps: self.gaps(wanted), damage: stored.damage.take() }
+        Report { exported, present, gaps: gaps(self.held(), wanted), damage: stored.take_damage(self.held()) }
     }
 
     /// Checks the lake's manifest, if it has one. Returns the directory of the ledgers, if it names one.
@@ -294,7 +287,7 @@ impl<'a> Lake<'a> {
         Ok(())
     }
 
-    /// The ledgers of a batch; `None` if one is damaged.
+    /// The ledgers of a batch; `None` if one is damaged or deleted.
     fn read(&mut self, stored: &mut Stored<'_>, batch: Batch) -> Result<Option<NewObject>, ExportError> {
         let (mut metas, mut ends) = (Vec::new(), None::<Ends>);
         for sequence in batch.begins()..=batch.last {

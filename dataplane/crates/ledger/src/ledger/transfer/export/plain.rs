@@ -3,7 +3,7 @@
 use std::io::Write;
 
 use super::stored::Stored;
-use super::{ExportError, Exported, Replace, Report, interrupted};
+use super::{ExportError, Exported, Replace, Report, gaps, interrupted};
 use crate::disk::location::Location;
 use crate::ledger::client::files;
 use crate::ledger::meta_stream;
@@ -21,13 +21,18 @@ pub(super) fn stream(
     out: &mut impl Write,
     mut progress: impl FnMut(u32, u64),
 ) -> Result<(), ExportError> {
+    if let Some(unreadable) = stored.unreadable(&Ranges::default()) {
+        return Err(unreadable);
+    }
     let gaps = stored.ranges().missing(first, last);
     if !gaps.is_empty() {
         return Err(ExportError::StreamWithGaps(gaps));
     }
+
     for sequence in first..=last {
         let Some((bytes, _)) = stored.read(sequence)? else {
-            return Err(ExportError::from(stored.damage.take().expect("kept by the read")));
+            let deleted = ExportError::StreamWithGaps(stored.ranges().missing(sequence, last));
+            return Err(stored.damage.take().map_or(deleted, ExportError::from));
         };
         out.write_all(&meta_stream::mark(bytes.len()))?;
         out.write_all(&bytes)?;
@@ -82,7 +87,11 @@ pub(super) fn files(
     if exported.objects > 0 {
         place.sync()?;
     }
-    Ok(Report { exported, present, gaps: held.missing(first, last), damage: stored.damage.take() })
+
+    // A file that the user has compressed is no gap.
+    held.extend(names.iter().filter_map(|name| files::sequence_of_packed(name)).map(|one| (one, one)));
+    let wanted = Ranges::from_iter([(first, last)]);
+    Ok(Report { exported, present, gaps: gaps(&held, &wanted), damage: stored.take_damage(&held) })
 }
 
 /// Writes a ledger's file. Returns its sequence and its bytes; no bytes if another node's copy stays.

@@ -1,5 +1,7 @@
 //! Reads the ledgers of an export, and checks that they are one chain of one network.
 
+use std::io::ErrorKind;
+
 use super::{ExportError, Selection};
 use crate::ledger::archive::format::network_of;
 use crate::ledger::archive::{ReadError, Reader};
@@ -16,29 +18,57 @@ pub(super) type Ledger = (Vec<u8>, Option<Link>);
 /// The ledgers of a data directory.
 pub(super) struct Stored<'a> {
     pub(super) reader: &'a mut Reader,
+    selection: Selection,
     /// The real ledger that was read last.
     last: Option<Link>,
-    /// Ledgers that cannot be read.
-    pub(super) damaged: Ranges,
-    /// The error of the first of them.
+    /// Ledgers that cannot be read: they are damaged, or the server has deleted them meanwhile.
+    pub(super) unread: Ranges,
+    /// The error of the first damaged one.
     pub(super) damage: Option<ReadError>,
 }
 
 impl<'a> Stored<'a> {
-    pub(super) fn new(reader: &'a mut Reader) -> Stored<'a> {
-        Stored { reader, last: None, damaged: Ranges::default(), damage: None }
+    pub(super) fn new(reader: &'a mut Reader, selection: Selection) -> Stored<'a> {
+        Stored { reader, selection, last: None, unread: Ranges::default(), damage: None }
     }
 
-    /// The ledgers that are not known to be damaged.
+    /// The ledgers that are not known to be unreadable.
     pub(super) fn ranges(&self) -> Ranges {
-        self.reader.ranges().minus(&self.damaged)
+        self.reader.ranges().minus(&self.unread)
+    }
+
+    /// The oldest and the latest ledger that the directory should have. Those that it is known to have lost count too.
+    pub(super) fn bounds(&self) -> Option<(u32, u32)> {
+        Ranges::from_iter(self.reader.ranges().bounds().into_iter().chain(self.reader.damaged().bounds())).bounds()
+    }
+
+    /// The damage that keeps the export from being complete, if the destination has the `held` ledgers.
+    pub(super) fn take_damage(&mut self, held: &Ranges) -> Option<ExportError> {
+        self.damage.take().map(ExportError::from).or_else(|| self.unreadable(held))
+    }
+
+    /// A segment that is not served. Nothing shows which ledgers it should give, so only a named range can be complete without it.
+    pub(super) fn unreadable(&self, held: &Ranges) -> Option<ExportError> {
+        if let Selection { start: Some(start), end: Some(end) } = self.selection
+            && self.ranges().missing(start, end).minus(held).is_empty()
+        {
+            return None;
+        }
+
+        let file = self.reader.unreadable().first()?;
+        Some(ExportError::Unreadable { path: file.path.clone(), what: file.what.clone() })
     }
 
     /// The first and the last ledger to export. There may be gaps between them.
-    pub(super) fn chosen(&self, selection: Selection) -> Result<(u32, u32), ExportError> {
+    pub(super) fn chosen(&self) -> Result<(u32, u32), ExportError> {
+        // The selection is no mistake of the user if an unreadable segment may have its ledgers.
+        self.selected().map_err(|refusal| self.unreadable(&Ranges::default()).unwrap_or(refusal))
+    }
+
+    fn selected(&self) -> Result<(u32, u32), ExportError> {
         let nothing = || ExportError::Nothing("no ledgers are stored there".into());
-        let (oldest, latest) = self.ranges().bounds().ok_or_else(nothing)?;
-        let (first, last) = (selection.start.unwrap_or(oldest), selection.end.unwrap_or(latest));
+        let (oldest, latest) = self.bounds().ok_or_else(nothing)?;
+        let (first, last) = (self.selection.start.unwrap_or(oldest), self.selection.end.unwrap_or(latest));
         if first > last {
             return Err(ExportError::Nothing(format!("ledgers {first} to {last}: the end is before the start")));
         }
@@ -48,17 +78,27 @@ impl<'a> Stored<'a> {
         }
     }
 
-    /// Reads a ledger, and judges it against the one that was read before. `None`: it is damaged.
+    /// Reads a ledger, and judges it against the one that was read before. `None`: it is damaged, or deleted.
     pub(super) fn read(&mut self, sequence: u32) -> Result<Option<Ledger>, ExportError> {
+        if self.unread.contains(sequence) {
+            return Ok(None);
+        }
+
         let bytes = match self.reader.read(sequence) {
             Ok(ledger) => ledger.bytes.to_vec(),
             Err(error @ ReadError::Damaged { .. }) => {
-                self.damaged.insert(sequence, sequence);
+                self.unread.insert(sequence, sequence);
                 self.damage.get_or_insert(error);
+                return Ok(None);
+            }
+            Err(ReadError::Io(error)) if error.kind() == ErrorKind::NotFound => {
+                let segment = self.reader.find(sequence).expect("the read has found it").stored.segment;
+                self.unread.extend(self.reader.records().in_segment(segment).iter());
                 return Ok(None);
             }
             Err(error) => return Err(error.into()),
         };
+
         let link = Link::of(sequence, &bytes);
         if let (Some(link), Some(last)) = (link, std::mem::replace(&mut self.last, link)) {
             link.after(&last).map_err(|other| ExportError::Broken(Box::new(other)))?;
