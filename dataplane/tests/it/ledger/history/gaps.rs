@@ -100,6 +100,28 @@ fn a_damaged_ledger_is_a_gap_of_one() {
 }
 
 #[test]
+fn a_missing_segment_is_one_gap_of_all_its_ledgers() {
+    let Some(site) = Site::new() else { return };
+    for ledgers in [2..=5, 6..=12, 13..=20] {
+        site.cat(&site.stream(ledgers), &[]).end(0);
+    }
+    site.set(&[("lcl", "20")]);
+    let server = site.pipe(&[]).reach(20);
+    let name = sluice::internal::ledger::archive::segment_name(2);
+    fs::remove_file(site.path("data/ledgers").join(&name)).expect("removed");
+
+    let said = server.follow(1, 2, 20);
+    assert!(said.contains("--start 13"), "{said}");
+    server.follow(0, 13, 20);
+
+    // The node fills the gap like any other.
+    site.set(&[("lcl", "5")]);
+    let log = server.show("{\"oldest\":2,\"latest\":20,").stop(0);
+    assert!(log.contains(&format!("{name} had ledgers 6 to 12")), "{log}");
+    site.assert_stored("data", &[(2, 20)]);
+}
+
+#[test]
 fn damage_in_an_unsealed_segment_or_in_the_latest_ledger_costs_no_other() {
     let Some(site) = Site::with_ledgers() else { return };
     damage(&site, 20);

@@ -17,6 +17,14 @@ const RANGES_MAX: usize = 65_536;
 /// Two numbers of ten digits, a space and the line's end.
 const LINE_BYTES_MAX: usize = 22;
 
+/// Why a stored ledger cannot be read.
+pub(super) enum Loss {
+    /// Its record or its frames have this damage.
+    Damaged(String),
+    /// Its segment's file is missing. So all ledgers of that segment are lost.
+    Missing,
+}
+
 /// The ledgers in a directory's file; none if it cannot be read.
 pub(super) fn load(directory: &Path) -> Ranges {
     let bytes = file::read_small(&directory.join(NAME), (RANGES_MAX * LINE_BYTES_MAX) as u64).unwrap_or_default();

@@ -7,11 +7,13 @@
 //! - It fills [`History::missing`] with a [`Filler`](super::fill::Filler), on a thread of its own.
 
 use std::collections::VecDeque;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
+use super::damage::Loss;
 use super::directory::UnreadableFile;
 use super::format::LedgerFacts;
 use super::index::Index;
@@ -66,7 +68,7 @@ struct State {
     ranges: Ranges,
     damaged: Ranges,
     /// Damage that other threads have found, until the owner takes it. Each ledger is here at most once.
-    reported: Vec<(StoredLedger, String)>,
+    reported: Vec<(StoredLedger, Loss)>,
     unserved: Vec<UnreadableFile>,
     /// The configuration names another network than the stored run.
     is_of_other_network: bool,
@@ -196,11 +198,26 @@ impl History {
         self.state().damaged.copy_from(damaged);
     }
 
-    /// Reports a stored ledger that cannot be read. The owner ignores a copy that it no longer serves.
+    /// Reports a stored ledger that is damaged.
     pub fn report_damage(&self, stored: StoredLedger, what: String) {
+        self.report(stored, Loss::Damaged(what));
+    }
+
+    /// Reports that the file of this ledger is missing. From now on, no ledger of that file counts as written.
+    pub fn report_missing(&self, stored: StoredLedger) {
+        let mut written = self.lock_written();
+        let inside = written.records.in_segment(stored.segment);
+        written.hidden.extend(inside.iter());
+        drop(written);
+
+        self.report(stored, Loss::Missing);
+    }
+
+    /// The owner ignores a copy that it no longer serves.
+    fn report(&self, stored: StoredLedger, loss: Loss) {
         let mut state = self.state();
         if state.reported.iter().all(|(known, _)| *known != stored) {
-            state.reported.push((stored, what));
+            state.reported.push((stored, loss));
         }
         self.0.has_reported.store(true, Ordering::Relaxed);
         drop(state);
@@ -208,7 +225,7 @@ impl History {
     }
 
     /// For the owner: the damage that was reported since the last call.
-    pub(super) fn take_reported(&self) -> Vec<(StoredLedger, String)> {
+    pub(super) fn take_reported(&self) -> Vec<(StoredLedger, Loss)> {
         if !self.0.has_reported.load(Ordering::Relaxed) {
             return Vec::new();
         }
@@ -234,17 +251,6 @@ impl History {
     pub fn written(&self) -> Ranges {
         let written = self.lock_written();
         written.records.ranges().minus(&written.hidden)
-    }
-
-    /// The file of this ledger is missing. So its neighbours in that file no longer count as written.
-    #[cfg(feature = "appliance")]
-    pub fn hide_segment(&self, stored: StoredLedger) {
-        let Written { records, hidden, .. } = &mut *self.lock_written();
-        let is_inside =
-            |sequence: &u32| records.get(*sequence).is_some_and(|record| record.stored.segment == stored.segment);
-        let first = records.ranges().down_from(stored.sequence).take_while(is_inside).last();
-        let last = records.ranges().up_from(stored.sequence).take_while(is_inside).last();
-        hidden.extend(first.zip(last));
     }
 
     /// The network of their run; zeros if it is not known.
@@ -442,8 +448,10 @@ impl Lookup {
         let reader = self.reader.insert(self.history.reader(sequence, sequence));
         let stored = reader.find(sequence)?.stored;
         let read = reader.read(sequence);
-        if let Err(ReadError::Damaged { what, .. }) = &read {
-            self.history.report_damage(stored, what.clone());
+        match &read {
+            Err(ReadError::Damaged { what, .. }) => self.history.report_damage(stored, what.clone()),
+            Err(ReadError::Io(error)) if error.kind() == ErrorKind::NotFound => self.history.report_missing(stored),
+            _ => {}
         }
         Some(read.ok()?.bytes)
     }

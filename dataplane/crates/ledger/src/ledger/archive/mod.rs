@@ -397,8 +397,8 @@ impl Archive {
     /// Takes the threads' results; waits for the first one at most `wait`.
     fn settle(&mut self, ledgers: &mut LedgerBuffer, mut wait: Duration, now: i64, utc_ns: i64) -> usize {
         let mut count = 0;
-        for (stored, what) in self.history.take_reported() {
-            self.reads.lose(ledgers, stored, &what);
+        for (stored, loss) in self.history.take_reported() {
+            self.reads.lose(ledgers, self.writer.records(), stored, &loss);
             count += 1;
         }
         self.list_damage();
@@ -411,7 +411,7 @@ impl Archive {
         while let Some(done) = self.disk.threads.next(std::mem::take(&mut wait)) {
             match done {
                 DiskResult::Read(read, file) => {
-                    self.reads.on_read(&mut self.disk, ledgers, read, file);
+                    self.reads.on_read(&mut self.disk, ledgers, self.writer.records(), read, file);
                     self.list_damage();
                 }
                 DiskResult::Operation { result, may_delete } => {

@@ -7,10 +7,13 @@ use std::fs::File;
 use std::io;
 use std::sync::{Arc, Weak};
 
+use super::damage::Loss;
 use super::directory::segment_name;
 use super::disk::{Disk, DiskResult};
 use super::frames::{Pool, READ_BYTES, ReadPosition, ReadResult, StoredFrames, read, read_cached};
+use super::index::Index;
 use crate::ledger::buffer::{LedgerBuffer, LedgerLocation, StoredLedger};
+use crate::ledger::ranges::Ranges;
 
 /// Most reads that the threads have at once. It bounds their memory.
 const READS_IN_FLIGHT_MAX: usize = 8;
@@ -245,11 +248,11 @@ impl Reads {
         &mut self,
         disk: &mut Disk,
         ledgers: &mut LedgerBuffer,
+        records: &Index,
         ReadResult { place, frames, again }: ReadResult,
         file: io::Result<Arc<File>>,
     ) {
-        // A lack of descriptors or rights is no damage.
-        let is_unopened = file.as_ref().is_err_and(|error| error.kind() != io::ErrorKind::NotFound);
+        let unopened = file.as_ref().err().map(io::Error::kind);
         // A segment that was deleted meanwhile must free its space.
         if let (Ok(file), true) = (file, is_served(ledgers, place.stored)) {
             disk.hold(place.stored.segment, file);
@@ -265,10 +268,11 @@ impl Reads {
                 self.keep(frames);
             }
             Err(what) => {
-                if is_unopened {
-                    crate::log::warn!("{}: cannot be opened: {what}", segment_name(place.stored.segment));
-                } else {
-                    self.lose(ledgers, place.stored, &what);
+                match unopened {
+                    None => self.lose(ledgers, records, place.stored, &Loss::Damaged(what)),
+                    Some(io::ErrorKind::NotFound) => self.lose(ledgers, records, place.stored, &Loss::Missing),
+                    // A lack of descriptors or rights is no damage.
+                    Some(_) => crate::log::warn!("{}: cannot be opened: {what}", segment_name(place.stored.segment)),
                 }
                 let lost = LostLedger { sequence: place.stored.sequence };
                 self.done.extend(waiters.into_iter().map(|waiter| (waiter, Err(lost))));
@@ -286,23 +290,37 @@ impl Reads {
         self.cached.push_back(frames);
     }
 
-    /// Stops serving the ledger, unless another ledger has this place now.
-    pub fn lose(&mut self, ledgers: &mut LedgerBuffer, stored: StoredLedger, what: &str) {
+    /// Stops serving the lost ledgers, unless another ledger has this place now.
+    pub fn lose(&mut self, ledgers: &mut LedgerBuffer, records: &Index, stored: StoredLedger, loss: &Loss) {
+        if !is_served(ledgers, stored) {
+            return;
+        }
+
         let StoredLedger { sequence, segment, offset, .. } = stored;
-        if is_served(ledgers, stored) {
-            self.counters.lost += 1;
-            let result = if ledgers.is_real() {
-                ledgers.remove(sequence);
-                self.damaged.push(sequence);
-                "it is a gap now"
-            } else {
-                ledgers.prune(sequence + 1);
-                "deleted it and all older ledgers"
-            };
-            crate::log::warn!(
-                "a stored ledger is damaged: {}: ledger {sequence} at {offset} cannot be read ({what}): {result}",
-                segment_name(segment)
-            );
+        let mut lost = Ranges::from_iter([(sequence, sequence)]);
+        if matches!(loss, Loss::Missing) {
+            lost.extend(records.in_segment(segment).iter());
+        }
+        self.counters.lost += lost.count();
+        if ledgers.is_real() {
+            lost.sequences().for_each(|sequence| ledgers.remove(sequence));
+            self.damaged.extend(lost.sequences());
+        } else {
+            ledgers.prune(lost.newest().1 + 1);
+        }
+
+        let name = segment_name(segment);
+        match loss {
+            Loss::Damaged(what) => {
+                let result = if ledgers.is_real() { "it is a gap now" } else { "deleted it and all older ledgers" };
+                crate::log::warn!(
+                    "a stored ledger is damaged: {name}: ledger {sequence} at {offset} cannot be read ({what}): {result}"
+                );
+            }
+            Loss::Missing => {
+                let result = if ledgers.is_real() { "they are a gap now" } else { "deleted all older ledgers too" };
+                crate::log::warn!("a segment is missing: {name} had ledgers {lost}: {result}");
+            }
         }
     }
 }

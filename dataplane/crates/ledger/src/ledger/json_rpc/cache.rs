@@ -143,8 +143,7 @@ impl LedgerCache {
         let sequence = record.stored.sequence;
         match error {
             Some(ReadError::Io(error)) if error.kind() == std::io::ErrorKind::NotFound => {
-                self.history.hide_segment(record.stored);
-                self.history.report_damage(record.stored, error.to_string());
+                self.history.report_missing(record.stored);
                 ("retention has deleted it".into(), true)
             }
             Some(ReadError::Damaged { what, .. }) => {
