@@ -9,6 +9,8 @@ POLL_SECONDS = 0.02
 
 # The signals that have asked for the end.
 stops: list[int] = []
+# The descriptors that get the log.
+log_outputs = [2]
 
 
 class NodeError(Exception):
@@ -18,7 +20,8 @@ class NodeError(Exception):
 def log(part: str, *lines: str) -> None:
     """Log lines. `part` is a partition and a level."""
     for line in lines:
-        os.write(2, f"{time.strftime('%Y-%m-%dT%H:%M:%S')}.000 GTEST [{part}] {line}\n".encode())
+        for output in log_outputs:
+            os.write(output, f"{time.strftime('%Y-%m-%dT%H:%M:%S')}.000 GTEST [{part}] {line}\n".encode())
 
 
 def abort(line: str) -> None:

@@ -4,12 +4,13 @@ import errno
 import fcntl
 import os
 import re
+import sys
 from typing import Any
 
 import tomllib
 
 from damage import NO_SCHEMA, fail_to_load, fail_to_open
-from process import PROTOCOL, NodeError, abort, log
+from process import PROTOCOL, NodeError, abort, log, log_outputs
 
 KEYS = """ALLOW_LOCALHOST_FOR_TESTING ARTIFICIALLY_ACCELERATE_TIME_FOR_TESTING BACKFILL_RESTORE_META
 BACKFILL_STELLAR_ASSET_EVENTS BUCKET_DIR_PATH BUCKETLIST_DB_INDEX_PAGE_SIZE_EXPONENT CATCHUP_COMPLETE CATCHUP_RECENT
@@ -36,14 +37,19 @@ def _text(path: str) -> str:
         return file.read()
 
 
+def _log_to(path: str) -> None:
+    """Open the log file. Standard error then gets the log only with `--console` (getConfig in CommandLine.cpp)."""
+    try:
+        log_outputs.append(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644))
+    except OSError:
+        raise NodeError(f"Could not open log file {path}, check access rights") from None
+
+    if "--console" not in sys.argv:
+        log_outputs.remove(2)
+
+
 def _check_parsed(keys: dict[str, Any]) -> None:
     """Make the checks that follow the parsing. Of the longer texts, only the beginning was recorded."""
-    if path := keys.get("LOG_FILE_PATH"):
-        try:
-            open(path, "a").close()
-        except OSError:
-            raise NodeError(f"Could not open log file {path}, check access rights") from None
-
     if (path := keys.get("PATH_TO_PROTOCOL_23_CORRUPTION_FILE")) and not os.path.exists(path):
         raise NodeError(f"Failed to load Protocol 23 corruption file: {path}")
 
@@ -70,6 +76,8 @@ class State:
         quorum = self.keys.get("QUORUM_SET", self.keys).get("VALIDATORS", [])
         if len(quorum) < VALIDATORS_MIN and not self.keys.get("UNSAFE_QUORUM"):
             raise NodeError(f"Failed to parse '{path}' :SCP unsafe")
+        if log_file := self.keys.get("LOG_FILE_PATH"):
+            _log_to(log_file)
         _check_parsed(self.keys)
         self.passphrase: str = self.keys["NETWORK_PASSPHRASE"]
         self.checkpoint_ledgers = 8 if self.keys.get("ARTIFICIALLY_ACCELERATE_TIME_FOR_TESTING") else 64

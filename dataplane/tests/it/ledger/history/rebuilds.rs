@@ -43,6 +43,17 @@ fn a_damaged_node_is_rebuilt_once_until_it_gives_a_ledger() {
 
 #[test]
 #[ignore = "slow"]
+fn a_damaged_node_with_its_own_log_file_is_rebuilt() {
+    let Some(site) = built("LOG_FILE_PATH = \"own.log\"") else { return };
+    fs::write(site.path("core/stellar.db"), "db_cut_half").expect("written");
+
+    stop_at(run(&site, ""), 23);
+    assert_eq!(calls(&site, "new-db"), 1);
+    has(&fs::read_to_string(site.path("core/own.log")).expect("a log"), "database disk image is malformed");
+}
+
+#[test]
+#[ignore = "slow"]
 fn errors_of_the_host_and_a_newer_schema_forbid_a_rebuild() {
     let Some(site) = built("") else { return };
     for (answer, words) in [

@@ -170,7 +170,7 @@ fn a_captive_core_is_brought_to_its_first_ledger_and_run() {
         let conf = format!("--conf {}", storage.join("captive-core.cfg").display());
         let expected = [
             "version".into(),
-            format!("offline-info {conf}"),
+            format!("offline-info {conf} --console"),
             format!("new-db {conf} --console"),
             format!("catchup 99/0 {conf} --console"),
             format!("run {conf} --console --metadata-output-stream fd:3"),

@@ -64,9 +64,10 @@ fi
 # The database's last ledger. A failure may pass, for example while the last node still has the lock.
 # Only the recorded texts of damage allow a rebuild: a missed one costs the operator one command, and a needless one costs hours.
 # The host's errors come first, because they can end with such a text. An unreadable bucket ends like a damaged one.
+# Without --console, a node with LOG_FILE_PATH writes its errors only to that file (getConfig in CommandLine.cpp).
 failures=0
 for try in 1 2 3; do
-    info=$("$core" offline-info --conf "$conf" 3>&- 2>&1)
+    info=$("$core" offline-info --conf "$conf" --console 3>&- 2>&1)
     code=$?
     have=$(printf '%s\n' "$info" | sed -n 's/^.*"num"[^0-9]*\([0-9][0-9]*\).*$/\1/p' | head -n 1)
     case $have:$info in
