@@ -158,6 +158,11 @@ impl MappedRing {
         if file.bytes() < HEADER_BYTES as u64 {
             return Err(layout(short(&file)));
         }
+        // Its writer may still find that there is no room for it.
+        if file.first_word() == Some(0) {
+            return Err(layout(LayoutError::Magic(0)));
+        }
+
         let prefault = prefault && file.has_all_pages();
         let mapping = file.map(&MapOptions { prefault, ..MapOptions::default() })?;
         let header = Header::parse(&header_bytes(&mapping), file.bytes()).map_err(layout)?;
@@ -366,11 +371,7 @@ impl SleeperWords {
 /// The error for a file that is too short for a ring.
 #[cold]
 fn short(file: &RingFile) -> LayoutError {
-    let magic = match file.bytes() {
-        0..8 => None,
-        _ => file.map(&MapOptions::default()).ok().map(|mapping| mapping.read_word(0).load(Ordering::Acquire)),
-    };
-    let other = magic.and_then(|magic| LayoutError::check_other(magic).err());
+    let other = file.first_word().and_then(|magic| LayoutError::check_other(magic).err());
     other.unwrap_or(LayoutError::Short(file.bytes()))
 }
 

@@ -120,3 +120,16 @@ fn damaged_rings_cost_bounded_work() {
     }
     assert!(read > 10_000, "{read} records were read");
 }
+
+/// A reader that touched the page would have to allocate it, and would get SIGBUS if the file system is full.
+#[test]
+fn a_reader_maps_no_page_of_a_file_that_is_not_ready() {
+    use std::os::unix::fs::MetadataExt;
+
+    let path = Shm::new("unready");
+    let file = std::fs::File::create(&*path).expect("room");
+    file.set_len(1 << 20).expect("a length");
+
+    assert!(RingConsumer::<Line>::open(&path, StartAt::Oldest, &settings()).is_err_and(|error| error.is_not_yet()));
+    assert_eq!(file.metadata().expect("a file").blocks(), 0);
+}

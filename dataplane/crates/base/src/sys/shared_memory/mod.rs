@@ -324,6 +324,12 @@ impl RingFile {
         self.file.metadata().is_ok_and(|now| now.blocks().saturating_mul(STAT_BLOCK_BYTES) >= self.bytes)
     }
 
+    /// The first 8 bytes; `None` if the file is shorter. A mapping would raise SIGBUS for a new file on a full tmpfs.
+    pub fn first_word(&self) -> Option<u64> {
+        let mut word = [0; size_of::<u64>()];
+        self.file.read_exact_at(&mut word, 0).ok().map(|()| u64::from_ne_bytes(word))
+    }
+
     /// The file at the path now. One system call.
     pub fn path_now(&self) -> PathState {
         match std::fs::metadata(&self.path) {
