@@ -215,8 +215,8 @@ impl<H: Host> Reader<H> {
             Some(FeedRecord::StreamEnd) => self.streams.touch(meta.stream_index as usize),
             _ => {}
         }
-        if self.outages.lost_until_ns.is_some() {
-            self.check_lost_end();
+        if self.outages.ring_loss.is_some() {
+            self.check_ring_loss();
         }
         self.report_outages(meta.capture_ns);
         if self.later_repairs.has_pending()

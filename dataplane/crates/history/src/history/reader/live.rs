@@ -494,10 +494,10 @@ impl<H: Host> Reader<H> {
             Err(error) => return Err(error.into()),
         };
         let Followed { ring_sequence, meta, record: kind, gap_last, .. } = record;
-        if let (before, true) = std::mem::replace(skipped, (record.skipped, false))
-            && before != record.skipped
-        {
-            self.outages.lost_until_ns = Some(meta.capture_ns);
+        let (skipped_before, is_new_ring) = std::mem::replace(skipped, (record.skipped, false));
+        // The records before the reader's first one are no loss.
+        if *lapped != record.lapped && (is_new_ring || self.streams.anchor().is_some()) {
+            self.outages.note_ring_loss(meta.capture_ns, is_new_ring && skipped_before != record.skipped);
         }
 
         let is_new = |name: &Name| name.pad != meta.pad || kind == Some(FeedRecord::StreamBegin);

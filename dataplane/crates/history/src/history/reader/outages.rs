@@ -1,7 +1,7 @@
 //! Warns an open reader of an outage after which a channel returns in a new run. No gap record shows such a loss.
 //!
 //! A run without its first messages shows it at once. Whether the run before has lost its end, only the store's verdict knows.
-//! A mirror can also lose records between two rings, and a store that records its copy lacks them too.
+//! A ring can also lose the end or the beginning of a run, and a store that records this ring may lack them too.
 
 use std::path::Path;
 
@@ -24,13 +24,23 @@ pub(super) struct Outages {
     pub judged_until_ns: Option<i64>,
     /// The reader has warned of an outage since then.
     pub has_warned: bool,
-    /// A mirror has lost records before its new ring, which begins at this capture time.
-    pub lost_until_ns: Option<i64>,
+    /// The loss of the ring that the reader has not passed yet, and whether there has been any.
+    pub ring_loss: Option<RingLoss>,
+    pub has_ring_lost: bool,
     /// The capture times of the pauses that wait for a verdict, and when it is due.
     pause: Option<(i64, i64)>,
     due_ns: Option<i64>,
     /// A reader of the ring must not wait for the disk.
     thread: Option<DiskThread<Judged>>,
+}
+
+/// Records that the reader has missed in the ring.
+#[derive(Clone, Copy)]
+pub(super) struct RingLoss {
+    /// The capture time of the record behind them.
+    until_ns: i64,
+    /// A mirror has lost them, and they may include the end of a ring.
+    ends_ring: bool,
 }
 
 #[derive(Default)]
@@ -76,15 +86,15 @@ impl<H: Host> Reader<H> {
         }
     }
 
-    /// At the first message behind a mirror's loss, the reader has got all that the store has of the rings before.
+    /// At the first message behind a loss of the ring, the reader has got all that the store has of it.
     #[cold]
-    pub(super) fn check_lost_end(&mut self) {
+    pub(super) fn check_ring_loss(&mut self) {
         let Some(record) = self.head.extent().filter(Extent::has_sequence) else { return };
-        let Some(until_ns) = self.outages.lost_until_ns.take_if(|until_ns| record.capture_ns >= *until_ns) else {
-            return;
-        };
+        let Some(loss) = self.outages.ring_loss.take_if(|loss| record.capture_ns >= loss.until_ns) else { return };
+        let RingLoss { until_ns, ends_ring } = loss;
 
-        let open = self.streams.quiet_since(until_ns).filter(|stream| !stream.has_ended);
+        // Within a ring, a stream's next message shows its gap.
+        let open = self.streams.quiet_since(until_ns).filter(|stream| ends_ring && !stream.has_ended);
         if let Some(QuietStream { key, next, .. }) = open.max_by_key(|stream| stream.last_ns) {
             let command = coverage::verdict_command(&self.store.path);
             self.store_warnings.push(format!(
@@ -111,6 +121,12 @@ impl<H: Host> Reader<H> {
 }
 
 impl Outages {
+    #[cold]
+    pub fn note_ring_loss(&mut self, until_ns: i64, ends_ring: bool) {
+        let ends_ring = ends_ring || self.ring_loss.is_some_and(|earlier| earlier.ends_ring);
+        (self.ring_loss, self.has_ring_lost) = (Some(RingLoss { until_ns, ends_ring }), true);
+    }
+
     /// Adds the time between two messages to the next verdict.
     fn add_pause(&mut self, from_ns: i64, until_ns: i64) {
         let (earliest_ns, latest_ns) = self.pause.unwrap_or((i64::MAX, i64::MIN));

@@ -86,6 +86,9 @@ impl<H: Host> Reader<H> {
     /// Before the first record of a stream is offered: makes the stream expect its missing start, which then comes as a gap.
     #[inline]
     pub(super) fn expect_missing_start(&mut self, record: &Extent) {
+        if self.outages.has_ring_lost && record.has_sequence() && self.streams.next(record.stream).is_none() {
+            self.expect_start_of_lost_beginning(record);
+        }
         if self.ahead.starts.is_empty() || !record.has_sequence() {
             return;
         }
@@ -94,6 +97,15 @@ impl<H: Host> Reader<H> {
         let Some((key, first)) = self.ahead.starts.remove_entry(key) else { return };
         if first < record.first && self.streams.progress(&key).0.is_none() {
             self.streams.begin_at(&key, first);
+        }
+    }
+
+    /// A stream can have begun in the records that the ring has lost. A store that records the ring may lack its start too.
+    #[cold]
+    fn expect_start_of_lost_beginning(&mut self, record: &Extent) {
+        let key = self.key(record.stream);
+        if self.store.sequences(&key).is_none_or(|(lowest, _)| lowest >= record.first) {
+            self.ahead.starts.entry(key).or_insert(1);
         }
     }
 
