@@ -103,6 +103,13 @@ fn the_ring_commands_take_a_directory_or_name_its_files() {
     // A live capture comes back, so the recorder stays.
     let capture = Capture::start(&site, Some(&ring), Cores::Parts(2)).send_all(51..=60);
     got.read(&mut reader, |got| got.all_at(60));
+    let has_read = |part| {
+        let ring = sluice::internal::ring::inspect::inspect(&ring.join(part)).expect("a ring");
+        ring.readers.iter().any(|reader| reader.pid == recorder.id() && reader.cursor > ring.header.write_seq)
+    };
+    until("the recorder has read both parts", || {
+        ["part-0-of-2", "part-1-of-2"].into_iter().all(has_read).then_some(())
+    });
     capture.stop();
     recorder.signal(nix::sys::signal::Signal::SIGTERM);
     assert_eq!(recorder.wait().code(), Some(0));
