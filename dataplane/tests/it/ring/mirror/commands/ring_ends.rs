@@ -121,6 +121,32 @@ fn a_leaf_counts_the_end_that_its_hub_has_not_proved() {
 }
 
 #[test]
+fn a_paused_server_counts_a_ring_that_it_may_have_missed() {
+    let (ring, copy, bind) = (Shm::new("source"), Shm::new("copy"), tcp_address());
+    let produce = |history| {
+        let mut source = Source::create(&ring, CAPACITY, history);
+        source.push(10, 0);
+        source
+    };
+    let first = produce(1);
+    let (server, _mirrored) = (serve(&ring, &bind, &[]), mirror(&bind, &copy, "oldest", &[]));
+    let mut reader = Checker::attach(&copy, 1);
+    reader.whole_until(10);
+
+    server.halt();
+    drop(first);
+    drop(produce(2));
+    let _third = produce(3);
+    // Only a pause of more than a second counts.
+    std::thread::sleep(Duration::from_millis(1_100));
+    server.signal(Signal::SIGCONT);
+
+    Checker::attach_new(&copy, 3).whole_until(10);
+    reader.ring.follow().expect("a copy");
+    assert_eq!(reader.lapped(), 1);
+}
+
+#[test]
 fn a_paused_reader_counts_a_copy_that_it_has_never_seen() {
     let (ring, copy, bind) = (Shm::new("source"), Shm::new("copy"), tcp_address());
     let _programs = [serve(&ring, &bind, &[]), mirror(&bind, &copy, "oldest", &[])];

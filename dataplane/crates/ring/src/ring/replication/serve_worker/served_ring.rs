@@ -34,8 +34,12 @@ impl ServedRing {
     }
 
     /// The ring with the incarnation `next` replaces this one. Mirrors get the loss that a reader on this host counts.
-    pub(super) fn leave_for(&mut self, next: u64) {
-        if next == self.incarnation() || !self.state().may_lack_records(Some(next)) {
+    ///
+    /// `was_unwatched`: another ring can have had the path meanwhile. Only a hub's copy names its next ring.
+    pub(super) fn leave_for(&mut self, next: u64, was_unwatched: bool) {
+        let state = self.state();
+        let may_lack = if state.is_counted { state.may_lack_records(Some(next)) } else { was_unwatched };
+        if !may_lack || [0, next].contains(&self.incarnation()) {
             return;
         }
 
