@@ -129,7 +129,7 @@ fn a_paused_server_counts_a_ring_that_it_may_have_missed() {
         source
     };
     let first = produce(1);
-    let (server, _mirrored) = (serve(&ring, &bind, &[]), mirror(&bind, &copy, "oldest", &[]));
+    let (mut server, _mirrored) = (serve(&ring, &bind, &[]), mirror(&bind, &copy, "oldest", &[]));
     let mut reader = Checker::attach(&copy, 1);
     reader.whole_until(10);
 
@@ -144,6 +144,7 @@ fn a_paused_server_counts_a_ring_that_it_may_have_missed() {
     Checker::attach_new(&copy, 3).whole_until(10);
     reader.ring.follow().expect("a copy");
     assert_eq!(reader.lapped(), 1);
+    server.logs("\"was_paused\":true");
 }
 
 #[test]

@@ -34,19 +34,21 @@ impl ServedRing {
     }
 
     /// The ring with the incarnation `next` replaces this one. Mirrors get the loss that a reader on this host counts.
+    /// Returns whether there is one.
     ///
     /// `was_unwatched`: another ring can have had the path meanwhile. Only a hub's copy names its next ring.
-    pub(super) fn leave_for(&mut self, next: u64, was_unwatched: bool) {
+    pub(super) fn leave_for(&mut self, next: u64, was_unwatched: bool) -> bool {
         let state = self.state();
         let may_lack = if state.is_counted { state.may_lack_records(Some(next)) } else { was_unwatched };
         if !may_lack || [0, next].contains(&self.incarnation()) {
-            return;
+            return false;
         }
 
         let with_gap = self.numbers(self.head() + 1);
         if let ServedRing::Open(reader) = std::mem::replace(self, with_gap) {
             *self = ServedRing::Unproved(reader);
         }
+        true
     }
 }
 
