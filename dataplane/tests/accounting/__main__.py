@@ -1,6 +1,6 @@
 """The accounting test: sends a feed to the real program, lets events happen, and asks for the messages and the verdict.
 
-It needs root and `cc`. SLUICE_PROGRAM names the program.
+It needs root, `cc`, `nft` and the Python package. SLUICE_PROGRAM names the program.
 SLUICE_RELEASED_PROGRAM can name the last release, as the other host of a repair.
 """
 
@@ -27,6 +27,7 @@ from disks import DISK_CASES, play_disk
 from disorder import play_disorder
 from feeds import VARIANTS
 from lines import LINE_CASES, play_lines
+from mirrors import DEFAULT_MIRRORS, all_mirrors, play_mirrors
 from morning import MORNING_FEEDS, play_mornings
 from moved_clock import begin_of
 from nightly import play_nightly
@@ -159,6 +160,8 @@ PARTS = (
          play_pair, default_pairs, lambda words: _matching(pairs(), words)),
     Part("--selections", "PATTERN", "ask for random selections: the default cases, or those like '*:retention:*'",
          play_selections, lambda: DEFAULT_CASES, lambda words: _matching(all_cases(), words)),
+    Part("--mirrors", "PATTERN", "read rings and their copies during faults: the default stories, or like 'seed-*'",
+         play_mirrors, lambda: DEFAULT_MIRRORS, lambda words: _matching(all_mirrors(), words)),
     Part("--mornings", "FEED", "watch the verdict of the last trading day", play_mornings, lambda: MORNING_FEEDS),
     Part("--table", "PROTOCOL", "print the verdicts of two days", table.line, table.protocols, judge=_judge_table),
     Part("--nightly", "FEED", "play the nightly job from files", play_nightly, lambda: [*table.protocols(), *VARIANTS]),

@@ -53,6 +53,9 @@ class Settings:
     # All feeds share the store.
     has_feed_per_channel: bool = False
     recovers: bool = False
+    # The keys of the feed for its ring, and the section [[ring.serve]].
+    publish: tuple[tuple[str, object], ...] = ()
+    server: str = ""
 
     def toml(self) -> str:
         """Write the configuration. Its memory is small, and its time limits suit a busy host."""
@@ -84,7 +87,7 @@ class Settings:
             text += self._feed("feed", self.channels, list(cores))
         if self.day_begins:
             text += section("[report]", dir="reports", day_begins=self.day_begins)
-        return text + self.description
+        return text + self.server + self.description
 
     def _feed(self, name: str, channels: tuple[int, ...], cores: list[str]) -> str:
         text = section(
@@ -93,6 +96,7 @@ class Settings:
             protocol=self.protocol,
             store="main",
             record=self.record,
+            **dict(self.publish),
             **({} if self.has_default_sizes else SMALL_SIZES),
             streams_max=max(16, 4 * len(channels)),
             side_timeout=self.side_timeout,
