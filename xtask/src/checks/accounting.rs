@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use super::tally::Tally;
+use crate::release::python;
 use crate::shell;
 
 const FOLDER: &str = "dataplane/tests";
@@ -21,7 +22,13 @@ pub struct Args {
 
 pub fn run(name: &str, args: Args) -> Result<(), String> {
     as_root()?;
-    play(name, shell::command(crate::release::python::environment()?.join("python")), &args.flags)
+    play(name, interpreter(name)?, &args.flags)
+}
+
+/// The interpreter for the test `name`. The accounting test also reads rings with the Python package.
+pub fn interpreter(name: &str) -> Result<Command, String> {
+    let programs = if name == "accounting" { python::with_package()? } else { python::environment()? };
+    Ok(shell::command(programs.join("python")))
 }
 
 /// The program under test: the one that the user has named, or else that of the integration tests.
@@ -31,8 +38,8 @@ pub fn sluice() -> Result<PathBuf, String> {
 
 /// The step of `cargo xtask verify`. On a host that lacks something it counts as skipped.
 pub fn step(tally: &mut Tally, name: &str) -> Result<(), String> {
-    match as_root().and_then(|()| crate::release::python::environment()) {
-        Ok(programs) => play(name, shell::command(programs.join("python")), &[]).map(|()| tally.passed += 1),
+    match as_root().and_then(|()| python::environment()) {
+        Ok(_) => play(name, interpreter(name)?, &[]).map(|()| tally.passed += 1),
         Err(reason) if shell::is_ci() => Err(format!("this test must run with CI=true: {reason}")),
         Err(reason) => {
             tally.skip(name, &reason);

@@ -10,6 +10,7 @@
 //! | `pairs` | the nightly job of two live hosts: each incident for each kind of numbering, and some beside the last release |
 //! | `repairs` | each reader of a repaired store: each loss and each kind of store, for each kind of numbering, and 400 seeds with several faults |
 //! | `twins` | each built-in description under another name, without any flag |
+//! | `mirrors` | readers of rings and their copies in each language: 200 seeds with several faults |
 //! | `outages` | 8 and 16 multicast mirrors behind one link: each kind of outage, with a release build and a limit on the time to catch up |
 //! | `features` | a check of the library with the feature `runtime` alone. `cargo xtask released` checks the features of the manual |
 //! | `dist` | the release package on a minimal Debian |
@@ -45,7 +46,7 @@ pub struct Args {
 
 type Part = (&'static str, fn(&Args) -> Result<String, String>);
 
-const PARTS: [Part; 13] = [
+const PARTS: [Part; 14] = [
     ("loom", |_| tests(&mut loom())),
     ("miri", miri),
     ("seeds", seeds::run),
@@ -54,6 +55,7 @@ const PARTS: [Part; 13] = [
     ("pairs", pairs),
     ("repairs", repairs),
     ("twins", twins),
+    ("mirrors", mirrors),
     ("outages", outages),
     ("features", features),
     ("dist", dist),
@@ -159,6 +161,10 @@ fn twins(_: &Args) -> Result<String, String> {
     accounting(&["--twins".into()]).map(|()| "each protocol with a description".into())
 }
 
+fn mirrors(_: &Args) -> Result<String, String> {
+    accounting(&["--mirrors".into(), "seed-*".into()]).map(|()| "all seeds".into())
+}
+
 /// The limits on time are for a release build: all mirrors share the CPUs of this host.
 fn outages(_: &Args) -> Result<String, String> {
     let mut net = crate::checks::net::program()?;
@@ -171,7 +177,7 @@ fn accounting(flags: &[String]) -> Result<(), String> {
         return Err("needs root".into());
     }
 
-    let python = shell::command(crate::release::python::environment()?.join("python"));
+    let python = crate::checks::accounting::interpreter("accounting")?;
     crate::checks::accounting::play("accounting", python, flags).map(drop)
 }
 

@@ -70,6 +70,9 @@ fn prepare(steps: &Steps) {
     if ["accounting", "promise", "no-io-uring", "python"].iter().any(|name| steps.waits_for(name)) {
         _ = python::environment();
     }
+    if steps.waits_for("accounting") {
+        _ = python::with_package();
+    }
     if steps.waits_for("no-io-uring") {
         _ = refused::integration_tests();
     }

@@ -37,17 +37,20 @@ const UNCHECKED: [&str; 13] = [
 const TYPED: [&str; 4] =
     ["dataplane/tests/accounting", "dataplane/tests/node", "dataplane/tests/real_node", "dataplane/tests/promise"];
 
+/// The accounting test's readers of rings. One imports the package, so its types are checked with it.
+const RING_CLIENTS: &str = "dataplane/tests/ring_clients";
+
 /// The step of `cargo xtask verify`: builds and tests the package.
 pub fn step(tally: &mut Tally) -> Result<(), String> {
     let Some(programs) = environment_or_skip(tally, "python")? else { return Ok(()) };
-    install(&programs, "dev")?;
+    with_package()?;
     all([check(&programs).map(|()| tally.passed += 1), released::examples(tally, &programs)])
 }
 
 /// The step of `cargo xtask released`: only the examples of the last release.
 pub fn released_step(tally: &mut Tally) -> Result<(), String> {
     let Some(programs) = environment_or_skip(tally, "examples in Python")? else { return Ok(()) };
-    install(&programs, "dev")?;
+    with_package()?;
     released::examples(tally, &programs)
 }
 
@@ -63,8 +66,9 @@ pub fn lint(tally: &mut Tally) -> Result<(), String> {
     };
     // All Python of the project: each folder with its own rules, or else with the defaults.
     let style = ruff(&["check", &format!("--extend-exclude=target,{}", UNCHECKED.join(",")), "."]);
-    let format = ruff(&[&["format", "--check", "python", SUPPORT], &TYPED[..]].concat());
-    let package = shell::run(mypy("python").current_dir(shell::root().join("python")).args(["sluice", "tests"]));
+    let format = ruff(&[&["format", "--check", "python", SUPPORT, RING_CLIENTS], &TYPED[..]].concat());
+    let with_clients = ["sluice", "tests", &format!("../{RING_CLIENTS}")];
+    let package = shell::run(mypy("python").current_dir(shell::root().join("python")).args(with_clients));
     // They share a cache, so that the standard library is read once.
     let others = TYPED.map(|folder| shell::run(mypy("strict").env("MYPYPATH", SUPPORT).args(["--strict", folder])));
     all([style, format, package, all(others)])
@@ -99,6 +103,15 @@ pub fn environment() -> Result<PathBuf, String> {
         Ok(folder.join("bin"))
     });
     MADE.clone()
+}
+
+/// The same with a debug build of the package. The steps `accounting` and `python` share one build.
+pub fn with_package() -> Result<PathBuf, String> {
+    static INSTALLED: LazyLock<Result<PathBuf, String>> = LazyLock::new(|| {
+        let programs = environment()?;
+        install(&programs, "dev").map(|()| programs)
+    });
+    INSTALLED.clone()
 }
 
 fn make_environment(folder: &Path) -> Result<(), String> {
