@@ -202,21 +202,26 @@ class Site:
 
     def breaches(self, promise: Promise) -> Iterator[tuple[str, Breach]]:
         """Let each reader reach the last record, and give its name with each rule that it breaks."""
-        # Without their end marks, the verdict of the recorded store would doubt the last sessions in any case.
-        if isinstance(self.source, LiveFeed):
-            self.source.end_session()
         # A new copy with `--from latest` gets only later records.
         first = len(self.source.sent)
         self.until("each reader gets new records", lambda: self._has_new_record(first))
+        # Without their end marks, the verdict of the recorded store would doubt the story's sessions in any case.
+        if isinstance(self.source, LiveFeed):
+            self.source.end_session()
+            self.source.send(TICK_RECORDS)
         self.settle()
         self.settle_recorder()
-        for program in *self.cursors.values(), self.recorder:
-            program.stop(signal.SIGTERM)
 
         oracles = {host: Oracle(self.source, promise, self._copied[host]) for host in HOSTS}
         for reader in self.readers:
             yield from ((reader.name, breach) for breach in oracles[reader.host].of_ring_reader(reader))
+
         for host, cursor in self.cursors.items():
+            # Some warnings need a verdict of the store, for which the reader waits some seconds.
+            self.until(f"{cursor.name} reports the messages that it lacks", partial(oracles[host].has_warned, cursor))
+            cursor.stop(signal.SIGTERM)
             yield from ((cursor.name, breach) for breach in oracles[host].of_cursor(cursor))
+
+        self.recorder.stop(signal.SIGTERM)
         yield from ((self.recorder.name, breach) for breach in oracles[self.recorder.host].of_recorder(self.recorder))
         self.uncounted_rings = {host: own.uncounted_rings for host, own in oracles.items() if own.uncounted_rings}

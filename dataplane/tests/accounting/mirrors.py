@@ -151,7 +151,8 @@ STORIES: dict[str, tuple[Setup, Callable[[Site], Promise]]] = {
     "recorder-after-a-crash": (Setup("feed", asks_to_follow=False, recording=SOURCE), _capture_crash),
     **{name: (setup, _clean_restart) for name, setup in _clean_restarts().items()},
 }
-DEFAULT_MIRRORS = (*(f"seed-{seed}" for seed in (0, 1, 2, 3)), *STORIES)
+# Together, these seeds have each kind of ring, each route, each `--from`, a key, and most kinds of faults.
+DEFAULT_MIRRORS = (*(f"seed-{seed}" for seed in (3, 10, 21, 27)), *STORIES)
 
 
 def all_mirrors() -> list[str]:
@@ -182,7 +183,7 @@ def play_mirrors(keep: Path | None, case: str) -> Faults:
             for reader, (what, example) in site.breaches(promise):
                 faults.setdefault(what, {}).setdefault(reader, example)
         except FAILURES as error:
-            return {"the program fails": {"host": str(error)}}
+            return faults | {"the program fails": {"host": str(error)}}
 
     if site.uncounted_rings:
         print(f"KNOWN LIMIT: --mirrors {case}: whole rings are not counted: {site.uncounted_rings}", flush=True)

@@ -2,7 +2,7 @@
 
 import re
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from enum import Enum, auto
 from itertools import pairwise
 
@@ -79,12 +79,15 @@ class Oracle:
 
     def _is_known_limit(self, lacking: list[int], read_rings: set[int]) -> bool:
         """Tell whether only whole rings are missing, of which this host may never have heard. Note them."""
-        rings = {self._source.places[index].ring for index in lacking}
+        rings = self._rings(lacking)
         known = read_rings | {ring for ring in rings if self._source.incarnations[ring] in self._copied}
         if self._promise is not Promise.SOME or rings & known:
             return False
         self.uncounted_rings |= rings
         return True
+
+    def _rings(self, indexes: Iterable[int]) -> set[int]:
+        return {self._source.places[index].ring for index in indexes if index in self._ranks}
 
     def _number(self, index: int) -> tuple[str, int]:
         """Give the session and the sequence number of a feed's message."""
@@ -106,10 +109,8 @@ class Oracle:
         has_alarm = any(codes) and not INTERRUPTED.search(reader.log())
         if self._promise is Promise.NOTHING and (lacking or has_alarm):
             yield "a harmless restart costs records", example
-        elif lacking and not is_told:
-            read_rings = {self._source.places[index].ring for index in indexes}
-            if not self._is_known_limit(lacking, read_rings):
-                yield "records are omitted without a report", example
+        elif lacking and not is_told and not self._is_known_limit(lacking, self._rings(indexes)):
+            yield "records are omitted without a report", example
 
     def of_cursor(self, reader: Reader) -> Iterator[Breach]:
         """Judge `ring tail --store --cursor` after its end. It keeps the order only within a stream."""
@@ -127,10 +128,20 @@ class Oracle:
                 yield "a record comes again", f"{session} {number} after {newest[session]}"
             newest[session] = number
 
-        lacking = [index for index in self._lacking(returned.indexes) if not self._is_in_gap(index, returned)]
         # A run that is killed has no exit code.
-        has_code = INCOMPLETE in reader.codes or min(reader.codes) < 0
-        yield from self._of_end(lacking, returned.indexes, reader, is_told=has_code and "missing" in reader.log())
+        is_told = INCOMPLETE in reader.codes or min(reader.codes) < 0
+        yield from self._of_end(self._outside_gaps(returned), returned.indexes, reader, is_told=is_told)
+
+    def has_warned(self, reader: Reader) -> bool:
+        """Tell whether a reader with a store has given each warning that it owes."""
+        returned = reader.returned()
+        lacking = self._outside_gaps(returned)
+        return not lacking or "missing" in reader.log() or self._is_known_limit(lacking, self._rings(returned.indexes))
+
+    def _outside_gaps(self, returned: Returned) -> list[int]:
+        """Give the messages that a reader lacks, and for which it has printed no gap."""
+        lacking = self._lacking(returned.indexes & self._ranks.keys())
+        return [index for index in lacking if not self._is_in_gap(index, returned)]
 
     def _is_in_gap(self, index: int, returned: Returned) -> bool:
         session, number = self._number(index)
