@@ -97,6 +97,16 @@ def _ring_between(site: Site) -> Promise:
     return Promise.EXACT
 
 
+def _session_in_gap(site: Site) -> Promise:
+    """Let a session end and the next begin in a gap of the copy, which the recorded store then lacks too."""
+    assert isinstance(site.source, LiveFeed)
+    with site.mirrors[NEAR].stopped():
+        site.source.send(100)
+        site.source.end_session()
+        site.source.send(2 * site.setup.capacity)
+    return Promise.EXACT
+
+
 def _unseen_ring(site: Site) -> Promise:
     """Show the known limit: a ring begins and ends while its server is down, after the end of the ring before."""
     with ExitStack() as server_down:
@@ -147,6 +157,7 @@ STORIES: dict[str, tuple[Setup, Callable[[Site], Promise]]] = {
     "old-end": (Setup("fixed"), _old_end),
     "new-start": (Setup("fixed", capacity=256), _new_start),
     "ring-between": (Setup("fixed"), _ring_between),
+    "session-in-gap": (Setup("feed", capacity=256), _session_in_gap),
     "unseen-ring": (Setup("fixed"), _unseen_ring),
     "recorder-after-a-crash": (Setup("feed", asks_to_follow=False, recording=SOURCE), _capture_crash),
     **{name: (setup, _clean_restart) for name, setup in _clean_restarts().items()},
