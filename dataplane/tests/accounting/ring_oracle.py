@@ -1,19 +1,17 @@
 """Holds what the readers of a ring have returned against what its source has sent."""
 
-import re
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from enum import Enum, auto
 from itertools import pairwise
 
 from answer import Breach
-from lan import Program
 from ring_readers import Reader, Recorder, Returned, Step, index_of
 from ring_sources import LiveFeed, Source
 
 INCOMPLETE = 3
-# On a busy host, the test's last signal can come before a reader has read the events behind the last message.
-INTERRUPTED = re.compile("interrupted before the last record|not read before the signal")
+# A correct program can break this one rule on a busy host: a server that stands still for 1 s loses its proof.
+INEXACT = "a loss is reported, but the story promises an exact count or none"
 
 
 class Promise(Enum):
@@ -69,13 +67,13 @@ class Oracle:
         # A count includes a feed's missed events. In a user's ring, both limits are equal.
         passed = sum(self._source.lengths[old.ring : new.ring]) + new.sequence - old.sequence - 1
         is_exact = len(lacking) <= step.counted <= passed - step.events
-        if self._promise is Promise.NOTHING and (lacking or step.counted):
-            yield "a harmless restart costs records", example
-        elif lacking and not step.counted:
+        if lacking and not step.counted:
             if not self._is_known_limit(lacking, {old.ring, new.ring}):
                 yield "records are omitted without a count", example
-        elif not is_exact and (is_same_ring or self._promise is Promise.EXACT):
+        elif is_same_ring and not is_exact:
             yield "a count is wrong", example
+        elif (self._promise is Promise.EXACT and not is_exact) or (self._promise is Promise.NOTHING and step.counted):
+            yield INEXACT, example
 
     def _is_known_limit(self, lacking: list[int], read_rings: set[int]) -> bool:
         """Tell whether only whole rings are missing, of which this host may never have heard. Note them."""
@@ -100,17 +98,15 @@ class Oracle:
         ranks = [self._ranks[index] for index in indexes]
         return [index for index in self._indexes[min(ranks) : max(ranks)] if index not in indexes]
 
-    def _of_end(self, lacking: list[int], indexes: set[int], reader: Program, *, is_told: bool) -> Iterator[Breach]:
+    def _of_end(self, lacking: list[int], indexes: set[int], codes: list[int], *, is_told: bool) -> Iterator[Breach]:
         """Judge the exit codes of a reader that lacks these records."""
-        codes = reader.codes
         example = f"it lacks {len(lacking)}, such as {[self._source.places[at] for at in lacking[:1]]}; codes {codes}"
         if any(code > 0 and code != INCOMPLETE for code in codes):
             yield "a reader fails", example
-        has_alarm = any(codes) and not INTERRUPTED.search(reader.log())
-        if self._promise is Promise.NOTHING and (lacking or has_alarm):
-            yield "a harmless restart costs records", example
-        elif lacking and not is_told and not self._is_known_limit(lacking, self._rings(indexes)):
+        if lacking and not is_told and not self._is_known_limit(lacking, self._rings(indexes)):
             yield "records are omitted without a report", example
+        elif self._promise is Promise.NOTHING and any(codes):
+            yield INEXACT, example
 
     def of_cursor(self, reader: Reader) -> Iterator[Breach]:
         """Judge `ring tail --store --cursor` after its end. It keeps the order only within a stream."""
@@ -130,7 +126,7 @@ class Oracle:
 
         # A run that is killed has no exit code.
         is_told = INCOMPLETE in reader.codes or min(reader.codes) < 0
-        yield from self._of_end(self._outside_gaps(returned), returned.indexes, reader, is_told=is_told)
+        yield from self._of_end(self._outside_gaps(returned), returned.indexes, reader.codes, is_told=is_told)
 
     def has_warned(self, reader: Reader) -> bool:
         """Tell whether a reader with a store has given each warning that it owes."""
@@ -163,4 +159,4 @@ class Oracle:
             # Only the store can tell of what was lost between two runs, and only for the sessions that it has.
             complete = {self._number(index)[0] for index in times} - recorder.incomplete_sessions()
             lacking = [index for index in lacking if self._number(index)[0] in complete]
-        yield from self._of_end(lacking, set(times), recorder, is_told=INCOMPLETE in recorder.codes)
+        yield from self._of_end(lacking, set(times), recorder.codes, is_told=INCOMPLETE in recorder.codes)
