@@ -109,6 +109,17 @@ def _session_in_gap(site: Site) -> Promise:
     return Promise.EXACT
 
 
+def _late_morning(site: Site) -> Promise:
+    """End a day with proof. The next ring laps before its server returns, so the recorder lacks its start."""
+    assert isinstance(site.source, LiveFeed)
+    site.source.end_session()
+    with ExitStack() as server_down:
+        with site.source.stopped():
+            server_down.enter_context(site.servers[SOURCE].stopped())
+        site.source.send(2 * site.setup.capacity)
+    return Promise.SOME
+
+
 def _unseen_ring(site: Site) -> Promise:
     """Show the known limit: a ring begins and ends while its server is down, after the end of the ring before."""
     with ExitStack() as server_down:
@@ -156,6 +167,7 @@ STORIES: dict[str, tuple[Setup, Callable[[Site], Promise]]] = {
     "new-start": (Setup("fixed", capacity=256), _new_start),
     "ring-between": (Setup("fixed"), _ring_between),
     "session-in-gap": (Setup("feed", capacity=256), _session_in_gap),
+    "late-morning": (Setup("feed", capacity=256), _late_morning),
     "unseen-ring": (Setup("fixed"), _unseen_ring),
     "recorder-after-a-crash": (Setup("feed", asks_to_follow=False, recording=SOURCE), _capture_crash),
     **{name: (setup, _clean_restart) for name, setup in _clean_restarts().items()},
