@@ -158,5 +158,5 @@ class Recorder(Program):
     def incomplete_sessions(self) -> set[str]:
         """Give the sessions of a feed in which the store's verdict names a loss."""
         channels = json.loads(self._lan.run(self.store, "--json", codes=(0, 1, 3)).stdout)["channels"]
-        spans = ((channel["channel"], span) for channel in channels for span in channel["spans"])
-        return {name.split("/")[1] for name, span in spans if span["cause"] != "complete"}
+        losses = (span for channel in channels for span in channel["spans"] if span["cause"] != "complete")
+        return {loss["stream"].split("/")[1] for loss in losses if loss["stream"]}
