@@ -200,6 +200,10 @@ class Site:
         self.source.send(1)
         return all(max(reader.returned().indexes) >= first for reader in self._running(HOSTS))
 
+    def _has_paused_server(self) -> bool:
+        """Tell whether a busy host has held a server so long that a whole ring could have passed unseen."""
+        return any(b'"was_paused":true' in log.read_bytes() for log in self.lan.folder.glob("*log"))
+
     def breaches(self, promise: Promise) -> Iterator[tuple[str, Breach]]:
         """Let each reader reach the last record, and give its name with each rule that it breaks."""
         # A new copy with `--from latest` gets only later records.
@@ -211,6 +215,10 @@ class Site:
             self.source.send(TICK_RECORDS)
         self.settle()
         self.settle_recorder()
+
+        if promise is not Promise.SOME and self._has_paused_server():
+            print("PAUSED: a server stood still at a change of rings, so a reader may count 1 too many", flush=True)
+            promise = Promise.SOME
 
         oracles = {host: Oracle(self.source, promise, self._copied[host]) for host in HOSTS}
         for reader in self.readers:

@@ -11,7 +11,7 @@ from random import Random
 from lan import FAR, HUB, NEAR, SOURCE, Lan
 from mirror_faults import choose_setup, play_faults
 from mirror_site import ROUTES, Setup, Site
-from ring_oracle import INEXACT, Promise
+from ring_oracle import Promise
 from ring_sources import LiveFeed
 from sandbox import require
 from trial import FAILURES, Faults
@@ -19,8 +19,6 @@ from trial import FAILURES, Faults
 # The hosts that a fault of the near leaf does not reach.
 OTHERS = (HUB, FAR)
 SEEDS = 200
-# A stall of the host rarely hits a change of rings, so one of so many plays must have the promised count.
-PLAYS_MAX = 3
 
 
 def _send(site: Site, count: int, *hosts: str) -> None:
@@ -186,7 +184,8 @@ def _tell(text: object) -> None:
     print(text, file=sys.stderr)
 
 
-def _play(keep: Path | None, case: str) -> Faults:
+def play_mirrors(keep: Path | None, case: str) -> Faults:
+    """Play one story in new namespaces."""
     random = Random(case)
     setup, story = STORIES.get(case) or (choose_setup(random), None)
     _tell(setup)
@@ -208,13 +207,3 @@ def _play(keep: Path | None, case: str) -> Faults:
     if site.uncounted_rings:
         print(f"KNOWN LIMIT: --mirrors {case}: whole rings are not counted: {site.uncounted_rings}", flush=True)
     return faults
-
-
-def play_mirrors(keep: Path | None, case: str) -> Faults:
-    """Play one story in new namespaces. Play it again if a stall of the host can explain its only fault."""
-    for _ in range(PLAYS_MAX - 1):
-        faults = _play(keep, case)
-        if set(faults) != {INEXACT}:
-            return faults
-        print(f"PLAYED AGAIN: --mirrors {case}: {faults}", flush=True)
-    return _play(keep, case)

@@ -10,7 +10,6 @@ from ring_readers import Reader, Recorder, Returned, Step, index_of
 from ring_sources import LiveFeed, Source
 
 INCOMPLETE = 3
-# A correct program can break this one rule on a busy host: a server that stands still for 1 s loses its proof.
 INEXACT = "a loss is reported, but the story promises an exact count or none"
 
 
