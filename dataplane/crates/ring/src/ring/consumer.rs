@@ -356,7 +356,8 @@ impl Reader {
     /// Waits a moment after an empty poll. `Some` ends the wait.
     pub fn idle<T>(&mut self, waiting: &mut Waiting) -> Result<Option<Received<T>>, RingError> {
         self.polls.is_watched = true;
-        match waiting.turn(&self.view, self.cursor, self.watch.due_ns()) {
+        let check_ns = if self.polls.owes_check { i64::MIN } else { self.watch.due_ns() };
+        match waiting.turn(&self.view, self.cursor, check_ns) {
             WaitStep::Poll => Ok(None),
             WaitStep::TimedOut => Ok(Some(Received::TimedOut)),
             WaitStep::CheckProducer(now_ns) => self.check_producer(now_ns),
@@ -365,6 +366,7 @@ impl Reader {
 
     /// Checks the producer if it is time. Returns a change of its state.
     fn check_producer<T>(&mut self, now_ns: i64) -> Result<Option<Received<T>>, RingError> {
+        self.polls.owes_check = false;
         let found = self.watch.check(&self.view, now_ns);
         let Some(found) = self.state_of_ring(found).filter(|found| *found != self.reported) else { return Ok(None) };
         if self.has_unread() {
@@ -443,6 +445,8 @@ impl Reader {
         self.polls.is_watched = true;
         let (now_ns, due_ns) = (monotonic_ns(), self.watch.due_ns());
         let found = self.watch.check(&self.view, now_ns);
+        self.polls.owes_check |= now_ns >= due_ns;
+
         // Between two checks, a file that the writer has left says nothing about the producer.
         let is_left = self.moving != Move::GivenUp && found != Producer::Alive && self.view.move_mark() == MOVED;
         let of_ring = if now_ns >= due_ns { self.state_of_ring(found) } else { (!is_left).then_some(found) };

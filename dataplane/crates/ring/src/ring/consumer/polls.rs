@@ -16,6 +16,8 @@ pub(super) struct Polls {
     pub is_watched: bool,
     /// A poll has followed to a new ring, and no wait has reported that yet.
     pub has_followed: bool,
+    /// A question for the producer's state has used up a check. The next wait must still report its result.
+    pub owes_check: bool,
     left: u32,
     period: u32,
     clock_ns: i64,

@@ -22,13 +22,15 @@ pub(super) struct Producers {
     is_changed: bool,
     /// Since when a part has ended, and the time of the next check.
     ended: Option<(i64, i64)>,
+    /// Since when a part has ended while others have not.
+    split_ns: Option<i64>,
     /// The parts whose end was reported as a fault, as bits.
     failed: u128,
 }
 
 impl Default for Producers {
     fn default() -> Producers {
-        Producers { reported: Producer::Alive, is_changed: false, ended: None, failed: 0 }
+        Producers { reported: Producer::Alive, is_changed: false, ended: None, split_ns: None, failed: 0 }
     }
 }
 
@@ -77,7 +79,12 @@ impl Part {
     }
 
     fn is_running(&mut self) -> bool {
-        !self.has_ended() && matches!(self.ring.consumer.producer(), Producer::Alive | Producer::Stalled)
+        !self.has_ended() && self.has_writer()
+    }
+
+    /// A ring reports the return of its mirror only after the records that have come since.
+    fn has_writer(&mut self) -> bool {
+        matches!(self.ring.consumer.producer(), Producer::Alive | Producer::Stalled)
     }
 }
 
@@ -94,19 +101,26 @@ impl Parts {
         let is_over = ended.count_ones() as usize == self.parts.len();
         self.producers.failed &= ended;
         self.producers.ended = (ended != 0 || is_over).then_some((since_ns, now_ns + CHECK_EVERY_NS));
+        self.producers.split_ns = (ended != 0 && !is_over).then(|| self.producers.split_ns.unwrap_or(now_ns));
+
         let follows = self.follows();
         if follows && self.producers.ended.is_some() && self.follow(is_over, now_ns - since_ns)? {
             // Parts that are still old are noted again.
             self.producers = Producers { is_changed: true, failed: self.producers.failed, ..Producers::default() };
             return Ok(Some(Received::Replaced { followed: true, incarnation: self.incarnation() }));
         }
+
         let unreported = ended & !self.producers.failed;
-        if unreported != 0 && now_ns - since_ns >= END_NS && self.parts.iter_mut().any(Part::is_running) {
-            let place = unreported.trailing_zeros() as usize;
+        let has_failed = |(place, part): (usize, &mut Part)| unreported >> place & 1 != 0 && !part.has_writer();
+        if self.producers.split_ns.is_some_and(|split_ns| now_ns - split_ns >= END_NS)
+            && let Some(place) = self.parts.iter_mut().enumerate().position(has_failed)
+            && self.parts.iter_mut().any(Part::is_running)
+        {
             self.producers.failed |= 1 << place;
             let text = "the producer of this part has ended, while other parts continue: its streams are missing";
             return Err(fault(&self.parts[place].path, text.into()));
         }
+
         let has = |state| self.parts.iter().any(|part| part.producer == state);
         let found = match is_over {
             true if has(Producer::Replaced) && !follows => Producer::Replaced,
