@@ -133,7 +133,10 @@ class _Plain(Reader[_Item]):
                 finally:
                     self._lock.release()
                 if lost:
-                    loss(f"the reader was too slow for {lost} records of {self._path}, or its mirror has missed them")
+                    loss(
+                        f"the reader was too slow for {lost} records of {self._path}, or its mirror has missed them"
+                        " (1 can stand for an unknown number)"
+                    )
                     continue
                 if got is not None:
                     return got

@@ -167,7 +167,7 @@ impl Source {
         }
     }
 
-    /// The further loss of a reader that ends here: 1 for each copy whose end its mirror has not proved.
+    /// The further loss of a reader that ends here: 1 for each copy whose mirror has stopped before the end of its ring.
     pub fn unproved_ends(&self) -> u64 {
         match self {
             Source::Ring(ring) => ring.unproved_ends(),

@@ -381,7 +381,7 @@ fn loss_text(lapped: u64, gap: Option<String>) -> Option<String> {
     if lapped == 0 {
         return gap;
     }
-    let text = format!("the reader was too slow for {lapped} records of the feed, or its mirror has missed them");
+    let text = format!("the reader was too slow for {lapped} records of the feed, or its mirror has missed them (1 can stand for an unknown number)");
     Some(gap.map_or_else(|| text.clone(), |gap| format!("{text}; {gap}")))
 }
 

@@ -86,7 +86,7 @@ pub fn run(args: Args) -> Outcome {
     recorder.open_inbox().map_err(failure)?;
     let mut faults = 0;
     let unread = record(&args, &mut recorder, &signals, &mut faults).map_err(failure)?;
-    let taken = recorder.taken();
+    let (taken, unproved_ends) = (recorder.taken(), recorder.unproved_ends());
     let what = if recorder.is_feed() { "message" } else { "record" };
     let closed = recorder.close().map_err(failure)?;
     match args.json {
@@ -102,7 +102,7 @@ pub fn run(args: Args) -> Outcome {
             "sluice: ring record: {count} stored under \"unnamed/\": the ring no longer had the name of their stream"
         );
     }
-    let overwritten = "overwritten before they were read: make the ring larger (publish_capacity of a feed). In a mirror's copy, the mirror may have missed them: its log has the cause";
+    let overwritten = "overwritten before they were read: make the ring larger (publish_capacity of a feed). In a mirror's copy, the mirror may have missed them: its log has the cause. At a restart of the producer, 1 can stand for an unknown number";
     let losses = [
         (taken.too_long, what, "not stored: a store takes records of at most 16 MiB"),
         (taken.missed, what, overwritten),
@@ -114,6 +114,7 @@ pub fn run(args: Args) -> Outcome {
             "of the ring missed in all, so the end of a run can lack more messages",
         ),
         (taken.unknown, "record", "not stored, because this version does not know their kind"),
+        (unproved_ends, "mirror", "stopped before the end of the ring, so an unknown number of records can be missing"),
         (faults, "fault", "of the feed's parts, named above"),
         (unread, "record", "of the ring not read before the signal ended the recording"),
     ];
@@ -146,7 +147,7 @@ fn record(args: &Args, recorder: &mut RingRecorder, signals: &Signals, faults: &
         }
         match step(args, recorder, if now < repairs_until { REPAIR_WAIT } else { WAIT }, faults)? {
             Received::Died if !recorder.follows() => {
-                recorder.count_unproved_ends();
+                recorder.end_with_writer();
                 return Ok(0);
             }
             Received::Replaced { followed: false, .. } => return Ok(0),

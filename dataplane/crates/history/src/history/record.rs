@@ -228,15 +228,17 @@ impl RingRecorder {
         }
     }
 
-    /// The recorder ends with its ring's writer. Counts one record for each copy whose end its mirror has not proved.
-    pub fn count_unproved_ends(&mut self) {
-        let unproved = match &self.source {
+    /// The further loss of a recorder that ends here: 1 for each copy whose mirror has stopped before the end of its ring.
+    pub fn unproved_ends(&self) -> u64 {
+        match &self.source {
             Source::Feed(feed) => feed.ring.unproved_ends(),
             Source::Records(records) => records.ring().unproved_ends(),
-        };
+        }
+    }
 
-        self.taken.lapped += unproved;
-        if unproved > 0 {
+    /// The recorder ends with its ring's writer. The store notes the loss if that is not the end of the ring.
+    pub fn end_with_writer(&mut self) {
+        if self.unproved_ends() > 0 {
             self.lap.get_or_insert(Lap { after_ns: self.source.message_ns() });
         }
     }

@@ -304,9 +304,9 @@ impl BytesConsumer {
         self.reader.change
     }
 
-    /// The further loss of a reader that ends here: 1 in a copy whose end its mirror has not proved.
+    /// The further loss of a reader that ends here: 1 in a copy whose mirror has stopped before the end of its ring.
     pub fn unproved_ends(&self) -> u64 {
-        self.reader.may_lack_records(None).into()
+        self.reader.has_unproved_end().into()
     }
 
     /// The layout of the ring.

@@ -35,7 +35,9 @@ pub(super) fn print(args: &Args, start: StartAt, out: &mut Out<'_>) -> Result<()
             }
             // Only some polls search for the end of a gap.
             Received::TimedOut if reader.lag() > 0 && reader.geometry().is_sparse() => {}
-            Received::TimedOut if is_over(args.idle, idle_since) => break,
+            Received::TimedOut if is_over(args.idle, idle_since) => {
+                return Ok(out.end_in_copies(reader.unproved_ends())?);
+            }
             Received::TimedOut => {
                 out.out.flush()?;
                 clock::sleep(LOOK_EVERY);

@@ -257,15 +257,22 @@ impl Out<'_> {
         self.marker("a part has failed", json!({"cause": error.to_string()}))
     }
 
+    /// The command ends for lack of records. Reports the mirrors that have stopped before the end of their rings.
+    fn end_in_copies(&mut self, unproved_ends: u64) -> std::io::Result<()> {
+        if unproved_ends == 0 {
+            return Ok(());
+        }
+        self.missing.push("the mirror has stopped before the end of its ring, so records can be missing".into());
+        self.marker("records were missed", json!({"lapped": unproved_ends}))
+    }
+
     /// Prints a change of the producer. Returns whether more records can come.
     fn producer_event<T>(&mut self, event: &Received<T>, course: Course, args: &Args) -> std::io::Result<bool> {
         let (what, details, continues) = match *event {
             Received::Record { .. } | Received::TimedOut => return Ok(true),
             Received::Died => {
-                if !course.follows && course.unproved_ends > 0 {
-                    self.marker("records were missed", json!({"lapped": course.unproved_ends}))?;
-                    let what = "the mirror has stopped before the end of its ring; --follow waits for the next mirror";
-                    self.missing.push(what.into());
+                if !course.follows {
+                    self.end_in_copies(course.unproved_ends)?;
                 }
                 ("the producer has ended", Value::Null, course.follows)
             }
@@ -351,8 +358,12 @@ fn feed(args: &Args, start: StartAt, out: &mut Out<'_>) -> Result<(), Ended> {
         let continues = out.producer_event(&event, course, args)?;
         out.out.flush()?;
 
+        if !continues {
+            break;
+        }
         // In a new mirror, a message can wait for the key of its stream.
-        if !continues || (event == Received::TimedOut && follower.lag() == 0 && is_over(args.idle, idle_since)) {
+        if event == Received::TimedOut && follower.lag() == 0 && is_over(args.idle, idle_since) {
+            out.end_in_copies(course.unproved_ends)?;
             break;
         }
     }

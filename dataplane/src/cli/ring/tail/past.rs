@@ -156,6 +156,7 @@ pub(super) fn feed(args: &Args, store: &Path, out: &mut Out<'_>) -> Result<(), E
                 warnings.print_new(&reader);
                 begin_save(&mut reader, out)?;
                 if is_over(args.idle, idle_since) && !reader.reader().is_behind() {
+                    out.end_in_copies(reader.reader().unproved_ends())?;
                     break;
                 }
             }

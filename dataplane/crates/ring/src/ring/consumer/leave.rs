@@ -3,6 +3,7 @@
 use super::moved::Move;
 use super::{Reader, StartAt};
 use crate::ring::mapping::MappedRing;
+use crate::ring::producer_liveness::Producer;
 use crate::wire::ring::Geometry;
 
 /// How a reader has gone from one ring to the next.
@@ -45,7 +46,12 @@ impl Reader {
     }
 
     /// Whether the reader lacks records that it has not counted, before the ring with the incarnation `next` or if it ends here.
-    pub(in crate::ring) fn may_lack_records(&self, next: Option<u64>) -> bool {
+    fn may_lack_records(&self, next: Option<u64>) -> bool {
         self.moving != Move::GivenUp && self.view.state().may_lack_records(next)
+    }
+
+    /// Whether the reader is in a copy whose mirror has stopped before the end of its ring.
+    pub(in crate::ring) fn has_unproved_end(&self) -> bool {
+        matches!(self.reported, Producer::Died | Producer::Replaced) && self.may_lack_records(None)
     }
 }

@@ -114,10 +114,10 @@ impl FeedFollower {
         changes.peek().is_some() && changes.all(|change| change.is_counted)
     }
 
-    /// The further loss of a reader that ends here: 1 for each copy whose end its mirror has not proved.
+    /// The further loss of a reader that ends here: 1 for each copy whose mirror has stopped before the end of its ring.
     #[doc(hidden)]
     pub fn unproved_ends(&self) -> u64 {
-        self.rings().filter(|ring| ring.consumer.reader().may_lack_records(None)).count() as u64
+        self.rings().filter(|ring| ring.consumer.reader().has_unproved_end()).count() as u64
     }
 
     /// Leaves out all records that are published so far. They do not count as lapped.
