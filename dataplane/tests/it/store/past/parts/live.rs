@@ -79,7 +79,8 @@ fn a_part_that_ends_alone_or_is_missing_or_doubled_is_reported() {
     let (site, ring, doubled) = (Site::new(), Shm::new("parts"), Shm::new("doubled"));
     let mut capture = Capture::start(&site, Some(&ring), Cores::Parts(2)).send_all(1..=5);
     let mut follower = open(&ring, false);
-    let mut command = Process::sluice(&["ring", "tail", ring.text(), "--from", "oldest"]);
+    // It would wait for the next capture, so it ends with the last record.
+    let mut command = Process::sluice(&["ring", "tail", ring.text(), "--from", "oldest", "--limit", "30"]);
     command.until("it reads", |tail| tail.printed().find("CHANNEL-03"));
     let printers = printers(&site);
     let in_c = printers.first().map(|program| start(program, &[ring.text()]));
