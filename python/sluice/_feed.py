@@ -177,9 +177,9 @@ def feed(
     events: also yield gaps, begin and end of streams, sides that go up or down, and the number of records that this
         reader was too slow for. Without it the loop yields messages only, and each loss is a `LossWarning`.
     follow: by default, the loop continues when a live capture is restarted, and ends with a replay or a run of files.
-        With False it ends with any producer. With True it continues after any producer, and waits for a feed that does
-        not exist yet. A reader that has waited begins with the first record, also with "latest" and "new". In a
-        running event loop, the first read waits in place of this call.
+        With False it ends with any producer, and in a copy with its mirror. With True it continues after any producer,
+        and waits for a feed that does not exist yet. A reader that has waited begins with the first record, also with
+        "latest" and "new". In a running event loop, the first read waits in place of this call.
     store: the store of the same feed. Records that the ring no longer has come from the store. Every message comes
         once, in order. Messages that neither has are a gap with `not_held`, or without `events` a `LossWarning`.
         Without a ring, the loop yields what the store has. "oldest" is then the oldest record in the store.

@@ -169,6 +169,13 @@ pub fn remove_folder(path: &Path) -> Result<(), String> {
     }
 }
 
+/// Removes a ring's file and the note that it leaves for the next ring, if they exist.
+pub fn remove_ring(ring: &str) {
+    let (folder, name) = ring.rsplit_once('/').unwrap_or((".", ring));
+    _ = std::fs::remove_file(ring);
+    _ = std::fs::remove_file(format!("{folder}/.{name}.last"));
+}
+
 pub fn file_names(folder: &Path) -> Result<Vec<String>, String> {
     let entries = std::fs::read_dir(folder).map_err(|error| format!("{}: {error}", folder.display()))?;
     let files = entries.flatten().filter(|entry| entry.path().is_file());

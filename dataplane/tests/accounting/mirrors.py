@@ -119,12 +119,26 @@ def _late_morning(site: Site) -> Promise:
 
 
 def _unseen_ring(site: Site) -> Promise:
-    """Show the known limit: a ring begins and ends while its server is down, after the end of the ring before."""
+    """Let a ring begin and end while its server is down, after the end of the ring before."""
     with ExitStack() as server_down:
         with site.source.stopped():
             server_down.enter_context(site.servers[SOURCE].stopped())
         site.source.send(100)
         _restart(site)
+    return Promise.SOME
+
+
+def _frozen_readers(site: Site) -> Promise:
+    """Let a whole session pass in a ring that the readers on the capture's own host never open."""
+    assert isinstance(site.source, LiveFeed)
+    with ExitStack() as frozen:
+        for reader in *site.readers, site.recorder:
+            if reader.host == SOURCE:
+                frozen.enter_context(reader.frozen())
+        for count in 100, 0:
+            site.source.end_session()
+            _restart(site)
+            site.source.send(count)
     return Promise.SOME
 
 
@@ -166,7 +180,9 @@ STORIES: dict[str, tuple[Setup, Callable[[Site], Promise]]] = {
     "ring-between": (Setup("fixed"), _ring_between),
     "session-in-gap": (Setup("feed", capacity=256), _session_in_gap),
     "late-morning": (Setup("feed", capacity=256), _late_morning),
-    "unseen-ring": (Setup("fixed"), _unseen_ring),
+    "unseen-ring:feed": (Setup("feed"), _unseen_ring),
+    "unseen-ring:fixed": (Setup("fixed"), _unseen_ring),
+    "frozen-readers": (Setup("feed", recording=SOURCE), _frozen_readers),
     "recorder-after-a-crash": (Setup("feed", asks_to_follow=False, recording=SOURCE), _capture_crash),
     **{name: (setup, _clean_restart) for name, setup in _clean_restarts().items()},
 }

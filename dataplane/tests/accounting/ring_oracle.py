@@ -76,6 +76,9 @@ class Oracle:
 
     def _is_known_limit(self, lacking: list[int], read_rings: set[int]) -> bool:
         """Tell whether only whole rings are missing, of which this host may never have heard. Note them."""
+        if isinstance(self._source, LiveFeed):
+            return False
+
         rings = self._rings(lacking)
         known = read_rings | {ring for ring in rings if self._source.incarnations[ring] in self._copied}
         if self._promise is not Promise.SOME or rings & known:

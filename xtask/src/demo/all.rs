@@ -309,7 +309,7 @@ impl Rings {
 
     fn remove() {
         for ring in RINGS {
-            let _ = std::fs::remove_file(ring);
+            crate::shell::remove_ring(ring);
         }
     }
 }

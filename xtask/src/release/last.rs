@@ -135,8 +135,8 @@ impl Feed {
 
 impl Drop for Feed {
     fn drop(&mut self) {
-        _ = std::fs::remove_file(&self.ring);
-        _ = std::fs::remove_file(self.own_ring());
+        crate::shell::remove_ring(&self.ring);
+        crate::shell::remove_ring(&self.own_ring());
     }
 }
 

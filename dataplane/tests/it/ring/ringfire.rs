@@ -103,6 +103,7 @@ fn fixed_rings_read_the_same() {
 /// What the file holds, without the bytes that are ours alone.
 fn bytes_of(path: &Path) -> Vec<u8> {
     let mut bytes = std::fs::read(path).expect("there");
+    bytes[40..48].fill(0);
     bytes[112..128].fill(0);
     bytes
 }

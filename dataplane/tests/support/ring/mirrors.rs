@@ -56,6 +56,7 @@ impl std::ops::Deref for Shm {
 impl Drop for Shm {
     fn drop(&mut self) {
         let _ = std::fs::remove_file(&self.0).or_else(|_| std::fs::remove_dir_all(&self.0));
+        let _ = std::fs::remove_file(sluice::internal::ring::link::note_of(&self.0));
     }
 }
 

@@ -421,7 +421,7 @@ impl Reader {
             return Ok(false);
         }
 
-        let change = self.leave_for(&view);
+        let change = self.leave_for(view.incarnation);
         self.unregister();
         self.moving = Move::NotTried;
         self.polls.has_followed = false;

@@ -13,6 +13,7 @@ mod existing;
 pub mod feed;
 mod flow_control;
 pub mod inspect;
+pub mod link;
 mod mapping;
 #[cfg(feature = "mirror")]
 pub mod mirror;

@@ -8,12 +8,13 @@ use zerocopy::{FromBytes, Immutable, IntoBytes};
 
 use super::error::RingError;
 use super::flow_control::{Blocked, FlowControl};
+use super::link::create_linked;
 use super::mapping;
 use super::raw::RawReader;
-use super::writer::{CLAIM_AHEAD, RingFileOptions, Writer, new_incarnation};
+use super::writer::{CLAIM_AHEAD, RingFileOptions, Writer};
 use crate::sync::slots;
 use crate::sync::wakeup::Barrier;
-use crate::wire::ring::{Geometry, RingLayoutRequest, Stride, signature};
+use crate::wire::ring::{Geometry, RingLayoutRequest, RingState, Stride, signature};
 
 /// A server frees the room of a deleted ring within about a second, if its mirrors have all records. The next producer waits for that.
 const ROOM_TRIES: u32 = 8;
@@ -144,7 +145,17 @@ impl RingSettings {
     pub(super) fn create(&self, path: &Path, shape: &RingLayoutRequest) -> Result<Core, RingError> {
         let layout = |source| RingError::Layout { path: path.into(), source };
         let geometry = Geometry::of(shape).map_err(layout)?;
-        let header = Writer::header(geometry, new_incarnation()?, self.heartbeat);
+        let writer = create_linked(path, |incarnation| self.create_writer(path, geometry, incarnation))?;
+        writer.set_state(RingState { is_linked: true, ..RingState::default() });
+
+        let flow = |registry| FlowControl::new(registry, geometry.capacity, self.reader_stall_max);
+        let flow = writer.registry().filter(|_| self.lossless).map(flow);
+        let limit = if flow.is_some() { 0 } else { u64::MAX };
+        Ok(Core { writer, limit, flow })
+    }
+
+    fn create_writer(&self, path: &Path, geometry: Geometry, incarnation: u64) -> Result<Writer, RingError> {
+        let header = Writer::header(geometry, incarnation, self.heartbeat);
         let RingSettings { mode, keep, huge_pages, numa_node, .. } = *self;
         let create = || Writer::create(&RingFileOptions { path, mode, keep, huge_pages, numa_node }, &header, 1);
         let mut created = create();
@@ -158,11 +169,7 @@ impl RingSettings {
                 break;
             }
         }
-        let writer = created?;
-        let flow = |registry| FlowControl::new(registry, geometry.capacity, self.reader_stall_max);
-        let flow = writer.registry().filter(|_| self.lossless).map(flow);
-        let limit = if flow.is_some() { 0 } else { u64::MAX };
-        Ok(Core { writer, limit, flow })
+        created
     }
 }
 

@@ -1,5 +1,7 @@
 //! Readers that sleep, and producers that stop, stall or are replaced.
 
+use sluice::internal::ring::feed::follow::FeedFollower;
+use sluice::internal::wire::feed_record::FeedMeta;
 use sluice::internal::wire::ring::{Geometry, RingLayoutRequest};
 
 use super::*;
@@ -269,4 +271,44 @@ fn a_writer_that_only_beats_is_back() {
             };
         }
     }
+}
+
+#[test]
+fn a_question_for_the_producer_does_not_take_its_end_from_a_wait() {
+    let path = Shm::new("asked");
+    let producer = RingProducer::<Line>::create(&path, &small(8)).expect("made");
+    let mut reader = open(&path, StartAt::Head);
+    drop(producer);
+
+    assert_eq!(reader.producer(), Producer::Died);
+    assert_eq!(reader.recv(Wait::Spin, Duration::ZERO).expect("readable"), Received::Died);
+}
+
+/// Mirrors continue their files, and never start at the same moment.
+#[test]
+fn parts_that_stop_together_may_return_one_after_the_other() {
+    let feed = Shm::new("parts");
+    std::fs::create_dir(&*feed).expect("a directory");
+    let files = ["part-0-of-2", "part-1-of-2"].map(|name| feed.join(name));
+    let source = Shm::new("source");
+    let _source = BlobProducer::<FeedMeta>::create(&source, &small(8), 256).expect("made");
+    let geometry = *RawReader::open(&source, false).expect("a ring").geometry();
+    for file in &files {
+        let settings = RawSettings { keep: true, heartbeat: true, ..RawSettings::default() };
+        RawWriter::create(file, &geometry, 1, 7, &settings).expect("made");
+    }
+
+    let mut reader = FeedFollower::open(&feed, StartAt::Oldest, &ConsumerSettings::following()).expect("a feed");
+    let mut event =
+        |timeout| reader.recv(Wait::Futex { spins: 0 }, timeout).expect("no fault").into_record::<()>().err();
+    assert_eq!(event(BOUND), Some(Received::Died));
+    // A part that is missing for 2 s while others run has failed.
+    assert_eq!(event(Duration::from_millis(2_100)), Some(Received::TimedOut));
+
+    let settings = RawSettings { heartbeat: false, ..RawSettings::default() };
+    let adopt = |file| RawWriter::adopt(file, &geometry, &settings).expect("free").expect("the same");
+    let _first = adopt(&files[0]);
+    assert_eq!(event(Duration::from_millis(200)), Some(Received::TimedOut));
+    let _second = adopt(&files[1]);
+    assert_eq!(event(BOUND), Some(Received::Resumed));
 }

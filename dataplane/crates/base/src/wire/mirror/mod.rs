@@ -102,6 +102,8 @@ pub mod feature {
     pub const TRAILER: u32 = 0x2;
     /// The ring has the records of a live capture.
     pub const LIVE: u32 = 0x8;
+    /// The incarnation of the producer's next ring will name this one.
+    pub const LINKED: u32 = 0x10;
 }
 
 /// An invalid frame. Each cause has a counter.

@@ -10,7 +10,7 @@ mod state;
 
 pub use self::layout::{Geometry, LayoutError, RingLayoutRequest, Stride, oldest, padded};
 pub use self::signature::{signature, signature_of};
-pub use self::state::RingState;
+pub use self::state::{RingState, incarnation_after};
 
 /// First 8 bytes of a ring file, as a little-endian number; written last, so that a ring without it is not ready.
 pub const MAGIC: u64 = 0x5249_4E47_4649_5245;

@@ -2,8 +2,8 @@
 
 use super::moved::Move;
 use super::{Reader, StartAt};
-use crate::ring::mapping::MappedRing;
 use crate::ring::producer_liveness::Producer;
+use crate::sys::shared_memory::RingFile;
 use crate::wire::ring::Geometry;
 
 /// How a reader has gone from one ring to the next.
@@ -23,15 +23,18 @@ impl RingChange {
 }
 
 impl Reader {
-    /// Counts what the reader lacks before the first record of `next`.
-    pub(in crate::ring) fn leave_for(&mut self, next: &MappedRing) -> RingChange {
-        let is_counted = self.view.state().is_counted && next.incarnation != self.view.incarnation;
+    /// Counts what the reader lacks before the first record of the ring with the incarnation `next`, or 0 for another path.
+    pub(in crate::ring) fn leave_for(&mut self, next: u64) -> RingChange {
+        let is_other = next != self.view.incarnation;
+        let is_counted = self.view.state().is_counted && is_other;
         if is_counted {
             // A reader that only polls can leave before it has passed the gap at the end.
             let unread = self.lag();
             self.lapped = self.lapped.wrapping_add(unread);
             self.cursor += unread;
-            self.count_unproved_end(Some(next.incarnation));
+        }
+        if is_other {
+            self.count_unproved_end(Some(next));
         }
         RingChange { old_next: self.cursor.saturating_add(u64::from(self.moving == Move::GivenUp)), is_counted }
     }
@@ -47,11 +50,12 @@ impl Reader {
 
     /// Whether the reader lacks records that it has not counted, before the ring with the incarnation `next` or if it ends here.
     fn may_lack_records(&self, next: Option<u64>) -> bool {
-        self.moving != Move::GivenUp && self.view.state().may_lack_records(next)
+        self.moving != Move::GivenUp && self.view.state().may_lack_records(self.view.incarnation, next)
     }
 
     /// Whether the reader is in a copy whose mirror has stopped before the end of its ring.
     pub(in crate::ring) fn has_unproved_end(&self) -> bool {
-        matches!(self.reported, Producer::Died | Producer::Replaced) && self.may_lack_records(None)
+        let is_gone = || self.view.file.as_ref().is_some_and(RingFile::creator_is_gone);
+        self.may_lack_records(None) && (matches!(self.reported, Producer::Died | Producer::Replaced) || is_gone())
     }
 }

@@ -2,18 +2,23 @@
 //!
 //! Each start replaces the rings of the last one. With another number of cores they have other names, so they are removed here.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::config::Feed;
-use crate::sys::shared_memory::{RingFile, ShmError};
+use crate::ring::link;
+use crate::sys::shared_memory::RingFile;
 use crate::wire::parts::parse_ring_name;
 use crate::wire::ring::MAGIC;
 
-/// The entries of a directory: the rings of parts, and all others.
+/// The entries of a directory: the rings of parts, and all others. A note stands for its ring, which may be gone.
 fn entries(directory: &Path) -> (Vec<PathBuf>, Vec<PathBuf>) {
     let paths = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
-    paths.partition(|path| path.file_name().and_then(|name| name.to_str()).and_then(parse_ring_name).is_some())
+    let paths: BTreeSet<PathBuf> = paths.map(|path| link::ring_of(&path).unwrap_or(path)).collect();
+    paths
+        .into_iter()
+        .partition(|path| path.file_name().and_then(|name| name.to_str()).and_then(parse_ring_name).is_some())
 }
 
 /// The rings of an earlier start that this one does not replace by itself.
@@ -24,7 +29,7 @@ fn old_rings(feed: &Feed, path: &Path) -> Vec<PathBuf> {
     old
 }
 
-/// Whether one ring replaces a directory that has only the rings of parts. After a stop, it is empty.
+/// Whether one ring replaces a directory that has only the rings of parts. After a stop, it has only their notes.
 fn replaces_directory(feed: &Feed, path: &Path) -> bool {
     feed.ring_files() == [path] && path.is_dir() && !path.is_symlink() && entries(path).1.is_empty()
 }
@@ -48,8 +53,14 @@ pub fn prepare(feed: &Feed) -> Result<(), String> {
     if !has_parts && !was_directory {
         return Ok(());
     }
-    let remove = |ring: &PathBuf| RingFile::create(ring, 0, 0o600, MAGIC).map(|file| file.unlink());
-    old_rings(feed, path).iter().try_for_each(remove).map_err(|error: ShmError| error.to_string())?;
+
+    for ring in old_rings(feed, path) {
+        RingFile::create(&ring, 0, 0o600, MAGIC).map_err(|error| error.to_string())?.unlink();
+        link::remove_note(&ring);
+    }
+    // A later ring at this path does not follow an earlier one, if parts came between.
+    link::remove_note(path);
+
     let done = if has_parts { fs::create_dir_all(path) } else { fs::remove_dir(path) };
     done.map_err(|error| format!("feed \"{}\": publish: {}: {error}", feed.name, path.display()))
 }

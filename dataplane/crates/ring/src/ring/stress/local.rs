@@ -46,6 +46,7 @@ impl Drop for Paths {
     fn drop(&mut self) {
         let _ = std::fs::remove_file(&self.source);
         let _ = std::fs::remove_file(&self.copy);
+        crate::ring::link::remove_note(&self.source);
     }
 }
 

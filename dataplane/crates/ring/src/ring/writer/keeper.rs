@@ -5,12 +5,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 
 use super::RingFileOptions;
-use super::restore::{Counts, Files, Shared};
+use super::restore::{Counts, Files, Shared, is_served};
 use crate::ring::mapping::Registry;
 use crate::sys::clock::monotonic_coarse_ms;
 use crate::sys::futex;
 use crate::sys::process::background;
-use crate::sys::shared_memory::{Mapping, RingFile, ShmError, WordAt};
+use crate::sys::shared_memory::{Mapping, PathState, RingFile, ShmError, WordAt};
 use crate::wire::ring::{Geometry, offset};
 
 /// Time between two attempts of a forked child to get the file's lock. Readers check the lock as often.
@@ -119,6 +119,9 @@ impl Keeper {
         }
         owner.move_writer(next);
         owner.shared.finish(next);
+        if owner.file.path_now() != PathState::Replaced {
+            owner.shared.leave_note(&owner.file, is_served(&owner.file));
+        }
         if !self.keep {
             // While the lock is held, the path cannot be another writer's file.
             owner.file.unlink();

@@ -9,12 +9,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use super::{copy, report, write_header};
+use crate::ring::link;
 use crate::ring::mapping::{Registry, prune};
 use crate::sync::slots;
 use crate::sys::clock::monotonic_coarse_ms;
 use crate::sys::shared_memory::{MapOptions, Mapping, PathState, RingFile, ShmError, WordAt};
 use crate::wire::parts::parse_ring_name;
-use crate::wire::ring::{Geometry, Header, MAGIC, MOVED, MOVING, SERVED_BYTE, offset};
+use crate::wire::ring::{Geometry, Header, MAGIC, MOVED, MOVING, RingState, SERVED_BYTE, offset};
 
 /// Time between two checks of the path. Each check takes two system calls.
 const CHECK_EVERY: Duration = Duration::from_millis(200);
@@ -51,6 +52,8 @@ pub(super) struct Shared {
 pub(super) struct Counts {
     pub restored: AtomicU64,
     pub is_served: AtomicBool,
+    /// The ring has left a note for the next one.
+    has_note: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -86,6 +89,11 @@ impl Files {
     }
 }
 
+/// Whether a process serves the file to mirrors.
+pub(super) fn is_served(file: &RingFile) -> bool {
+    file.bytes_are_locked(SERVED_BYTE, 1) == Some(true)
+}
+
 impl Shared {
     fn files(&self) -> MutexGuard<'_, Files> {
         self.files.lock().unwrap_or_else(PoisonError::into_inner)
@@ -101,9 +109,12 @@ impl Shared {
             }
             let file = self.file_at_path();
             self.close_left();
-            self.counts.is_served.store(file.bytes_are_locked(SERVED_BYTE, 1) == Some(true), Ordering::Relaxed);
+            self.counts.is_served.store(is_served(&file), Ordering::Relaxed);
             let state = file.path_now();
             if state == PathState::Same {
+                if !self.counts.has_note.load(Ordering::Relaxed) {
+                    self.leave_note(&file, self.counts.is_served.load(Ordering::Relaxed));
+                }
                 if failure.take().is_some() {
                     report::found(&self.name);
                 }
@@ -123,6 +134,16 @@ impl Shared {
                     }
                 }
             }
+        }
+    }
+
+    /// Tells the next producer of this ring, if it is live or was ever served. A copy has the incarnation of its source.
+    pub fn leave_note(&self, file: &RingFile, is_served: bool) {
+        let state = RingState::decode(self.mapping.word(offset::STATE).load(Ordering::Relaxed));
+        let is_wanted = state.is_live || is_served || self.counts.has_note.load(Ordering::Relaxed);
+        if is_wanted && state.is_linked && !state.is_counted {
+            link::write_note(file.path(), self.mapping.word(offset::INCARNATION).load(Ordering::Relaxed));
+            self.counts.has_note.store(true, Ordering::Relaxed);
         }
     }
 

@@ -1,5 +1,7 @@
 //! Records that can be missing around a producer's restart are reported, and an ordinary restart is no loss.
 
+use std::os::unix::fs::FileExt;
+
 use super::*;
 use crate::support::command::sluice_line;
 use crate::support::wait::together;
@@ -121,30 +123,84 @@ fn a_leaf_counts_the_end_that_its_hub_has_not_proved() {
 }
 
 #[test]
-fn a_paused_server_counts_a_ring_that_it_may_have_missed() {
+fn a_ring_that_began_and_ended_between_two_servers_is_counted() {
+    together(Way::ALL, |way| {
+        let (ring, copy, bind) = (Shm::new("source"), Shm::new("copy"), tcp_address());
+        let first = ten_records(&ring, 1);
+        let server = serve(&ring, &bind, &way.serve());
+        let _mirrored = mirror(&bind, &copy, "oldest", way.mirror());
+        let mut reader = Checker::attach(&copy, 1);
+        reader.whole_until(10);
+
+        drop(first);
+        server.terminate();
+        drop(ten_records(&ring, 2));
+        let _again = (ten_records(&ring, 3), serve(&ring, &bind, &way.serve()));
+
+        Checker::attach_new(&copy, 3).whole_until(10);
+        reader.ring.follow().expect("a copy");
+        assert_eq!(reader.lapped(), 1, "{way:?}");
+    });
+}
+
+fn ten_records(ring: &Shm, history: u64) -> Source {
+    let mut source = Source::create(ring, CAPACITY, history);
+    source.push(10, 0);
+    source
+}
+
+/// Replaces a ring by those of `histories` during a pause of its server. Returns the `lapped` of a reader of the copy.
+/// `is_linked`: without it, the first ring states nothing, as one of ringfire or of 0.8.0.
+fn lapped_after_pause(is_linked: bool, histories: &[u64], pause: Duration) -> u64 {
     let (ring, copy, bind) = (Shm::new("source"), Shm::new("copy"), tcp_address());
-    let produce = |history| {
-        let mut source = Source::create(&ring, CAPACITY, history);
-        source.push(10, 0);
-        source
-    };
-    let first = produce(1);
-    let (mut server, _mirrored) = (serve(&ring, &bind, &[]), mirror(&bind, &copy, "oldest", &[]));
+    let mut source = ten_records(&ring, 1);
+    if !is_linked {
+        let file = std::fs::OpenOptions::new().write(true).open(ring.path()).expect("a ring");
+        file.write_all_at(&[0; 8], 40).expect("its state");
+    }
+    let (server, _mirrored) = (serve(&ring, &bind, &[]), mirror(&bind, &copy, "oldest", &[]));
     let mut reader = Checker::attach(&copy, 1);
     reader.whole_until(10);
 
     server.halt();
-    drop(first);
-    drop(produce(2));
-    let _third = produce(3);
-    // Only a pause of more than a second counts.
-    std::thread::sleep(Duration::from_millis(1_100));
+    for history in histories {
+        drop(source);
+        source = ten_records(&ring, *history);
+    }
+    std::thread::sleep(pause);
     server.signal(Signal::SIGCONT);
 
-    Checker::attach_new(&copy, 3).whole_until(10);
+    Checker::attach_new(&copy, histories[histories.len() - 1]).whole_until(10);
     reader.ring.follow().expect("a copy");
-    assert_eq!(reader.lapped(), 1);
-    server.logs("\"was_paused\":true");
+    reader.lapped()
+}
+
+#[test]
+fn a_paused_server_counts_a_ring_that_it_may_have_missed() {
+    let long = Duration::from_millis(1_100);
+    assert_eq!(lapped_after_pause(true, &[2, 3], Duration::ZERO), 1);
+    assert_eq!(lapped_after_pause(true, &[2], long), 0);
+    assert_eq!(lapped_after_pause(false, &[2, 3], long), 1);
+}
+
+#[test]
+fn following_commands_that_end_after_their_mirror_report_the_missing_end() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let (ring, copy, bind) = (Shm::new("source"), Shm::new("copy"), tcp_address());
+    let _source = (ten_records(&ring, 1), serve(&ring, &bind, &[]));
+    let mirrored = mirror(&bind, &copy, "oldest", &[]);
+    Checker::attach(&copy, 1).whole_until(10);
+    let mut recorder =
+        Process::sluice_in(folder.path(), &["ring", "record", copy.text(), "--follow", "--out", "store"]);
+    until("the recorder has the ring", || folder.path().join("store").exists().then_some(()));
+    let tail = || Process::sluice(&["ring", "tail", copy.text(), "--follow", "--idle", "300ms"]).wait().code();
+    assert_eq!(tail(), Some(0));
+
+    mirrored.terminate();
+    assert_eq!(tail(), Some(3));
+    recorder.signal(Signal::SIGTERM);
+    assert_eq!(recorder.wait().code(), Some(3));
+    recorder.logs("1 mirror stopped before the end of the ring");
 }
 
 #[test]
@@ -152,8 +208,7 @@ fn a_paused_reader_counts_a_copy_that_it_has_never_seen() {
     let (ring, copy, bind) = (Shm::new("source"), Shm::new("copy"), tcp_address());
     let _programs = [serve(&ring, &bind, &[]), mirror(&bind, &copy, "oldest", &[])];
     let produce = |history| {
-        let mut source = Source::create(&ring, CAPACITY, history);
-        source.push(10, 0);
+        let _source = ten_records(&ring, history);
         let mut reader = Checker::attach_new(&copy, history);
         reader.whole_until(10);
         reader.ring

@@ -10,6 +10,7 @@ use std::fs;
 
 use sluice::internal::ring::ConsumerSettings;
 use sluice::internal::ring::feed::follow::Followed;
+use sluice::internal::ring::link::note_of;
 
 use super::*;
 
@@ -60,7 +61,12 @@ impl Capture {
     fn of(stores: Vec<PathBuf>, rings: impl IntoIterator<Item = PathBuf>, old: Option<&Shm>) -> Capture {
         let settings = SyncSettings { block_bytes: 16 << 10, segment_bytes: 1 << 20, ..SyncSettings::default() };
         let stores = stores.iter().map(|path| SyncStore::create(path, settings).expect("a store")).collect();
-        old.into_iter().for_each(|old| _ = fs::remove_file(old.path()).or_else(|_| fs::remove_dir_all(old.path())));
+        let rings = Vec::from_iter(rings);
+        // As the capture does, it keeps the notes of rings whose names stay.
+        if let Some(old) = old.filter(|_| !rings.iter().all(|ring| note_of(ring).is_symlink())) {
+            _ = fs::remove_file(old.path()).or_else(|_| fs::remove_dir_all(old.path()));
+            _ = fs::remove_file(note_of(old));
+        }
         let rings = rings.into_iter().map(|path| Some(publisher(path))).collect();
         Capture { stores, rings, begun: BTreeSet::new(), clock_ns: 0, last_ns: 0 }
     }

@@ -50,7 +50,8 @@ impl<H: MirrorHost> Receiver<H> {
         let ended = &self.session.ended;
         let place = ended.iter().position(|ended| ended.incarnation == self.incarnation);
         let between = self.records_of_rings(place.map_or(0, |place| place + 1));
-        let proved = place.map(|place| ended[place].last).or(self.proved_end());
+        let may_skip = state.may_skip_ring(self.incarnation, ended.first().map_or(next, |ended| ended.incarnation));
+        let proved = place.map(|place| ended[place].last).or(self.proved_end().filter(|_| !may_skip));
 
         // One record stands for an unknown number.
         let head = self.known_head();

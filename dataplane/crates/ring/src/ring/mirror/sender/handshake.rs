@@ -111,6 +111,7 @@ impl<R: SourceRing> Sender<R> {
                 (trailer, feature::TRAILER),
                 (reports, FEATURE_REPORTS),
                 (ring.state().is_live, feature::LIVE),
+                (ring.state().is_linked, feature::LINKED),
             ];
             let ext = Ext {
                 incarnation: ring.incarnation(),

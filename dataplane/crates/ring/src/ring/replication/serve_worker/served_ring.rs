@@ -36,11 +36,15 @@ impl ServedRing {
     /// The ring with the incarnation `next` replaces this one. Mirrors get the loss that a reader on this host counts.
     /// Returns whether there is one.
     ///
-    /// `was_unwatched`: another ring can have had the path meanwhile. Only a hub's copy names its next ring.
+    /// `was_unwatched`: another ring can have had the path meanwhile. It counts only for a writer that states nothing.
     pub(super) fn leave_for(&mut self, next: u64, was_unwatched: bool) -> bool {
-        let state = self.state();
-        let may_lack = if state.is_counted { state.may_lack_records(Some(next)) } else { was_unwatched };
-        if !may_lack || [0, next].contains(&self.incarnation()) {
+        let own = self.incarnation();
+        let may_lack = match self.state() {
+            copy if copy.is_counted => copy.may_lack_records(own, Some(next)),
+            ring if ring.is_linked => ring.may_skip_ring(own, next),
+            _ => was_unwatched,
+        };
+        if !may_lack || [0, next].contains(&own) {
             return false;
         }
 

@@ -71,9 +71,9 @@ impl Part {
         matches!(self.producer, Producer::Died | Producer::Replaced)
     }
 
-    /// Adds what the reader lacks before the ring of `next` to the sums.
-    fn leave_for(&mut self, next: &Part, sums: &mut (u64, u64)) -> RingChange {
-        let change = self.ring.consumer.reader_mut().leave_for(next.ring.consumer.ring());
+    /// Adds what the reader lacks before the ring with the incarnation `next` to the sums.
+    fn leave_for(&mut self, next: u64, sums: &mut (u64, u64)) -> RingChange {
+        let change = self.ring.consumer.reader_mut().leave_for(next);
         self.count_losses(sums);
         change
     }
@@ -179,7 +179,7 @@ impl Parts {
         let mut of_all = None;
         if !is_same {
             for mut old in self.parts.drain(..) {
-                of_all = Some(old.leave_for(&opened[0].1, &mut self.losses));
+                of_all = Some(old.leave_for(0, &mut self.losses));
             }
         }
         opened.into_iter().for_each(|(place, part)| self.replace(place, part, of_all));
@@ -190,7 +190,7 @@ impl Parts {
 
     fn replace(&mut self, place: usize, mut part: Part, of_all: Option<RingChange>) {
         part.ring.earlier.clone_from(&self.earlier);
-        let of_part = || self.parts.get_mut(place).map(|old| old.leave_for(&part, &mut self.losses));
+        let of_part = || self.parts.get_mut(place).map(|old| old.leave_for(part.ring.incarnation(), &mut self.losses));
         let change = of_all.or_else(of_part).unwrap_or(RingChange { old_next: 1, is_counted: false });
 
         let reader = part.ring.consumer.reader_mut();
