@@ -23,10 +23,10 @@ fn export(site: &Site, code: i32, destination: &[&str], more: &[&str]) -> String
     run_command(code, &mut site.command(&[&["ledger", "export", "data"], destination, more].concat()))
 }
 
-/// Stores each range in a segment of its own.
-fn store(site: &Site, segments: &[RangeInclusive<u32>]) {
-    for ledgers in segments {
-        site.cat(&site.stream(ledgers.clone()), &[]).end(0);
+/// Stores each range, from its first ledger to its last, in a segment of its own.
+fn store(site: &Site, segments: &[(u32, u32)]) {
+    for &(first, last) in segments {
+        site.cat(&site.stream(first..=last), &[]).end(0);
     }
 }
 
@@ -54,13 +54,13 @@ const BLOCKED: &str = r#"mkfifo pipe; "$SLUICE" ledger export $from --out - > pi
 #[test]
 fn a_hole_after_an_earlier_export_is_a_gap_of_each_destination() {
     let Some(site) = Site::new() else { return };
-    store(&site, &[2..=5]);
+    store(&site, &[(2, 5)]);
     for destination in [FILES, LAKE] {
         export(&site, 0, destination, &[]);
     }
 
     // As retention does.
-    store(&site, &[6..=9, 10..=12]);
+    store(&site, &[(6, 9), (10, 12)]);
     fs::rename(segment(&site, 2), site.path("copy")).and_then(|()| fs::remove_file(segment(&site, 1))).expect("moved");
     for destination in [FILES, LAKE] {
         for selection in [&[][..], &["--start", "11", "--end", "12"]] {
@@ -82,7 +82,7 @@ fn an_unreadable_segment_is_damage_unless_a_named_range_is_complete() {
     for (number, inside, [start, end]) in [(1, "3", ["6", "12"]), (2, "7", ["10", "12"]), (3, "11", ["2", "9"])] {
         for destination in [FILES, LAKE, STREAM] {
             let Some(site) = Site::new() else { return };
-            store(&site, &[2..=5, 6..=9, 10..=12]);
+            store(&site, &[(2, 5), (6, 9), (10, 12)]);
             wipe_header(&site, number);
 
             export(&site, 0, destination, &["--start", start, "--end", end]);
@@ -101,7 +101,7 @@ fn an_unreadable_segment_is_damage_unless_a_named_range_is_complete() {
 #[test]
 fn a_directory_whose_only_segment_is_unreadable_is_damaged_and_not_empty() {
     let Some(site) = Site::new() else { return };
-    store(&site, &[2..=5]);
+    store(&site, &[(2, 5)]);
     wipe_header(&site, 1);
 
     has(&export(&site, 3, FILES, &[]), "ledgers may be missing");
@@ -110,7 +110,7 @@ fn a_directory_whose_only_segment_is_unreadable_is_damaged_and_not_empty() {
 #[test]
 fn a_follower_names_a_segment_that_becomes_unreadable() {
     let Some(site) = Site::new() else { return };
-    store(&site, &[2..=5, 6..=9]);
+    store(&site, &[(2, 5), (6, 9)]);
     let follower = Process::start(&mut site.command(&[&["ledger", "export", "data", "--follow"], LAKE].concat()));
     wait("the follower has begun", || site.path("lake/.config.json").exists());
 

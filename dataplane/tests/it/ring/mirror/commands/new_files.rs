@@ -93,8 +93,10 @@ impl Part {
     }
 }
 
+type Event = fn(&mut Part);
+
 /// What happens to each part before the next messages, and how many records its readers count for that.
-const EVENTS: [(&str, fn(&mut Part), u64); 6] = [
+const EVENTS: [(&str, Event, u64); 6] = [
     ("nothing", |_| (), 0),
     ("a deleted copy", Part::delete_copy, 0),
     ("a clean restart", Part::stop_source, 0),
