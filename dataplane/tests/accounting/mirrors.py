@@ -104,6 +104,7 @@ def _session_in_gap(site: Site) -> Promise:
         site.source.send(100)
         site.source.end_session()
         site.source.send(2 * site.setup.capacity)
+    site.until("the reader warns of the old session", lambda: "change to a new session" in site.cursors[NEAR].log())
     return Promise.EXACT
 
 

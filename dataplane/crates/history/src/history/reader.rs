@@ -216,7 +216,7 @@ impl<H: Host> Reader<H> {
             _ => {}
         }
         if self.outages.ring_loss.is_some() {
-            self.check_ring_loss();
+            self.check_ring_loss(&meta);
         }
         self.report_outages(meta.capture_ns);
         if self.later_repairs.has_pending()

@@ -88,17 +88,19 @@ impl<H: Host> Reader<H> {
 
     /// At the first message behind a loss of the ring, the reader has got all that the store has of it.
     #[cold]
-    pub(super) fn check_ring_loss(&mut self) {
+    pub(super) fn check_ring_loss(&mut self, meta: &FeedMeta) {
         let Some(record) = self.head.extent().filter(Extent::has_sequence) else { return };
         let Some(loss) = self.outages.ring_loss.take_if(|loss| record.capture_ns >= loss.until_ns) else { return };
         let RingLoss { until_ns, ends_ring } = loss;
 
-        // Within a ring, a stream's next message shows its gap.
-        let open = self.streams.quiet_since(until_ns).filter(|stream| ends_ring && !stream.has_ended);
+        // Within a ring, a stream's next message shows its gap. A new session without its start does not show the old one's end.
+        let lacks_start = meta.sequence == 1 && meta.flags & FeedMeta::FLAG_NOT_HELD != 0;
+        let open = self.streams.quiet_since(until_ns).filter(|stream| (ends_ring || lacks_start) && !stream.has_ended);
         if let Some(QuietStream { key, next, .. }) = open.max_by_key(|stream| stream.last_ns) {
+            let end = if ends_ring { "the end of the last ring" } else { "the change to a new session" };
             let command = coverage::verdict_command(&self.store.path);
             self.store_warnings.push(format!(
-                "messages can be missing: neither the mirror nor the store has the end of the last ring, and {key} has \
+                "messages can be missing: neither the mirror nor the store has {end}, and {key} has \
                  stopped before message {next}; next: {command}"
             ));
             self.outages.has_warned = true;
