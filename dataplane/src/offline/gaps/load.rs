@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use crate::feed::bursts::{Bursts, Peak, WINDOWS_NS};
 
-/// Most groups whose own load is measured, 256 KiB each.
+/// Most groups whose own load is measured, 8 KiB each.
 pub const GROUPS_MAX: usize = 64;
 /// Packets that are sorted by time before they count for the feed, 16 bytes each. A recorder writes each of its ports in batches,
 /// and half of these packets are the longest batch that still counts exactly.

@@ -2,20 +2,14 @@
 //!
 //! Markets send far more in some milliseconds than their busiest second suggests. These peaks show how large rings and buffers must be.
 
-use std::ops::Range;
-
-use crate::sync::prefetch::prefetch_from;
-
 /// The windows, ns.
 pub const WINDOWS_NS: [i64; 2] = [100_000, 1_000_000];
-/// Packets that are remembered: 16 million a second for a whole window. With more, the oldest ones are dropped early.
-const PACKETS_MAX: usize = 1 << 14;
-/// Packets that are tested together.
-const BATCH: usize = 32;
-/// The most packets of a window. The start of a batch's first window must still be remembered.
-const WINDOW_PACKETS_MAX: u64 = (PACKETS_MAX - BATCH) as u64;
-/// A packet counts with at most so many messages and bytes, so that the sums of a window fit 31 bits. A datagram has 65,535 bytes.
-const AMOUNT_MAX: u32 = i32::MAX as u32 / PACKETS_MAX as u32;
+/// A *step* is a packet, and all that follow it within this time. A window has only whole steps, so the work for a packet is three
+/// additions. A peak is never too high, and at least that of a window that is two steps shorter.
+const STEP_NS: i64 = 4_000;
+/// Steps that are remembered.
+const STEPS: usize = 256;
+const _: () = assert!(STEPS as i64 * STEP_NS > WINDOWS_NS[1], "a window has at most so many steps");
 
 /// The peaks of one window.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, serde::Serialize, serde::Deserialize)]
@@ -46,123 +40,93 @@ impl Peak {
             (self.packets, self.packets_at_ns).max((other.packets, other.packets_at_ns));
         (self.bytes, self.bytes_at_ns) = (self.bytes, self.bytes_at_ns).max((other.bytes, other.bytes_at_ns));
     }
+}
 
-    /// Whether the window had more packets than can be counted.
-    #[doc(hidden)]
-    pub fn is_cut(&self) -> bool {
-        self.packets >= WINDOW_PACKETS_MAX
+#[derive(Clone, Copy, Default)]
+struct Totals {
+    messages: u64,
+    packets: u64,
+    bytes: u64,
+}
+
+impl Totals {
+    #[inline(always)]
+    fn exceed(&self, limits: &Totals) -> bool {
+        (self.messages > limits.messages) | (self.packets > limits.packets) | (self.bytes > limits.bytes)
     }
 }
 
-/// For each packet: its time, and 0 minus the messages and bytes up to it. These two share one word, and wrap.
-type Packets = [[u64; PACKETS_MAX]; 2];
-
-#[inline(always)]
-fn amounts(messages: u64, bytes: u64) -> u64 {
-    messages << 32 | bytes
-}
-
-/// Time, messages and bytes from one packet to a later one.
-#[inline(always)]
-fn between([times, left]: &Packets, old: u64, new: u64) -> (u64, u64, u64) {
-    let (old, new) = (old as usize % PACKETS_MAX, new as usize % PACKETS_MAX);
-    let amounts = left[old].wrapping_sub(left[new]);
-    (times[new].wrapping_sub(times[old]), amounts >> 32, u64::from(amounts as u32))
-}
-
-/// A window that ends with the newest packet that was tested.
 #[derive(Clone, Copy, Default)]
+struct Step {
+    first_ns: i64,
+    before: Totals,
+}
+
+#[derive(Clone, Copy)]
 struct Window {
-    /// Number of a packet before the window. Later ones may be before it too.
-    before: u64,
+    /// The number of its oldest step at the last test.
+    oldest: usize,
+    /// Up to these totals it has no new peak, even if it still began with that step.
+    limits: Totals,
     peak: Peak,
 }
 
-impl Window {
-    fn new(window_ns: i64) -> Window {
-        Window { peak: Peak { window_ns, ..Peak::default() }, ..Window::default() }
-    }
-
-    /// Notes the peaks of the windows that end with these packets.
-    ///
-    /// A window without a new peak has at most `peak.packets` packets. So one old packet usually shows that there is none.
-    #[inline(never)]
-    fn test(&mut self, packets: &Packets, numbers: Range<u64>) {
-        if numbers.end - numbers.start == BATCH as u64 && self.is_calm(packets, numbers.start) == Some(true) {
-            return;
-        }
-        for newest in numbers {
-            let (peak, old) = (&self.peak, self.before.max(newest - self.peak.packets));
-            let (age_ns, messages, bytes) = between(packets, old, newest);
-            if age_ns < peak.window_ns as u64 || messages > peak.messages || bytes > peak.bytes {
-                self.update(packets, newest);
-            }
-        }
-    }
-
-    /// That test for a whole batch, in vectors: a time that is too short, or an amount that is too large, sets a sign bit.
-    #[inline(always)]
-    fn is_calm(&self, packets: &Packets, first: u64) -> Option<bool> {
-        let signs = |values: &[u64; PACKETS_MAX], limit: u64| {
-            let batch = |from: u64| values[from as usize % PACKETS_MAX..].first_chunk::<BATCH>();
-            let pairs = batch(first)?.iter().zip(batch(first - self.peak.packets)?);
-            Some(pairs.fold(0, |signs, (new, old)| signs | new.wrapping_sub(*old).wrapping_add(limit)))
-        };
-        // Well below the peaks, the shortest time and the largest amounts of all these windows decide it at once.
-        let last = first + BATCH as u64 - 1;
-        let (_, messages, bytes) = between(packets, first - self.peak.packets, last);
-        let is_small = messages <= self.peak.messages && bytes <= self.peak.bytes;
-        let youngest = last - self.peak.packets;
-        let is_slow = youngest < first && between(packets, youngest, first).0 >= self.peak.window_ns as u64;
-        let [times, left] = packets;
-        Some(
-            (is_slow || signs(times, self.peak.window_ns.wrapping_neg() as u64)? & 1 << 63 == 0)
-                && (is_small
-                    || signs(left, amounts(self.peak.messages, self.peak.bytes))? & amounts(1 << 31, 1 << 31) == 0),
-        )
-    }
-
-    /// Finds the start of the window, and notes new peaks.
-    #[inline(never)]
-    fn update(&mut self, packets: &Packets, newest: u64) {
-        let (peak, at_ns) = (&mut self.peak, packets[0][newest as usize % PACKETS_MAX] as i64);
-        let since = |number: u64| between(packets, number, newest);
-        self.before = self.before.max(newest - (peak.packets + 1).min(WINDOW_PACKETS_MAX));
-        while since(self.before + 1).0 >= peak.window_ns as u64 {
-            self.before += 1;
-        }
-        let (_, messages, bytes) = since(self.before);
-        if messages > peak.messages {
-            (peak.messages, peak.messages_at_ns) = (messages, at_ns);
-        }
-        if newest - self.before > peak.packets {
-            (peak.packets, peak.packets_at_ns) = (newest - self.before, at_ns);
-        }
-        if bytes > peak.bytes {
-            (peak.bytes, peak.bytes_at_ns) = (bytes, at_ns);
-        }
-    }
-}
-
-/// Finds the peaks of one side while its packets go by. Its memory is fixed: 256 KiB.
+/// Finds the peaks of one side while its packets go by. Its memory is fixed: 8 KiB.
 #[derive(Clone)]
 pub struct Bursts {
-    packets: Box<Packets>,
-    /// The number of the next packet. The first one has 1.
-    next: u64,
-    /// The two values of the newest packet.
+    totals: Totals,
     last_ns: i64,
-    left: u64,
+    /// A packet from this time on begins the next step.
+    step_end_ns: i64,
+    begun_steps: usize,
+    steps: Box<[Step; STEPS]>,
     windows: [Window; 2],
 }
 
 impl Default for Bursts {
     fn default() -> Self {
-        let Ok(mut packets) = Box::<Packets>::try_from(vec![[0; PACKETS_MAX]; 2]) else {
-            unreachable!("the lengths are equal")
+        Bursts {
+            totals: Totals::default(),
+            last_ns: i64::MIN,
+            step_end_ns: i64::MIN,
+            begun_steps: 0,
+            steps: Box::new([Step::default(); STEPS]),
+            windows: WINDOWS_NS.map(Window::new),
+        }
+    }
+}
+
+impl Window {
+    fn new(window_ns: i64) -> Window {
+        Window { oldest: 0, limits: Totals::default(), peak: Peak { window_ns, ..Peak::default() } }
+    }
+
+    /// The window that ends with the newest packet, with its peaks.
+    #[inline(never)]
+    fn moved_to_end(&self, Bursts { totals, last_ns, begun_steps, steps, .. }: &Bursts) -> Window {
+        let mut oldest = self.oldest.max(begun_steps.saturating_sub(STEPS));
+        while last_ns.abs_diff(steps[oldest % STEPS].first_ns) >= self.peak.window_ns as u64 {
+            oldest += 1;
+        }
+
+        let before = steps[oldest % STEPS].before;
+        let mut peak = self.peak;
+        let raise = |amount: u64, most: &mut u64, at_ns: &mut i64| {
+            if amount > *most {
+                *most = amount;
+                *at_ns = *last_ns;
+            }
         };
-        packets[0].fill(i64::MIN as u64);
-        Bursts { packets, next: 1, last_ns: i64::MIN, left: 0, windows: WINDOWS_NS.map(Window::new) }
+        raise(totals.messages - before.messages, &mut peak.messages, &mut peak.messages_at_ns);
+        raise(totals.packets - before.packets, &mut peak.packets, &mut peak.packets_at_ns);
+        raise(totals.bytes - before.bytes, &mut peak.bytes, &mut peak.bytes_at_ns);
+
+        let limits = Totals {
+            messages: before.messages + peak.messages,
+            packets: before.packets + peak.packets,
+            bytes: before.bytes + peak.bytes,
+        };
+        Window { oldest, limits, peak }
     }
 }
 
@@ -170,33 +134,37 @@ impl Bursts {
     /// Counts a packet. One that was captured before the last one counts as captured with it.
     #[inline(always)]
     pub fn packet(&mut self, at_ns: i64, messages: u32, bytes: u32) {
-        let amounts = amounts(messages.min(AMOUNT_MAX).into(), bytes.min(AMOUNT_MAX).into());
-        (self.last_ns, self.left) = (self.last_ns.max(at_ns), self.left.wrapping_sub(amounts));
-        let ([times, left], next) = (&mut *self.packets, self.next as usize % PACKETS_MAX);
-        (times[next], left[next]) = (self.last_ns as u64, self.left);
-        self.next += 1;
-        if self.next.is_multiple_of(BATCH as u64) {
+        if at_ns >= self.step_end_ns {
             std::hint::cold_path();
-            self.test_batch();
+            self.begin_step(at_ns);
         }
+
+        self.last_ns = self.last_ns.max(at_ns);
+        self.totals.messages += u64::from(messages);
+        self.totals.packets += 1;
+        self.totals.bytes += u64::from(bytes);
     }
 
+    /// On a quiet side each packet is a step. So a window moves only when it may have a new peak.
     #[inline(never)]
-    fn test_batch(&mut self) {
-        let numbers = (self.next - BATCH as u64).max(1)..self.next;
-        self.windows.iter_mut().for_each(|window| window.test(&self.packets, numbers.clone()));
-        // The next batch writes here. Its test of the long window reads packets that may have left the cache.
-        for first in [self.next, self.next - self.windows[1].peak.packets] {
-            let first = first as usize % PACKETS_MAX;
-            self.packets.iter().for_each(|values| prefetch_from(&values[first], BATCH));
+    fn begin_step(&mut self, first_ns: i64) {
+        for at in 0..self.windows.len() {
+            if self.totals.exceed(&self.windows[at].limits) {
+                self.windows[at] = self.windows[at].moved_to_end(self);
+            }
         }
+
+        self.steps[self.begun_steps % STEPS] = Step { first_ns, before: self.totals };
+        self.begun_steps += 1;
+        self.step_end_ns = first_ns.saturating_add(STEP_NS);
     }
 
     /// Forgets all packets and peaks. It allocates nothing.
     pub fn clear(&mut self) {
-        // Only the place before the first packet is read before it is written.
-        [self.packets[0][0], self.packets[1][0]] = [i64::MIN as u64, 0];
-        (self.next, self.last_ns, self.left) = (1, i64::MIN, 0);
+        self.totals = Totals::default();
+        self.last_ns = i64::MIN;
+        self.step_end_ns = i64::MIN;
+        self.begun_steps = 0;
         self.windows = WINDOWS_NS.map(Window::new);
     }
 
@@ -207,10 +175,7 @@ impl Bursts {
 
     /// The peaks so far, the shortest window first.
     pub fn peaks(&self) -> [Peak; 2] {
-        self.windows.map(|mut window| {
-            window.test(&self.packets, (self.next - self.next % BATCH as u64).max(1)..self.next);
-            window.peak
-        })
+        self.windows.map(|own| if self.totals.exceed(&own.limits) { own.moved_to_end(self) } else { own }.peak)
     }
 }
 
@@ -219,35 +184,57 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// The same by trying every window.
-    fn slowly(packets: &[(i64, u32, u32)], window_ns: i64) -> (u64, u64, u64) {
-        let mut most = (0, 0, 0);
+    /// Time, messages and bytes.
+    type Packet = (i64, u32, u32);
+
+    fn amounts(peak: Peak) -> [u64; 3] {
+        [peak.messages, peak.packets, peak.bytes]
+    }
+
+    fn peaks_of(packets: &[Packet]) -> [Peak; 2] {
+        let mut bursts = Bursts::default();
+        packets.iter().for_each(|(at_ns, messages, bytes)| bursts.packet(*at_ns, *messages, *bytes));
+        bursts.peaks()
+    }
+
+    /// The amounts of the peak, by trying every window.
+    fn exact(packets: &[Packet], window_ns: i64) -> [u64; 3] {
+        let mut most = [0; 3];
         for (last, (end_ns, ..)) in packets.iter().enumerate() {
-            let within = packets[..=last].iter().filter(|(at_ns, ..)| end_ns - at_ns < window_ns);
-            let (mut messages, mut count, mut bytes) = (0, 0, 0);
-            for (_, m, b) in within {
-                (messages, count, bytes) = (messages + u64::from(*m), count + 1, bytes + u64::from(*b));
+            let mut sums = [0; 3];
+            for (_, messages, bytes) in packets[..=last].iter().rev().take_while(|old| end_ns - old.0 < window_ns) {
+                sums = [sums[0] + u64::from(*messages), sums[1] + 1, sums[2] + u64::from(*bytes)];
             }
-            most = (most.0.max(messages), most.1.max(count), most.2.max(bytes));
+            most = std::array::from_fn(|at| most[at].max(sums[at]));
         }
         most
     }
 
+    /// Packets that are at least `least_ns` apart. Three of four follow closely, and some after a long pause.
+    fn packets(least_ns: i64) -> impl Strategy<Value = Vec<Packet>> {
+        let pause_ns = prop_oneof![150 => 0_i64..2_000, 49 => 0_i64..8_000, 1 => 0_i64..2_000_000];
+        prop::collection::vec((pause_ns, 0_u32..40, 60_u32..1_500), 1..1_000).prop_map(move |mut packets| {
+            (1..packets.len()).for_each(|at| packets[at].0 += packets[at - 1].0 + least_ns);
+            packets
+        })
+    }
+
     proptest! {
+        /// As in docs/reference/status.md.
         #[test]
-        fn peaks_are_those_of_every_window(
-            packets in prop::collection::vec((0_i64..200_000, 0_u32..40, 60_u32..1_500), 1..600),
-        ) {
-            let mut now_ns = 0;
-            let packets: Vec<(i64, u32, u32)> = packets.into_iter().map(|(pause_ns, messages, bytes)| {
-                // Three of four follow closely.
-                now_ns += if pause_ns % 4 == 0 { pause_ns } else { pause_ns / 100 };
-                (now_ns, messages, bytes)
-            }).collect();
-            let mut bursts = Bursts::default();
-            packets.iter().for_each(|(at_ns, messages, bytes)| bursts.packet(*at_ns, *messages, *bytes));
-            for peak in bursts.peaks() {
-                prop_assert_eq!((peak.messages, peak.packets, peak.bytes), slowly(&packets, peak.window_ns));
+        fn a_peak_lies_between_those_of_its_window_and_of_one_that_is_8_us_shorter(packets in packets(0)) {
+            for peak in peaks_of(&packets) {
+                let [least, most] = [peak.window_ns - 8_000, peak.window_ns].map(|ns| exact(&packets, ns));
+                for (at, amount) in amounts(peak).into_iter().enumerate() {
+                    prop_assert!((least[at]..=most[at]).contains(&amount), "{peak:?}: {least:?} to {most:?}");
+                }
+            }
+        }
+
+        #[test]
+        fn a_peak_is_exact_if_packets_are_4_us_apart(packets in packets(4_000)) {
+            for peak in peaks_of(&packets) {
+                prop_assert_eq!(amounts(peak), exact(&packets, peak.window_ns));
             }
         }
     }
@@ -262,12 +249,11 @@ mod tests {
     }
 
     #[test]
-    fn more_packets_than_are_remembered_stop_nothing() {
-        let mut bursts = Bursts::default();
-        (0..3 * PACKETS_MAX).for_each(|_| bursts.packet(5, 1, 100));
-        assert_eq!(bursts.peaks()[1].packets, WINDOW_PACKETS_MAX);
-        bursts.packet(2_000_000, 7, 100);
-        assert_eq!(bursts.peaks()[1].packets_at_ns, 5);
+    fn any_number_of_packets_counts_at_any_time() {
+        for at_ns in [i64::MIN, 5, i64::MAX - STEP_NS] {
+            let peaks = peaks_of(&vec![(at_ns, 2, 100); 100_000]);
+            assert_eq!(peaks.map(amounts), [[200_000, 100_000, 10_000_000]; 2], "{at_ns}");
+        }
     }
 
     #[test]

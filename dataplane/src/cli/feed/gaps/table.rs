@@ -62,7 +62,7 @@ fn print_feed_bursts(verdict: &Verdict, report: &Report) {
     };
 
     for (peak, window) in report.feed_bursts.iter().flatten().zip(["100 µs", "1 ms"]) {
-        let bound = if peak.is_cut() || report.feed_bursts_left_out > 0 { "at least " } else { "" };
+        let bound = if report.feed_bursts_left_out > 0 { "at least " } else { "" };
         let rate = grouped(peak.packets * (NANOS_PER_SECOND / peak.window_ns) as u64);
         let packets = format!("{bound}{}, {rate}/s", counted(peak.packets, "packet"));
         let bits = format!("{} (at {})", bit_rate(peak.bytes, peak.window_ns), instant(peak.bytes_at_ns));

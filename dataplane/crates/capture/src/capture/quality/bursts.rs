@@ -6,7 +6,7 @@ use crate::feed::arbiter::SideBursts;
 use crate::feed::bursts::WINDOWS_NS;
 use crate::units::Side;
 
-/// The sums of the cores' peaks. These can be of different moments, so the side had at most so much. With one core it is exact.
+/// The sums of the cores' peaks. These can be of different moments, so the side's own peak is at most so high.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct BurstBound {
     pub window_ns: i64,
