@@ -2,8 +2,9 @@
 
 /// Most frames of one loan.
 pub const LENT_MAX: usize = 64;
-/// Frames of a queue that are on their way into the cache while one is read. They lie 2 KiB apart, so the fastest cache holds few.
-pub const AHEAD_FRAMES: usize = 5;
+/// Frames of a queue that are on their way into the cache while one is read. They lie 2 KiB apart, so a cache with 8 ways holds only
+/// 16 of all queues together. With two queues on an AMD EPYC, 5 took up to 5 % longer, and 8 up to 9 % longer than that.
+pub const AHEAD_FRAMES: usize = 3;
 
 /// An Ethernet frame.
 #[derive(Clone, Copy, Debug)]

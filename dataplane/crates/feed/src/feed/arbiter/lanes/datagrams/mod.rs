@@ -122,7 +122,8 @@ fn take<S: Styled, const OWN_TIME: bool>(
     (!OWN_TIME || capture_ns < *deadline).then_some(())?;
 
     let first = lane.stretch.end;
-    if let Some(contents) = lanes.twins.prove(lane, stream, untagged, pass)
+    if first < stream.next
+        && let Some(contents) = lanes.twins.prove(lane, stream, untagged, pass)
         && lane.is_on_time::<S>(shape, contents.send_ns, capture_ns)
     {
         lane.note_copies::<S>(first..first + u64::from(contents.count), capture_ns, stream);

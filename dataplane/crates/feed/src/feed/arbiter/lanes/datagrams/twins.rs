@@ -11,7 +11,7 @@ use crate::wire::template::Untagged;
 use crate::wire::tri::datagram::Datagram;
 use crate::wire::tri::fill::loan::RecordPlace;
 
-/// A block of 256 KiB has some hundred full datagrams. The table takes half of the fastest cache.
+/// A side may be about so many datagrams late. The table takes half of the fastest cache.
 const ENTRIES: usize = 512;
 
 /// The newest datagram records, by a hash of their stream and first sequence.
@@ -27,7 +27,7 @@ struct Entry {
     sum: PayloadSum,
 }
 
-/// With it, one predictable branch passes over a datagram that is new, or has other borders.
+/// With it, one predictable branch passes over a copy that has other borders.
 #[inline(always)]
 fn tag(lane: &Lane, payload: &[u8]) -> u32 {
     (lane.stretch.end as u32) << 16 | payload.len() as u32
