@@ -136,7 +136,7 @@ def add_sustained_ratios(trials: dict[str, Trial]) -> None:
         if clean := valid.get("sluice"):
             trial["cost_ratio"] = trial["core_ns"] / clean["core_ns"]
         if name.startswith("sluice") and (dpdk := valid.get(dpdk_beside(name))):
-            trial["dpdk_ratio"] = dpdk["process_ns"] / trial["process_ns"]
+            trial["dpdk_ratio"] = dpdk["all_ns"] / trial["all_ns"]
 
 
 @contextlib.contextmanager
@@ -206,6 +206,8 @@ class Session:
             measures["DPDK"] = functools.partial(rig.dpdk, traffic.Feed())
             for name, feed in sustained.BUSY_FEEDS.items():
                 measures[f"DPDK, {name}"] = functools.partial(rig.dpdk, feed)
+            for name, load in sustained.DISK_LOADS.items():
+                measures[f"DPDK, {name}"] = functools.partial(rig.dpdk_on_disk, load.case.feed)
             measures["DPDK, site"] = functools.partial(rig.dpdk_and_zstd, sustained.SITE_FEED)
             say("about", {"table": "sustained", "versions": {"DPDK": version, "zstd": run("zstd", "-qV").strip()}})
         else:

@@ -93,6 +93,8 @@ class Card:
         self.control = control
         self.frames = frames
         self.is_sluice = is_sluice
+        # The folder of the program's files, if the time until they are on a disk counts.
+        self.folder_on_disk: Path | None = None
         self.core_thread = process.core_thread() if is_sluice else process.child.pid
 
     def receive(self, laps: range, ports: Ports, rate: float) -> Reply:

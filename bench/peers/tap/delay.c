@@ -27,8 +27,10 @@ static uint64_t clock_ns(void) {
     return (uint64_t)time.tv_sec * 1000000000 + (uint64_t)time.tv_nsec;
 }
 
+// Only the first copy counts.
 static void note_read(const struct trial *trial, uint64_t sequence) {
-    if (sequence <= trial->messages) __atomic_store_n(&trial->read_ns[sequence], clock_ns(), __ATOMIC_RELAXED);
+    if (sequence > trial->messages || trial->read_ns[sequence]) return;
+    __atomic_store_n(&trial->read_ns[sequence], clock_ns(), __ATOMIC_RELAXED);
 }
 
 // Waits, and meanwhile reads the feed's ring if there is one.
@@ -75,7 +77,7 @@ static void *read_socket(void *argument) {
     struct socket_reader *reader = argument;
     uint8_t packet[2048];
     while (!__atomic_load_n(&reader->is_done, __ATOMIC_RELAXED)) {
-        if (recv(reader->socket, packet, sizeof packet, MSG_DONTWAIT) < IEX_HEADER_BYTES) continue;
+        if (recv(reader->socket, packet, sizeof packet, 0) < IEX_HEADER_BYTES) continue;
         uint16_t count;
         uint64_t first;
         memcpy(&count, packet + IEX_COUNT_AT, sizeof count);
@@ -85,7 +87,7 @@ static void *read_socket(void *argument) {
     return NULL;
 }
 
-// A thread on `cpu` spins on the socket.
+// A thread on `cpu` reads the socket. It spins unless the socket blocks.
 int through_socket(const struct trial *trial, uint64_t socket, uint64_t cpu) {
     struct socket_reader reader = {.trial = trial, .socket = (int)socket};
     cpu_set_t cpus;
@@ -100,6 +102,8 @@ int through_socket(const struct trial *trial, uint64_t socket, uint64_t cpu) {
     if (error != 0) return -error;
     int result = write_frames(trial, NULL);
     __atomic_store_n(&reader.is_done, 1, __ATOMIC_RELAXED);
+    // This wakes a reader that sleeps, although it fails for a socket without a peer (Linux, inet_shutdown).
+    shutdown(reader.socket, SHUT_RD);
     pthread_join(thread, NULL);
     return result;
 }

@@ -58,15 +58,17 @@ def percentiles(wire: Wire, rate: int, function: str, *arguments: object) -> dic
     return {name: delays[int(share * len(delays))] / 1e3 for name, share in PERCENTILES.items()}
 
 
-def through_socket(wire: Wire, rate: int) -> dict[str, float]:
-    """Measure a socket that has joined side A. The kernel checks the UDP checksums, so this also tests the sender."""
+def through_socket(wire: Wire, rate: int, sleeps: bool = False) -> dict[str, float]:
+    """Measure a socket that has joined both sides. The kernel checks the UDP checksums, so this also tests the sender."""
     # The sender's address has no route in this namespace.
-    run("sysctl", "net.ipv4.conf.all.rp_filter=0", f"net.ipv4.conf.{INTERFACES[0]}.rp_filter=0")
+    run("sysctl", *(f"net.ipv4.conf.{name}.rp_filter=0" for name in ("all", *INTERFACES)))
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as reader:
         reader.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, SOCKET_BUFFER_BYTES)
-        reader.bind((address(0, 0), PORT))
-        request = struct.pack("4s4xi", socket.inet_aton(address(0, 0)), socket.if_nametoindex(INTERFACES[0]))
-        reader.setsockopt(socket.IPPROTO_IP, socket.IP_ADD_MEMBERSHIP, request)
+        reader.bind(("", PORT))
+        for side, name in enumerate(INTERFACES):
+            request = struct.pack("4s4xi", socket.inet_aton(address(side, 0)), socket.if_nametoindex(name))
+            reader.setsockopt(socket.IPPROTO_IP, socket.IP_ADD_MEMBERSHIP, request)
+        reader.setblocking(sleeps)
         return percentiles(wire, rate, "through_socket", reader.fileno(), PROGRAM_CPU)
 
 
@@ -108,6 +110,7 @@ def readers(sluice: Path) -> dict[str, Callable[[Wire, int], dict[str, float]]]:
     spin = replace(default, core='idle = "spin"')
     return {
         "UDP socket, spin": through_socket,
+        "UDP socket, sleep": functools.partial(through_socket, sleeps=True),
         "sluice, default keys": functools.partial(through_ring, sluice, default),
         "sluice, spin, with scrapes": functools.partial(through_ring, sluice, spin, scrapes=True),
     }

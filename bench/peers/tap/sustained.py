@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from . import capture, card, generated, pages, tools, traffic
+from . import capture, card, disk, generated, pages, tools, traffic
 from .capture import RING_FRAMES, Case
 from .card import Card, Digest, Frames, Reply
 from .traffic import Feed
@@ -64,8 +64,8 @@ BUSY_FEEDS = {
     "opra_small": Feed("opra", groups=6, fill=2, packets_max=28_000),
     "opra_late": replace(LATE, protocol="opra", groups=6, fill=7),
 }
-# These feeds fill the default blocks in about 15 ms, and the card can keep the writing thread off its CPU for longer.
-# A quarter of these blocks may wait for the compressor, and that holds a lap.
+# These feeds fill the default blocks of 0.8.0 in about 15 ms, and the card can keep the writing thread off its CPU for
+# longer. A quarter of these blocks may wait for the compressor, and that holds a lap.
 BUSY_STORE = "blocks_in_flight = 256"
 SITE_FEED = replace(BUSY_FEEDS["opra_late"], groups=96, has_quotes=True)
 # The late copy of a lost packet can be in the next backlog. The card's pause before it must not end the wait.
@@ -88,6 +88,12 @@ LOADS = {
     "zstd": Load(Case(zstd=1, store_keys=BUSY_STORE)),
     "site": Load(Case(SITE_FEED, publishes=True, zstd=1, store_keys=BUSY_STORE), is_on_disk=True),
 }
+# The five feeds, with their files on the disk.
+DISK_LOADS = {
+    "tops_disk": replace(LOADS["clean"], is_on_disk=True),
+    **{f"{name}_disk": replace(LOADS[name], is_on_disk=True) for name in ("itch", "opra", "cboe", "miax")},
+}
+LOADS |= DISK_LOADS
 # These run at half of the clean rate, and the card drops a frame that finds no buffer.
 # 0e89cce2 compresses only on a store's own core.
 HALF_RATE_LOADS = {
@@ -177,6 +183,7 @@ class Sustained:
         """Measure the laps that count, and stop the program."""
         process = own.process
         with pages.touched():
+            writes = own.folder_on_disk and disk.Writes(own.folder_on_disk)
             before_ns = process.cpu_ns()
             reply = receive_lap_by_lap(own, laps, ports) if compresses and not rate else own.receive(laps, ports, rate)
             if own.is_sluice:
@@ -186,6 +193,7 @@ class Sustained:
             else:
                 # One thread receives and writes. Between two backlogs it only polls, which must not count as work.
                 process_ns = reply.backlog_ns
+            disk_ns = writes.finish_ns() if writes else 0
         if (code := process.stop()) != (UNBALANCED if own.is_sluice else 0):
             raise process.failure(f"ended with exit code {code}")
 
@@ -199,6 +207,7 @@ class Sustained:
             "frame_bytes": own.frames.frame_bytes,
             "core_ns": reply.backlog_ns / frames,
             "process_ns": process_ns / frames,
+            "all_ns": (process_ns + disk_ns) / frames,
         }
 
     @contextlib.contextmanager
@@ -231,6 +240,7 @@ class Sustained:
         with trial_folder(load.is_on_disk) as folder:
             case = replace(case, store=folder / capture.STORE.name)
             with self._started_sluice(program, case, frames) as own:
+                own.folder_on_disk = case.store if load.is_on_disk else None
                 own.receive(FIRST_LAP, TWO_PORTS, BUSY_FIRST_LAP_RATE if case.feed.fill else FIRST_LAP_RATE)
                 time.sleep(LATE_HOLD_MS / 1000 if case.feed.lag else capture.START_SECONDS)
                 if load.silent_seconds:
@@ -249,9 +259,10 @@ class Sustained:
         frames.add_to(sent, self.laps, SIDE_B if has_both_sides else SIDE_A)
         return found | {"lost_messages": lost_messages(sent, export)}
 
-    def _peer(self, command: list[str | Path], file: Path, ports: Ports, feed: Feed) -> Figures:
+    def _peer(self, command: list[str | Path], file: Path, ports: Ports, feed: Feed, syncs: bool = False) -> Figures:
         frames = self.frames_of(feed)
         with card.started(command, frames, is_sluice=False) as own:
+            own.folder_on_disk = file.parent if syncs else None
             own.receive(FIRST_LAP, ports, 0)
             found = self._measure(own, self.laps, ports, 0)
         sent = Digest(frames.protocol)
@@ -263,19 +274,24 @@ class Sustained:
         file = capture.FOLDER / "floor.pcap"
         return self._peer([build("floor"), INTERFACES[0], file], file, ONE_PORT, Feed())
 
-    def dpdk(self, feed: Feed, file: Path = capture.FOLDER / "dpdk.pcapng") -> Figures:
-        """Measure dpdk.c."""
+    def dpdk(self, feed: Feed, file: Path = capture.FOLDER / "dpdk.pcapng", syncs: bool = False) -> Figures:
+        """Measure dpdk.c. With `syncs`, the time until its file is on the disk counts."""
         program = build("dpdk", "-O3", *run("pkg-config", "--cflags", "--libs", "libdpdk").split())
         # Busy polling would only add system calls, because no driver works here.
         devices = [f"--vdev=net_af_xdp_{name},iface={name},busy_budget=0" for name in INTERFACES]
         options = [f"--lcores={PROGRAM_CPU}", "--no-pci", "--in-memory", "--no-telemetry", *devices]
         try:
             with tools.huge_pages(DPDK_HUGE_PAGES):
-                return self._peer([program, file, *options], file, TWO_PORTS, feed)
+                return self._peer([program, file, *options], file, TWO_PORTS, feed, syncs)
         finally:
             # The XDP programs of DPDK outlive its process.
             for name in INTERFACES:
                 run("ip", "link", "set", name, "xdp", "off")
+
+    def dpdk_on_disk(self, feed: Feed) -> Figures:
+        """Measure dpdk.c until its file is on the disk."""
+        with trial_folder(is_on_disk=True) as folder:
+            return self.dpdk(feed, folder / "dpdk.pcapng", syncs=True)
 
     def dpdk_and_zstd(self, feed: Feed) -> Figures:
         """Measure dpdk.c on the disk, and then `zstd -1` of its file. The kernel's writeback does not count."""
@@ -287,5 +303,6 @@ class Sustained:
 
             # The file has the first lap too.
             found["process_ns"] += zstd_ns(file, packed) / (self.laps.stop * frames.lap_frames)
+            found["all_ns"] = found["process_ns"]
             found["message_bytes"] = packed.stat().st_size / (self.laps.stop * frames.lap_messages)
         return found
