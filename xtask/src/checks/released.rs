@@ -17,7 +17,7 @@ use crate::{docs, shell, surface};
 const CHANGED: &[&str] = &[
     "flag sluice ledger serve --retention",
     "key ledger.serve.retention",
-    "key store[].blocks_in_flight",
+    "key store[].block",
     "key store[].upload_manifest",
 ];
 

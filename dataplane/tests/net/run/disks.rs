@@ -37,7 +37,7 @@ fn the_default_write_buffer_holds_200_000_messages_while_the_disk_stalls() {
 fn only_the_default_write_buffer_shrinks_where_memory_cannot_be_locked() {
     netns::run(|| {
         let (folder, veth) = (workspace(), Veth::new("v", 1, 1500));
-        for (store, blocks) in [("", " 64 blocks of"), ("blocks_in_flight = 256", " 256 blocks of")] {
+        for (store, blocks) in [("", " 16 blocks of"), ("blocks_in_flight = 256", " 256 blocks of")] {
             let config = Config { sides: vec![&veth.inside], store, ..Config::default() }.write(folder.path());
             let mut limited = Command::new("prlimit");
             limited.args("--memlock=65536 setpriv --inh-caps=-all --bounding-set=-ipc_lock,-sys_resource".split(' '));

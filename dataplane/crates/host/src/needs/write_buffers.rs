@@ -3,7 +3,7 @@
 use super::Links;
 use super::memory::{locked, memory, total};
 use super::verdict::{self, Memory, Quotas};
-use crate::config::{Config, Store};
+use crate::config::Config;
 
 /// The memory that a start has.
 pub struct MemoryRoom {
@@ -14,16 +14,16 @@ pub struct MemoryRoom {
 }
 
 impl MemoryRoom {
-    /// Lowers the blocks until the configuration fits, at most to [`Store::DEFAULT_BLOCKS_MIN`].
+    /// Lowers the blocks until the configuration fits, at most to [`Store::default_blocks_min`](crate::config::Store::default_blocks_min).
     pub fn fit_write_buffers(&self, config: &mut Config, links: &Links) {
         let wanted = config.stores.iter().filter(|store| store.has_default_blocks).map(|store| store.blocks_in_flight);
-        let counts = Vec::from_iter(Store::DEFAULT_BLOCKS_MIN + 1..=wanted.max().unwrap_or(0));
+        let counts = Vec::from_iter(1..=wanted.max().unwrap_or(0));
         if counts.is_empty() || self.holds(config, links) {
             return;
         }
 
-        let added = counts.partition_point(|blocks| self.holds(&limited(config, *blocks), links));
-        *config = limited(config, Store::DEFAULT_BLOCKS_MIN + added as u32);
+        let blocks_max = counts.partition_point(|blocks| self.holds(&limited(config, *blocks), links));
+        *config = limited(config, blocks_max as u32);
     }
 
     fn holds(&self, config: &Config, links: &Links) -> bool {
@@ -39,7 +39,7 @@ impl MemoryRoom {
 fn limited(config: &Config, blocks_max: u32) -> Config {
     let mut config = config.clone();
     for store in config.stores.iter_mut().filter(|store| store.has_default_blocks) {
-        store.blocks_in_flight = store.blocks_in_flight.min(blocks_max);
+        store.blocks_in_flight = store.blocks_in_flight.min(blocks_max.max(store.default_blocks_min()));
     }
     config
 }

@@ -39,11 +39,11 @@ pub struct Store {
     /// A segment is sealed after this long even if it is not full; `"0s"`: only when full.
     #[serde(default = "Store::rotate_default")]
     pub rotate: Span,
-    /// Bytes of a block.
+    /// Bytes of a block. Without this key, a block has at most a quarter of `segment`.
     #[serde(default = "Store::block_default")]
     pub block: Bytes,
-    /// Blocks in memory: being filled, compressed or written. Without this key they have 64 MiB, but there are at least 64. Only these 64
-    /// remain for input from files, and sluice lowers the default towards them if the host cannot lock or spare the memory.
+    /// Blocks in memory: being filled, compressed or written. Without this key they have 64 MiB, but there are at least 64. Input from
+    /// files gets 16 MiB, and sluice lowers the default towards that if the host cannot lock or spare the memory.
     #[serde(default = "Store::blocks_default")]
     pub blocks_in_flight: u32,
     /// `blocks_in_flight` is not from the file, so a start may lower it.
@@ -110,17 +110,32 @@ pub struct Store {
 }
 
 impl Store {
-    /// The fewest blocks of a default write buffer.
-    pub const DEFAULT_BLOCKS_MIN: u32 = 64;
     /// The default write buffer of a live store, or of each of its parts. A second of 200,000 messages of 200 bytes takes 46 MB as
     /// records, and a quarter of the blocks can wait for the compressor.
     const WRITE_BUFFER_BYTES: u64 = 64 << 20;
+    /// The smallest default write buffer.
+    const WRITE_BUFFER_BYTES_MIN: u64 = 16 << 20;
+    /// `check` refuses a smaller block.
+    const BLOCK_BYTES_MIN: u64 = 128 << 10;
 
     /// The blocks of the default write buffer, with blocks of this size.
     pub(in crate::config) fn blocks_of_live_input(block: Bytes) -> u32 {
-        // `check` refuses a block below 128 KiB later.
-        let blocks = Store::WRITE_BUFFER_BYTES.div_ceil(block.0.max(128 << 10));
-        (blocks as u32).max(Store::DEFAULT_BLOCKS_MIN)
+        Store::blocks_in(Store::WRITE_BUFFER_BYTES, block).max(64)
+    }
+
+    /// The fewest blocks of a default write buffer.
+    pub fn default_blocks_min(&self) -> u32 {
+        Store::blocks_in(Store::WRITE_BUFFER_BYTES_MIN, self.block).clamp(16, 64)
+    }
+
+    fn blocks_in(bytes: u64, block: Bytes) -> u32 {
+        bytes.div_ceil(block.0.max(Store::BLOCK_BYTES_MIN)) as u32
+    }
+
+    /// The default block for its segments, which must have space for four.
+    pub(in crate::config) fn fitted_block(&self) -> Bytes {
+        let quarter = (self.segment.0 / 4).max(Store::BLOCK_BYTES_MIN);
+        Store::block_default().min(Bytes(1 << quarter.ilog2()))
     }
 
     fn segment_default() -> Bytes {
@@ -130,7 +145,7 @@ impl Store {
         Span(std::time::Duration::from_secs(3600))
     }
     fn block_default() -> Bytes {
-        Bytes(256 << 10)
+        Bytes(1 << 20)
     }
     fn blocks_default() -> u32 {
         Store::blocks_of_live_input(Store::block_default())

@@ -525,7 +525,7 @@ mod tests {
             ("store = \"main\"", "store = \"main\"\ncopy_frames = 100000", "feed \"deep\": copy_frames"),
             ("path = \"/tmp/x\"", "path = \"/tmp/x\"\nblock = \"32MiB\"", "store \"main\": block"),
             ("core = \"disk\"", "core = \"rx\"\nzstd = 20", "store \"main\": zstd"),
-            ("path = \"/tmp/x\"", "path = \"/tmp/x\"\nsegment = \"512KiB\"", "store \"main\": segment"),
+            ("path = \"/tmp/x\"", "path = \"/tmp/x\"\nsegment = \"500KiB\"", "store \"main\": segment"),
             ("path = \"/tmp/x\"", "path = \"/tmp/x\"\nretain = \"1GiB\"", "store \"main\": retain"),
             ("cpu = 1", "cpu = 1024", "core \"disk\": cpu"),
             ("name = \"disk\"\n        cpu", "name = \"di\\u0000sk\"\n        cpu", "core: name"),

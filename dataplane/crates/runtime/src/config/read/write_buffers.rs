@@ -1,11 +1,12 @@
-//! Sizes the write buffer of each store whose section has no `blocks_in_flight`. It does not ask the host: a start can lower the result.
+//! Chooses `block` and `blocks_in_flight` for each store whose section lacks them. It does not ask the host: a start can lower the count.
 
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 use crate::config::Store;
 use crate::config::root::Config;
 
-/// The counts that a file sets.
+/// The keys that a file sets.
 #[derive(Deserialize)]
 struct Given {
     #[serde(default)]
@@ -14,12 +15,16 @@ struct Given {
 
 #[derive(Deserialize)]
 struct GivenStore {
-    blocks_in_flight: Option<u32>,
+    block: Option<IgnoredAny>,
+    blocks_in_flight: Option<IgnoredAny>,
 }
 
 /// `text` is the source of `config`.
 pub(super) fn choose(config: &mut Config, text: &str) -> Result<(), toml::de::Error> {
     for (store, given) in config.stores.iter_mut().zip(toml::from_str::<Given>(text)?.store) {
+        if given.block.is_none() {
+            store.block = store.fitted_block();
+        }
         if given.blocks_in_flight.is_some() {
             continue;
         }
@@ -27,7 +32,7 @@ pub(super) fn choose(config: &mut Config, text: &str) -> Result<(), toml::de::Er
         // Files wait for a stalled disk.
         let is_live = config.feeds.iter().any(|feed| feed.store.as_ref() == Some(&store.name) && !feed.is_files());
         store.blocks_in_flight =
-            if is_live { Store::blocks_of_live_input(store.block) } else { Store::DEFAULT_BLOCKS_MIN };
+            if is_live { Store::blocks_of_live_input(store.block) } else { store.default_blocks_min() };
         store.has_default_blocks = true;
     }
     Ok(())
@@ -40,18 +45,24 @@ mod tests {
     #[test]
     fn a_live_store_gets_64_mib_and_at_least_64_blocks() {
         let (live, file) = ("interface = 'eth1'", "source = 'file', file = 'a.pcap'");
-        for (side, keys, blocks) in [
-            (live, "", 256),
-            (live, "block = '128KiB'", 512),
-            (live, "block = '4MiB'", 64),
-            (live, "blocks_in_flight = 8", 8),
-            (file, "", 64),
+        for (side, keys, block_kib, blocks) in [
+            (live, "", 1024, 64),
+            (live, "block = '128KiB'", 128, 512),
+            (live, "block = '4MiB'", 4096, 64),
+            (live, "blocks_in_flight = 8", 1024, 8),
+            (live, "segment = '4MiB'", 1024, 64),
+            (live, "segment = '4MB'", 512, 128),
+            (live, "segment = '1MiB'", 256, 256),
+            (live, "segment = 0", 128, 512),
+            (file, "", 1024, 16),
+            (file, "block = '256KiB'", 256, 64),
         ] {
             let text = format!(
                 "feed = [{{ name = 'f', protocol = 'iex-tp', core = 'c', store = 's', side = [{{ name = 'A', {side} }}] }}]
                  [[store]]\nname = 's'\npath = 's'\ncore = 'c'\n{keys}"
             );
-            assert_eq!(parse(&text).expect("parses").stores[0].blocks_in_flight, blocks, "{side}, {keys}");
+            let store = &parse(&text).expect("parses").stores[0];
+            assert_eq!((store.block.0 >> 10, store.blocks_in_flight), (block_kib, blocks), "{side}, {keys}");
         }
     }
 }

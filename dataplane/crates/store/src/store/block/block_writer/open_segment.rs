@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use super::settings::{SegmentGrant, SyncPolicy, WriterSettings};
 use crate::wire::tri::{BLOCK_STREAMS_MAX, Format, SegmentIndex, SegmentInfo, SegmentRange};
 
-/// Most blocks that a new segment's index reserves memory for: 1 GiB of 256 KiB blocks; about 1 MB of entries.
+/// Most blocks that a new segment's index reserves memory for: 4 GiB of default blocks; about 1 MB of entries.
 const INDEX_BLOCKS_RESERVED_MAX: u64 = 4096;
 
 pub struct OpenSegment {
