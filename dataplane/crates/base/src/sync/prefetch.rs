@@ -29,6 +29,21 @@ pub fn prefetch_after<T: ?Sized>(value: &T, bytes: usize) {
     let _ = at;
 }
 
+/// As [`prefetch_after`], for a line that will be written: other caches give it up now.
+#[cfg(feature = "capture")]
+#[inline(always)]
+pub fn prefetch_for_write(value: &[u8], bytes: usize) {
+    let at = value.as_ptr().wrapping_add(bytes);
+    // The compiler has no intrinsic for it without a flag for the CPU.
+    // SAFETY: as in `prefetch`. Intel's processors before Broadwell ignore the instruction.
+    #[cfg(all(target_arch = "x86_64", not(miri)))]
+    unsafe {
+        std::arch::asm!("prefetchw [{}]", in(reg) at, options(nostack, preserves_flags, readonly));
+    }
+    #[cfg(not(all(target_arch = "x86_64", not(miri))))]
+    let _ = at;
+}
+
 /// Loads the lines of so many values from `first` on.
 #[cfg(feature = "capture")]
 #[inline(always)]

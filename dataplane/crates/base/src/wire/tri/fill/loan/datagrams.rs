@@ -8,7 +8,8 @@ use crate::wire::tri::{CHUNK_BYTES, NO_TIME, RECORD_HEADER_BYTES, RangeClass, Re
 
 /// Each datagram loads some lines so far after its record. A write that waits for memory stops all later ones.
 const AHEAD_BYTES: usize = 2048;
-const AHEAD_LINES: usize = 4;
+/// Enough for an average datagram of ITCH. With 4, ITCH and OPRA took 1 to 2 % longer, and shorter datagrams no less time.
+const AHEAD_LINES: usize = 12;
 
 /// Loads the line so many bytes after the start of a slice. The caller brings it, because this folder has no unsafe code.
 pub trait Prefetch: Fn(&[u8], usize) + Copy {}

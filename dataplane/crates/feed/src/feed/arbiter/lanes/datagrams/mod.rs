@@ -18,7 +18,7 @@ use crate::feed::arbiter::fingerprints::Fingerprints;
 use crate::feed::arbiter::publish::{PublishedMessage, Publisher};
 use crate::feed::arbiter::reorder_window::{SLOT_BYTES, Stored};
 use crate::feed::arbiter::{Arbiter, Stream};
-use crate::sync::prefetch::prefetch_after;
+use crate::sync::prefetch::prefetch_for_write;
 use crate::units::CaptureClock;
 use crate::wire::framing::envelope::{FIXED_BYTES, is_padding};
 use crate::wire::framing::plan::data::shape::{Contents, MOLD_UDP64, PAYLOAD_AT, Shape, Style};
@@ -181,7 +181,7 @@ fn keep_or_prove<S: Styled, const OWN_TIME: bool>(
         datagram: Datagram { layout: shape.layout, count: count - index, index, send_ns, bytes: payload },
     };
     if let Some(open) = &mut pass.block {
-        let Some(place) = open.append_datagram(&new, prefetch_after) else {
+        let Some(place) = open.append_datagram(&new, prefetch_for_write) else {
             // A fingerprint proves that its message was kept.
             prints.forget(stream.owner, first_new..end);
             return None;

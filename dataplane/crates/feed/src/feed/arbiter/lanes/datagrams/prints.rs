@@ -122,10 +122,9 @@ fn compare_each<'a, S: Styled, const IS_BARE: bool>(
 #[inline(always)]
 fn next_print<S: Styled>(cut: Cut, keys: &Keys, rest: &mut &[u8]) -> Option<u64> {
     if S::IS_MOLD {
-        let (length, later) = rest.split_first_chunk()?;
-        let (body, later) = later.split_at_checked(u16::from_be_bytes(*length).into())?;
-        *rest = later;
-        return Some(keys.fingerprint(body));
+        let length = u16::from_be_bytes(*rest.first_chunk()?);
+        let message = rest.split_off(..2 + usize::from(length))?;
+        return Some(keys.fingerprint(&message[2..]));
     }
 
     let at = usize::from(cut.at);
