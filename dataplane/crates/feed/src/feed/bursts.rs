@@ -9,6 +9,9 @@ pub const WINDOWS_NS: [i64; 2] = [100_000, 1_000_000];
 const STEP_NS: i64 = 4_000;
 /// Steps that are remembered.
 const STEPS: usize = 256;
+/// A packet that is at most so much earlier than the newest step is out of order: a recorder mixes its queues within some
+/// milliseconds. An earlier one shows that the clock was set back.
+const DISORDER_NS_MAX: i64 = 100_000_000;
 const _: () = assert!(STEPS as i64 * STEP_NS > WINDOWS_NS[1], "a window has at most so many steps");
 
 /// The peaks of one window.
@@ -76,8 +79,9 @@ struct Window {
 pub struct Bursts {
     totals: Totals,
     last_ns: i64,
-    /// A packet from this time on begins the next step.
-    step_end_ns: i64,
+    /// The newest step has the packets from this time on, for so long. Without a step the length is 0.
+    step_from_ns: i64,
+    step_ns: u64,
     begun_steps: usize,
     steps: Box<[Step; STEPS]>,
     windows: [Window; 2],
@@ -88,7 +92,8 @@ impl Default for Bursts {
         Bursts {
             totals: Totals::default(),
             last_ns: i64::MIN,
-            step_end_ns: i64::MIN,
+            step_from_ns: 0,
+            step_ns: 0,
             begun_steps: 0,
             steps: Box::new([Step::default(); STEPS]),
             windows: WINDOWS_NS.map(Window::new),
@@ -131,10 +136,10 @@ impl Window {
 }
 
 impl Bursts {
-    /// Counts a packet. One that was captured before the last one counts as captured with it.
+    /// Counts a packet. One that is out of order counts as captured with the latest one.
     #[inline(always)]
     pub fn packet(&mut self, at_ns: i64, messages: u32, bytes: u32) {
-        if at_ns >= self.step_end_ns {
+        if at_ns.wrapping_sub(self.step_from_ns) as u64 >= self.step_ns {
             std::hint::cold_path();
             self.begin_step(at_ns);
         }
@@ -154,21 +159,28 @@ impl Bursts {
             }
         }
 
+        // After the clock was set back, the windows begin here.
+        if first_ns < self.last_ns {
+            self.last_ns = first_ns;
+            self.windows.iter_mut().for_each(|window| window.oldest = self.begun_steps);
+        }
+
         self.steps[self.begun_steps % STEPS] = Step { first_ns, before: self.totals };
         self.begun_steps += 1;
-        self.step_end_ns = first_ns.saturating_add(STEP_NS);
+        self.step_from_ns = first_ns.saturating_sub(DISORDER_NS_MAX);
+        self.step_ns = first_ns.saturating_add(STEP_NS - 1).abs_diff(self.step_from_ns) + 1;
     }
 
     /// Forgets all packets and peaks. It allocates nothing.
     pub fn clear(&mut self) {
         self.totals = Totals::default();
         self.last_ns = i64::MIN;
-        self.step_end_ns = i64::MIN;
+        self.step_ns = 0;
         self.begun_steps = 0;
         self.windows = WINDOWS_NS.map(Window::new);
     }
 
-    /// The latest capture time so far; `i64::MIN` without a packet.
+    /// The latest capture time since the clock was last set back; `i64::MIN` without a packet.
     pub fn last_ns(&self) -> i64 {
         self.last_ns
     }
@@ -250,9 +262,21 @@ mod tests {
 
     #[test]
     fn any_number_of_packets_counts_at_any_time() {
-        for at_ns in [i64::MIN, 5, i64::MAX - STEP_NS] {
+        for at_ns in [i64::MIN, 0, 5, i64::MAX] {
             let peaks = peaks_of(&vec![(at_ns, 2, 100); 100_000]);
             assert_eq!(peaks.map(amounts), [[200_000, 100_000, 10_000_000]; 2], "{at_ns}");
+        }
+    }
+
+    #[test]
+    fn a_clock_that_is_set_back_or_one_time_far_ahead_makes_no_burst() {
+        let steady = |number: i64| (number * 50_000, 1, 100);
+        let moved = |number: i64, by_ns: i64| (steady(number).0 + by_ns, 1, 100);
+        let leap_second = (0..60_000).map(|number| moved(number, if number < 30_000 { 0 } else { -1_000_000_000 }));
+        let far_ahead = (0..2_000).map(|number| if number == 1_000 { (i64::MAX, 1, 100) } else { steady(number) });
+
+        for packets in [Vec::from_iter(leap_second), Vec::from_iter(far_ahead)] {
+            assert_eq!(peaks_of(&packets).map(|peak| peak.packets), [2, 20]);
         }
     }
 
