@@ -45,7 +45,7 @@ fn the_schema_refuses_what_the_parser_refuses() {
         ("cpu = 0", "cpu = \"0\"", "cpu"),
         ("drain = \"10s\"", "drain = 10", "drain"),
         ("drain = \"10s\"", "drain = \"soon\"", "drain"),
-        ("block = \"256KiB\"", "block = \"256 potatoes\"", "block"),
+        ("block = \"1MiB\"", "block = \"256 potatoes\"", "block"),
         ("protocol = \"iex-tp\"", "", "protocol"),
         ("huge_pages = false", "huge_pages = \"no\"", "huge_pages"),
         ("linger = \"auto\"", "linger = \"sometimes\"", "linger"),
@@ -61,7 +61,7 @@ fn the_schema_refuses_what_the_parser_refuses() {
     assert!(judge.wrong(&GOOD.replacen("ring = 0 ", "ring = 262144 ", 1)).is_some());
     // What both take.
     for (from, to) in [
-        ("block = \"256KiB\"", "block = 262144"),
+        ("block = \"1MiB\"", "block = 262144"),
         ("from = \"latest\"", "from = 17"),
         ("linger = \"auto\"", "linger = \"50us\""),
     ] {

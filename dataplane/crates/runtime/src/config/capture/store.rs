@@ -39,11 +39,11 @@ pub struct Store {
     /// A segment is sealed after this long even if it is not full; `"0s"`: only when full.
     #[serde(default = "Store::rotate_default")]
     pub rotate: Span,
-    /// Bytes of a block. Without this key, a block has at most a quarter of `segment`.
+    /// Bytes of a block. Without this key, the default is halved until a segment has space for four blocks.
     #[serde(default = "Store::block_default")]
     pub block: Bytes,
-    /// Blocks in memory: being filled, compressed or written. Without this key they have 64 MiB, but there are at least 64. Input from
-    /// files gets 16 MiB, and sluice lowers the default towards that if the host cannot lock or spare the memory.
+    /// Blocks in memory: being filled, compressed or written. Without this key there are enough for 64 MiB, and at least 64 blocks.
+    /// There are fewer for input from files, and if the host cannot lock or spare that memory.
     #[serde(default = "Store::blocks_default")]
     pub blocks_in_flight: u32,
     /// `blocks_in_flight` is not from the file, so a start may lower it.
