@@ -59,7 +59,7 @@ def percentiles(wire: Wire, rate: int, function: str, *arguments: object) -> dic
 
 
 def through_socket(wire: Wire, rate: int, sleeps: bool = False) -> dict[str, float]:
-    """Measure a socket that has joined both sides. The kernel checks the UDP checksums, so this also tests the sender."""
+    """Measure a socket of both sides. The kernel checks the UDP checksums, so this also tests the sender."""
     # The sender's address has no route in this namespace.
     run("sysctl", *(f"net.ipv4.conf.{name}.rp_filter=0" for name in ("all", *INTERFACES)))
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as reader:

@@ -183,7 +183,7 @@ class Sustained:
         """Measure the laps that count, and stop the program."""
         process = own.process
         with pages.touched():
-            writes = own.folder_on_disk and disk.Writes(own.folder_on_disk)
+            writes = disk.Writes(own.folder_on_disk) if own.folder_on_disk else None
             before_ns = process.cpu_ns()
             reply = receive_lap_by_lap(own, laps, ports) if compresses and not rate else own.receive(laps, ports, rate)
             if own.is_sluice:

@@ -47,7 +47,7 @@ pub fn smoke() -> Result<(), String> {
     let program = std::env::var_os(super::build::PROGRAM).map_or_else(crate::docs::binary, |given| Ok(given.into()))?;
     let few = ["--packets", "500"];
     shell::output(script("programs/capture.py", &program).arg("mold,cme,xdp,burst,two_queue_cores").args(few))?;
-    let cases = "lossy,channels,dying,itch,opra_publish,opra_late,cboe,miax,site";
+    let cases = "lossy,channels,dying,itch,opra_publish,opra_late,cboe,miax_disk,site";
     let sustained = shell::output(script("programs/sustained.py", &program).arg(cases).args(few))?;
     // The script also runs the clean case.
     if sustained.matches("\"messages\", \"samples\": [0]").count() != 1 + cases.split(',').count() {

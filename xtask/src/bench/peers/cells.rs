@@ -8,13 +8,14 @@ use serde_json::Value;
 use crate::bench::stats::{self, Verdict};
 
 /// The figures of a trial that a record keeps.
-const FIGURES: [&str; 32] = [
+const FIGURES: [&str; 33] = [
     "frames_per_second",
     "messages_per_second",
     "frame_bytes",
     "message_bytes",
     "kernel_ns",
     "process_ns",
+    "all_ns",
     "core_ns",
     "dpdk_ratio",
     "receive_ns",

@@ -5,6 +5,8 @@ use super::summary::{RATE, Table};
 
 pub const TABLE: &str = "sustained";
 pub const MESSAGE_RATE: &str = "messages_per_second";
+/// The CPU time of a program. On a disk it includes the kernel's threads, and the time until the files are durable.
+pub const ALL: &str = "all_ns";
 pub const CONSTANTS: &str = "dataplane/crates/capture/src/capture/packet_cost/measured.rs";
 
 const SIDES: f64 = 2.0;
@@ -41,6 +43,11 @@ impl Feed {
     /// The tool of the cell in which `program` takes this feed.
     pub fn tool(&self, program: &str) -> String {
         self.case.map_or(program.into(), |case| format!("{program}, {case}"))
+    }
+
+    /// The same with its files on a disk.
+    pub fn disk_tool(&self, program: &str) -> String {
+        format!("{program}, {}_disk", self.case.unwrap_or("tops"))
     }
 
     fn publishing_tool(&self) -> String {
@@ -127,7 +134,8 @@ pub fn constants(records: &[Record]) -> Result<String, String> {
     let again = "run \"cargo xtask bench peers --only sustained\" on an idle host";
     let table = Table::newest(records, TABLE).ok_or_else(|| format!("no record has a sustained rate: {again}"))?;
     for feed in &FEEDS {
-        let tools = [feed.tool("sluice"), feed.tool("DPDK"), feed.publishing_tool()];
+        let tools = ["sluice", "DPDK"].map(|program| [feed.tool(program), feed.disk_tool(program)]);
+        let tools = [tools.as_flattened(), &[feed.publishing_tool()]].concat();
         if let Some(tool) = tools.iter().find(|tool| table.has_only_invalid_trials(tool)) {
             return Err(format!("{} has no valid trial of \"{tool}\": delete it, and {again}", table.record.name));
         }

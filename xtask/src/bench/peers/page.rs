@@ -145,10 +145,11 @@ fn sustained(cells: &[&Cell], controls: &[&Control]) -> String {
     let columns = [
         SENT,
         ("million messages/s", "messages_per_second"),
+        ("with the kernel's work for a disk, ns", "all_ns"),
         PROCESS,
         CORE,
         ("core ÷ that of \"sluice\"", "cost_ratio"),
-        ("DPDK's process ÷ this", "dpdk_ratio"),
+        ("DPDK's time ÷ this", "dpdk_ratio"),
     ];
     by_tool(text, cells, &columns) + &control_lines(controls, |_| "rate".into())
 }

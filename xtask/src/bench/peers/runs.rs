@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::cells;
-use super::feeds::{FEEDS, TABLE};
+use super::feeds::{ALL, FEEDS, TABLE};
 
 /// The lines of one run of the part `sustained`.
 #[derive(Default)]
@@ -13,21 +13,28 @@ pub struct Run {
 }
 
 impl Run {
-    /// The geometric mean of a figure of sluice over the five feeds.
-    fn mean(&self, figure: &str) -> Option<f64> {
+    /// The geometric means of a program's median and least time, over the five feeds on a disk.
+    fn mean_ns(&self, program: &str) -> Option<[f64; 2]> {
         let cells = cells::cells(&self.trials);
-        let median = |tool: String| Some(cells.iter().find(|cell| cell.tool == tool)?.figures.get(figure)?[0]);
-        let medians = Vec::from_iter(FEEDS.iter().filter_map(|feed| median(feed.tool("sluice"))));
+        let times = |tool: String| cells.iter().find(|cell| cell.tool == tool)?.figures.get(ALL).copied();
+        let all = Vec::from_iter(FEEDS.iter().filter_map(|feed| times(feed.disk_tool(program))));
 
-        (!medians.is_empty()).then(|| medians.iter().product::<f64>().powf(1.0 / medians.len() as f64))
+        let mean = |at: usize| all.iter().map(|times| times[at]).product::<f64>().powf(1.0 / all.len() as f64);
+        (!all.is_empty()).then(|| [mean(0), mean(1)])
+    }
+
+    /// DPDK's least time ÷ the median time of sluice.
+    fn mean_ratio(&self) -> Option<f64> {
+        let ([_, least_ns], [median_ns, _]) = self.mean_ns("DPDK").zip(self.mean_ns("sluice"))?;
+        Some(least_ns / median_ns)
     }
 }
 
 /// The run with the lower DPDK ÷ sluice, and with a note of both ratios. Without DPDK, it is the run in which sluice took longer.
 pub fn worse(first: Run, second: Run) -> Run {
-    let ratios = first.mean("dpdk_ratio").zip(second.mean("dpdk_ratio"));
+    let ratios = first.mean_ratio().zip(second.mean_ratio());
     let Some((first_ratio, second_ratio)) = ratios else {
-        return if first.mean("process_ns") >= second.mean("process_ns") { first } else { second };
+        return if first.mean_ns("sluice") >= second.mean_ns("sluice") { first } else { second };
     };
 
     let mut worse = if first_ratio <= second_ratio { first } else { second };
@@ -40,21 +47,25 @@ pub fn worse(first: Run, second: Run) -> Run {
 mod tests {
     use super::*;
 
-    fn run(figure: &str, values: [f64; 2]) -> Run {
-        let trial = |(tool, value)| json!({"table": TABLE, "tool": tool, "valid": true, figure: value});
-        let trials = ["sluice", "sluice, miax"].into_iter().zip(values).map(trial).collect();
+    /// The times of TOPS and MIAX. DPDK also has a trial that takes three times as long.
+    fn run(sluice_ns: [f64; 2], dpdk_ns: Option<f64>) -> Run {
+        let trial = |tool: String, ns: f64| json!({"table": TABLE, "tool": tool, "valid": true, ALL: ns});
+        let mut trials = Vec::new();
+        for (case, ns) in ["tops_disk", "miax_disk"].into_iter().zip(sluice_ns) {
+            trials.push(trial(format!("sluice, {case}"), ns));
+            trials.extend(dpdk_ns.iter().flat_map(|ns| [*ns, 3.0 * ns]).map(|ns| trial(format!("DPDK, {case}"), ns)));
+        }
         Run { trials, about: Vec::new() }
     }
 
     #[test]
     fn the_worse_run_is_kept_whole_in_either_order() {
         for [first, second] in [[[4.0, 1.0], [3.0, 3.0]], [[3.0, 3.0], [4.0, 1.0]]] {
-            let kept = worse(run("dpdk_ratio", first), run("dpdk_ratio", second));
-            assert_eq!(kept.trials, run("dpdk_ratio", [4.0, 1.0]).trials);
+            let kept = worse(run(first, Some(6.0)), run(second, Some(6.0)));
+            assert_eq!(kept.trials, run([3.0, 3.0], Some(6.0)).trials);
             assert_eq!(kept.about[0]["mean_ratios"], json!([2.0, 3.0]));
 
-            let without_dpdk = worse(run("process_ns", first), run("process_ns", second));
-            assert_eq!(without_dpdk.trials, run("process_ns", [3.0, 3.0]).trials);
+            assert_eq!(worse(run(first, None), run(second, None)).trials, run([3.0, 3.0], None).trials);
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::feeds::{FEEDS, MESSAGE_RATE, TABLE};
+use super::feeds::{ALL, FEEDS, MESSAGE_RATE, TABLE};
 use super::page::{Record, grouped, rows, wrapped};
 use super::summary::{RATE, Table};
 
@@ -33,54 +33,60 @@ const CASES: &[Row] = &[
     ("sluice, dying", "the same, in the 3 s until B counts as down"),
 ];
 
-/// The tool and the name of each feed that DPDK gets too.
-fn compared() -> impl Iterator<Item = (String, &'static str)> {
-    let more = MORE_FEEDS.iter().map(|&(tool, name)| (tool.to_string(), name));
-    FEEDS.into_iter().map(|feed| (feed.tool("sluice"), feed.name)).chain(more)
-}
-
 fn millions(table: &Table<'_>, tool: &str, figure: &str) -> String {
     table.median(tool, figure).map_or("–".into(), |rate| format!("{:.1} million", rate / 1e6))
 }
 
+fn shown(ns: Option<f64>) -> String {
+    ns.map_or("–".into(), |ns| format!("{} ns", grouped(ns.round() as u64)))
+}
+
 fn time(table: &Table<'_>, tool: &str, figure: &str) -> String {
-    table.median(tool, figure).map_or("–".into(), |ns| format!("{} ns", grouped(ns.round() as u64)))
+    shown(table.median(tool, figure))
 }
 
-fn dpdk_time(table: &Table<'_>, tool: &str) -> String {
-    time(table, &tool.replace("sluice", "DPDK"), "process_ns")
+/// The least time of DPDK with the frames of a tool. Some of its trials take three times as long by chance.
+fn dpdk_ns(table: &Table<'_>, tool: &str) -> Option<f64> {
+    let [_, least_ns, _] = table.values(&tool.replace("sluice", "DPDK"), ALL)?;
+    Some(least_ns)
 }
 
-/// The CPU time of DPDK's capture ÷ that of sluice, with the range of the rounds.
+/// That time ÷ the median time of sluice, and ÷ its longest and its shortest.
 fn dpdk_ratio(table: &Table<'_>, tool: &str) -> String {
-    let Some([median, lowest, highest]) = table.values(tool, "dpdk_ratio") else { return "–".into() };
+    let Some((dpdk_ns, times)) = dpdk_ns(table, tool).zip(table.values(tool, ALL)) else { return "–".into() };
+    let [median, highest, lowest] = times.map(|ns| dpdk_ns / ns);
     format!("{median:.1} ({lowest:.1} to {highest:.1})")
+}
+
+fn file_system<'a>(table: &Table<'a>) -> &'a str {
+    table.record.note(TABLE, "disk").and_then(Value::as_str).unwrap_or("?")
 }
 
 pub fn readme(records: &[Record]) -> String {
     let Some(table) = Table::newest(records, TABLE) else { return String::new() };
     let heads = ["feed", "merged messages a second on one core", "CPU time, DPDK ÷ sluice (range)"];
     let lines = FEEDS.iter().map(|feed| {
-        let tool = feed.tool("sluice");
+        let tool = feed.disk_tool("sluice");
         vec![feed.name.to_string(), millions(&table, &tool, MESSAGE_RATE), dpdk_ratio(&table, &tool)]
     });
 
     let cpu = table.record.word("cpu").split(',').next().unwrap_or_default();
     let method = format!(
-        "The rate counts only the core's time in a burst. The ratio compares whole programs that write files in memory: above 1, \
-        sluice needs less. sluice merges sides A and B, while {DPDK_HEAD} writes both unchecked. In this virtual machine ({cpu}), \
-        a thread stands in for the card and its driver. {}",
-        table.record.huge_pages()
+        "The rate counts only the core's time in a burst. The ratio compares whole programs that write to a disk ({}), with the \
+        kernel's threads: above 1, sluice needs less. It takes DPDK's best trial and sluice's median. sluice merges sides A and B, while \
+        {DPDK_HEAD} writes both unchecked. In this virtual machine ({cpu}), a thread stands in for the card and its driver.",
+        file_system(&table)
     );
     format!("\n{}{}\n\n", rows(&heads, lines), wrapped(&method))
 }
 
 /// The conditions of the comparison, and its record.
 fn origin(table: &Table<'_>) -> String {
-    let mut conditions = table.record.huge_pages();
+    let mut conditions = format!("The disk had {}. {}", file_system(table), table.record.huge_pages());
     let ratios = table.record.note(TABLE, "mean_ratios").and_then(|ratios| ratios[0].as_f64().zip(ratios[1].as_f64()));
     if let Some((worse, better)) = ratios {
-        conditions += &format!(" This is the worse of two runs, whose mean ratios were {worse:.2} and {better:.2}.");
+        conditions +=
+            &format!(" This is the worse of two runs, whose mean ratios on the disk were {worse:.2} and {better:.2}.");
     }
     format!("{}\n{}", wrapped(&conditions), table.origin())
 }
@@ -88,13 +94,18 @@ fn origin(table: &Table<'_>) -> String {
 /// Each feed with sluice and with DPDK, for docs/benchmarks.md.
 pub fn feeds(records: &[Record]) -> String {
     let Some(table) = Table::newest(records, TABLE) else { return String::new() };
-    let heads = ["feed", "sluice's core", "sluice", DPDK_HEAD, RATIO_HEAD];
-    let lines = compared().map(|(tool, name)| {
+    let on_disk = FEEDS.iter().map(|feed| (feed.disk_tool("sluice"), feed.name, "disk"));
+    let in_memory = FEEDS.iter().map(|feed| (feed.tool("sluice"), feed.name, "memory"));
+    let more = MORE_FEEDS.iter().map(|&(tool, name)| (tool.to_string(), name, "memory"));
+
+    let heads = ["feed", "files", "sluice's core", "sluice", DPDK_HEAD, RATIO_HEAD];
+    let lines = on_disk.chain(in_memory).chain(more).map(|(tool, name, files)| {
         vec![
             name.to_string(),
+            files.to_string(),
             time(&table, &tool, "core_ns"),
-            time(&table, &tool, "process_ns"),
-            dpdk_time(&table, &tool),
+            time(&table, &tool, ALL),
+            shown(dpdk_ns(&table, &tool)),
             dpdk_ratio(&table, &tool),
         ]
     });
@@ -131,25 +142,18 @@ pub fn site(records: &[Record]) -> String {
 }
 
 fn site_text(table: &Table<'_>) -> Option<String> {
-    let line = |(tool, name): Row| {
+    let line = |(tool, name): Row, all_ns| {
         let bytes = table.median(tool, "message_bytes")?;
-        Some(vec![
-            name.to_string(),
-            time(table, tool, "core_ns"),
-            time(table, tool, "process_ns"),
-            format!("{bytes:.1}"),
-        ])
+        Some(vec![name.to_string(), time(table, tool, "core_ns"), shown(all_ns), format!("{bytes:.1}")])
     };
     let heads = ["program", "the receiving core's time for a frame", "all CPU time", "stored bytes for a message"];
+    let peer = ("DPDK, site", "DPDK's pcapng capture, then `zstd -1`");
     let lines =
-        [(SITE, "sluice"), ("DPDK, site", "DPDK's pcapng capture, then `zstd -1`")].into_iter().filter_map(line);
+        [line((SITE, "sluice"), table.median(SITE, ALL)), line(peer, dpdk_ns(table, SITE))].into_iter().flatten();
 
-    let factor = table.median(SITE, "process_ns")? / table.median("sluice, opra", "process_ns")?;
-    let disk = table.record.note(TABLE, "disk").and_then(Value::as_str).unwrap_or("?");
-    let summary = format!(
-        "sluice takes {factor:.1} times as long as with plain OPRA. DPDK ÷ sluice is {}. The file system was {disk}.",
-        dpdk_ratio(table, SITE)
-    );
+    let factor = table.median(SITE, ALL)? / table.median("sluice, opra_disk", ALL)?;
+    let ratio = dpdk_ratio(table, SITE);
+    let summary = format!("sluice takes {factor:.1} times as long as with plain OPRA. DPDK ÷ sluice is {ratio}.");
     Some(rows(&heads, lines) + &wrapped(&summary))
 }
 
@@ -190,9 +194,10 @@ mod tests {
 
     use super::*;
 
-    fn cell(tool: &str, process_ns: f64, ratio: [f64; 3]) -> Value {
+    /// The times are the median, the lowest and the highest.
+    fn cell(tool: &str, all_ns: [f64; 3]) -> Value {
         let figures = json!({RATE: ([1e7; 3]), MESSAGE_RATE: ([4e7; 3]), "core_ns": ([100; 3]), "message_bytes": ([20; 3]),
-                             "process_ns": ([process_ns; 3]), "dpdk_ratio": ratio});
+                             "process_ns": all_ns, ALL: all_ns});
         json!({"table": TABLE, "case": "tops", "tool": tool, "command": "", "trials": 1, "valid": 1, "figures": figures})
     }
 
@@ -206,20 +211,23 @@ mod tests {
     #[test]
     fn a_feed_has_the_times_of_both_whole_programs_and_the_range_of_their_ratio() {
         let cells = [
-            cell("sluice", 140.0, [1.0; 3]),
-            cell("sluice, zstd", 350.0, [1.0; 3]),
-            cell("sluice, opra", 600.0, [2.0, 1.5, 2.4]),
-            cell("sluice, cboe", 600.0, [1.0; 3]),
-            cell("sluice, cboe_two_feeds", 900.0, [1.0; 3]),
-            cell("DPDK, opra", 1_200.0, [1.0; 3]),
+            cell("sluice", [140.0; 3]),
+            cell("sluice, zstd", [350.0; 3]),
+            cell("sluice, opra", [800.0; 3]),
+            cell("sluice, opra_disk", [600.0, 500.0, 800.0]),
+            cell("sluice, cboe", [600.0; 3]),
+            cell("sluice, cboe_two_feeds", [900.0; 3]),
+            cell("DPDK, opra", [960.0; 3]),
+            cell("DPDK, opra_disk", [3_000.0, 1_200.0, 3_600.0]),
         ];
 
         let text = text_of(&cells, json!({}));
         for part in [
             "| sluice | DPDK's pcapng capture |",
             "| OPRA | 40.0 million | 2.0 (1.5 to 2.4) |",
-            "| OPRA | 100 ns | 600 ns | 1,200 ns | 2.0 (1.5 to 2.4) |",
-            "| MIAX | – | – | – | – |",
+            "| OPRA | disk | 100 ns | 600 ns | 1,200 ns | 2.0 (1.5 to 2.4) |",
+            "| OPRA | memory | 100 ns | 800 ns | 960 ns | 1.2 (1.2 to 1.2) |",
+            "| MIAX | disk | – | – | – | – |",
             "| clean sides, with `zstd = 1` | 10.0 million | 100 ns (1.00 ×) | 350 ns (2.50 ×) |",
             "takes 1.5 times as long as with one.",
             "Only DPDK had huge pages",
@@ -233,19 +241,20 @@ mod tests {
     #[test]
     fn the_site_has_its_peer_the_hosts_setting_and_a_number_of_cpus() {
         let cells = [
-            cell("sluice, opra", 500.0, [1.0; 3]),
-            cell(SITE, 2_000.0, [1.5, 1.4, 1.6]),
-            cell("DPDK, site", 3_000.0, [1.0; 3]),
+            cell("sluice, opra_disk", [500.0; 3]),
+            cell(SITE, [2_000.0, 1_875.0, 2_140.0]),
+            cell("DPDK, site", [4_000.0, 3_000.0, 5_000.0]),
         ];
         let about = json!({"table": TABLE, "shmem_enabled": "within_size", "disk": "ext4", "mean_ratios": [1.5, 1.75]});
 
         let text = text_of(&cells, about);
         for part in [
             "`shmem_enabled = within_size`",
-            "mean ratios were 1.50 and 1.75.",
+            "The disk had ext4.",
+            "mean ratios on the disk were 1.50 and 1.75.",
             "| sluice | 100 ns | 2,000 ns | 20.0 |",
             "then `zstd -1` | 100 ns | 3,000 ns | 20.0 |",
-            "4.0 times as long as with plain OPRA. DPDK ÷ sluice is 1.5 (1.4 to 1.6). The file system was ext4.",
+            "4.0 times as long as with plain OPRA. DPDK ÷ sluice is 1.5 (1.4 to 1.6).",
             "500 ns a message: without the driver, 7 CPUs for the day's average, and 32 for the busiest second.",
         ] {
             assert!(text.contains(part), "{part:?} is not in {text}");
