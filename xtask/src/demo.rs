@@ -352,7 +352,7 @@ impl Demo {
         // Most hosts let a user lock 8 MiB, and the store locks its blocks.
         for store in config.get_mut("store").and_then(|stores| stores.as_array_mut()).into_iter().flatten() {
             if let Some(store) = store.as_table_mut() {
-                store.insert("blocks_in_flight".into(), 16.into());
+                store.insert("blocks_in_flight".into(), 4.into());
             }
         }
         config.insert("control".into(), toml::Table::from_iter([("listen".to_string(), "127.0.0.1:0".into())]).into());

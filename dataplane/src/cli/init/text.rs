@@ -313,20 +313,20 @@ mod tests {
             let (config, notes) = written(host, [channels; 2], rate);
             (config.stores[0].blocks_in_flight, notes.contains("stalls"))
         };
-        // One side brings 56.25 MB a second, which fill 215 blocks.
+        // One side brings 56.25 MB a second, which fill 54 blocks.
         let rate = 1_000_000;
-        assert_eq!(blocks(&host(1, 1), 1, rate), (256, false));
-        assert_eq!(blocks(&host(2, 1), 1, rate), (288, false));
-        assert_eq!(blocks(&host(2, 1), 1, 1), (256, false));
-        assert_eq!(blocks(&host(2, 1), 1, 20 * rate), (4_096, true));
+        assert_eq!(blocks(&host(1, 1), 1, rate), (64, false));
+        assert_eq!(blocks(&host(2, 1), 1, rate), (74, false));
+        assert_eq!(blocks(&host(2, 1), 1, 1), (64, false));
+        assert_eq!(blocks(&host(2, 1), 1, 80 * rate), (4_096, true));
         assert_eq!(blocks(&host(8, 4), 4, 4 * CORE_RATE), blocks(&host(8, 1), 1, CORE_RATE));
 
         let config = written(&host(2, 1), [1, 1], rate).0;
         let locked = crate::needs::locked(&config, &crate::needs::memory(&config, &crate::needs::Links::here(&config)));
-        assert_eq!(blocks(&Host { lockable_bytes: locked - 1, is_root: false, ..host(2, 1) }, 1, rate), (287, true));
-        assert_eq!(blocks(&Host { lockable_bytes: 8 << 20, is_root: false, ..host(2, 1) }, 1, rate), (288, false));
-        assert_eq!(blocks(&Host { lockable_bytes: 8 << 20, ..host(2, 1) }, 1, rate), (256, true));
-        assert_eq!(blocks(&Host { free_bytes: Some(locked), ..host(2, 1) }, 1, rate), (256, true));
+        assert_eq!(blocks(&Host { lockable_bytes: locked - 1, is_root: false, ..host(2, 1) }, 1, rate), (73, true));
+        assert_eq!(blocks(&Host { lockable_bytes: 8 << 20, is_root: false, ..host(2, 1) }, 1, rate), (74, false));
+        assert_eq!(blocks(&Host { lockable_bytes: 8 << 20, ..host(2, 1) }, 1, rate), (64, true));
+        assert_eq!(blocks(&Host { free_bytes: Some(locked), ..host(2, 1) }, 1, rate), (64, true));
     }
 
     #[test]

@@ -6,10 +6,9 @@ use toml::{Table, Value};
 const COUNTS: [(&str, &str, i64); 4] =
     [("store", "blocks_in_flight", 8), ("interface", "ring", 64), ("interface", "frames", 0), ("feed", "link", 64)];
 /// Section, key and value, for keys that an example has set. `free_min` would delete the segments on a small disk.
-const SMALLER: [(&str, &str, &str); 5] = [
+const SMALLER: [(&str, &str, &str); 4] = [
     ("interface", "zero_copy", "off"),
     ("feed", "publish_arena", "4MiB"),
-    ("store", "block", "256KiB"),
     ("store", "segment", "64MiB"),
     ("store", "free_min", "1MiB"),
 ];
@@ -22,6 +21,7 @@ pub fn fit(config: &mut Table, cpus: &[i64]) {
     for (section, key, count) in COUNTS {
         sections(config, section).for_each(|table| drop(table.insert(key.into(), count.into())));
     }
+    sections(config, "store").for_each(|table| drop(table.insert("block".into(), "256KiB".into())));
     for (section, key, value) in SMALLER {
         sections(config, section).filter_map(|table| table.get_mut(key)).for_each(|old| *old = value.into());
     }

@@ -2,7 +2,7 @@
 cat >$CONFIG <<END
 core = [{ name = "one", cpu = $(first_cpu), idle = "spin" }]
 interface = [{ name = "eth1", cores = ["one"], ring = 256, busy_poll = true, promiscuous = "on" }]
-store = [{ name = "main", path = "main", core = "one", segment = "64MiB", blocks_in_flight = 8 }]
+store = [{ name = "main", path = "main", core = "one", segment = "64MiB", block = "256KiB", blocks_in_flight = 8 }]
 [[feed]]
 name = "itch"
 protocol = "moldudp64"
