@@ -52,25 +52,20 @@ struct Totals {
     bytes: u64,
 }
 
-impl Totals {
-    #[inline(always)]
-    fn exceed(&self, limits: &Totals) -> bool {
-        (self.messages > limits.messages) | (self.packets > limits.packets) | (self.bytes > limits.bytes)
-    }
-}
-
-#[derive(Clone, Copy, Default)]
-struct Step {
-    first_ns: i64,
-    before: Totals,
+/// The time of each step's first packet, and the totals before it. With one array, the compiler would load two totals at once, and
+/// that waits for their separate writes.
+#[derive(Clone)]
+struct Steps {
+    first_ns: [i64; STEPS],
+    messages: [u64; STEPS],
+    packets: [u64; STEPS],
+    bytes: [u64; STEPS],
 }
 
 #[derive(Clone, Copy)]
 struct Window {
-    /// The number of its oldest step at the last test.
+    /// The number of a step. All earlier ones are before the window, and later ones may be too.
     oldest: usize,
-    /// Up to these totals it has no new peak, even if it still began with that step.
-    limits: Totals,
     peak: Peak,
 }
 
@@ -83,7 +78,7 @@ pub struct Bursts {
     step_from_ns: i64,
     step_ns: u64,
     begun_steps: usize,
-    steps: Box<[Step; STEPS]>,
+    steps: Box<Steps>,
     windows: [Window; 2],
 }
 
@@ -95,7 +90,12 @@ impl Default for Bursts {
             step_from_ns: 0,
             step_ns: 0,
             begun_steps: 0,
-            steps: Box::new([Step::default(); STEPS]),
+            steps: Box::new(Steps {
+                first_ns: [0; STEPS],
+                messages: [0; STEPS],
+                packets: [0; STEPS],
+                bytes: [0; STEPS],
+            }),
             windows: WINDOWS_NS.map(Window::new),
         }
     }
@@ -103,35 +103,58 @@ impl Default for Bursts {
 
 impl Window {
     fn new(window_ns: i64) -> Window {
-        Window { oldest: 0, limits: Totals::default(), peak: Peak { window_ns, ..Peak::default() } }
+        Window { oldest: 0, peak: Peak { window_ns, ..Peak::default() } }
     }
 
-    /// The window that ends with the newest packet, with its peaks.
-    #[inline(never)]
-    fn moved_to_end(&self, Bursts { totals, last_ns, begun_steps, steps, .. }: &Bursts) -> Window {
-        let mut oldest = self.oldest.max(begun_steps.saturating_sub(STEPS));
-        while last_ns.abs_diff(steps[oldest % STEPS].first_ns) >= self.peak.window_ns as u64 {
-            oldest += 1;
+    /// Lets it end with the newest packet, and notes new peaks.
+    ///
+    /// Its start moves by one step, so it keeps as many steps as in a busy moment. If even these make no peak, nothing is searched.
+    #[inline(always)]
+    fn move_to(&mut self, last_ns: i64, totals: &Totals, steps: &Steps) {
+        if self.has_left(last_ns, steps) {
+            self.oldest += 1;
         }
 
-        let before = steps[oldest % STEPS].before;
-        let mut peak = self.peak;
+        let Totals { messages, packets, bytes } = steps.since(self.oldest, totals);
+        if messages > self.peak.messages || packets > self.peak.packets || bytes > self.peak.bytes {
+            self.note_peaks(last_ns, totals, steps);
+        }
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn note_peaks(&mut self, last_ns: i64, totals: &Totals, steps: &Steps) {
+        while self.has_left(last_ns, steps) {
+            self.oldest += 1;
+        }
+
         let raise = |amount: u64, most: &mut u64, at_ns: &mut i64| {
             if amount > *most {
                 *most = amount;
-                *at_ns = *last_ns;
+                *at_ns = last_ns;
             }
         };
-        raise(totals.messages - before.messages, &mut peak.messages, &mut peak.messages_at_ns);
-        raise(totals.packets - before.packets, &mut peak.packets, &mut peak.packets_at_ns);
-        raise(totals.bytes - before.bytes, &mut peak.bytes, &mut peak.bytes_at_ns);
+        let Totals { messages, packets, bytes } = steps.since(self.oldest, totals);
+        raise(messages, &mut self.peak.messages, &mut self.peak.messages_at_ns);
+        raise(packets, &mut self.peak.packets, &mut self.peak.packets_at_ns);
+        raise(bytes, &mut self.peak.bytes, &mut self.peak.bytes_at_ns);
+    }
 
-        let limits = Totals {
-            messages: before.messages + peak.messages,
-            packets: before.packets + peak.packets,
-            bytes: before.bytes + peak.bytes,
-        };
-        Window { oldest, limits, peak }
+    /// Whether its oldest step is before the window.
+    #[inline(always)]
+    fn has_left(&self, last_ns: i64, steps: &Steps) -> bool {
+        last_ns.wrapping_sub(steps.first_ns[self.oldest % STEPS]) as u64 >= self.peak.window_ns as u64
+    }
+}
+
+impl Steps {
+    #[inline(always)]
+    fn since(&self, step: usize, totals: &Totals) -> Totals {
+        Totals {
+            messages: totals.messages - self.messages[step % STEPS],
+            packets: totals.packets - self.packets[step % STEPS],
+            bytes: totals.bytes - self.bytes[step % STEPS],
+        }
     }
 }
 
@@ -150,13 +173,11 @@ impl Bursts {
         self.totals.bytes += u64::from(bytes);
     }
 
-    /// On a quiet side each packet is a step. So a window moves only when it may have a new peak.
+    /// On a quiet side each packet is a step.
     #[inline(never)]
     fn begin_step(&mut self, first_ns: i64) {
-        for at in 0..self.windows.len() {
-            if self.totals.exceed(&self.windows[at].limits) {
-                self.windows[at] = self.windows[at].moved_to_end(self);
-            }
+        if self.begun_steps > 0 {
+            self.windows.iter_mut().for_each(|window| window.move_to(self.last_ns, &self.totals, &self.steps));
         }
 
         // After the clock was set back, the windows begin here.
@@ -165,7 +186,12 @@ impl Bursts {
             self.windows.iter_mut().for_each(|window| window.oldest = self.begun_steps);
         }
 
-        self.steps[self.begun_steps % STEPS] = Step { first_ns, before: self.totals };
+        let at = self.begun_steps % STEPS;
+        self.steps.first_ns[at] = first_ns;
+        self.steps.messages[at] = self.totals.messages;
+        self.steps.packets[at] = self.totals.packets;
+        self.steps.bytes[at] = self.totals.bytes;
+
         self.begun_steps += 1;
         self.step_from_ns = first_ns.saturating_sub(DISORDER_NS_MAX);
         self.step_ns = first_ns.saturating_add(STEP_NS - 1).abs_diff(self.step_from_ns) + 1;
@@ -187,7 +213,12 @@ impl Bursts {
 
     /// The peaks so far, the shortest window first.
     pub fn peaks(&self) -> [Peak; 2] {
-        self.windows.map(|own| if self.totals.exceed(&own.limits) { own.moved_to_end(self) } else { own }.peak)
+        self.windows.map(|mut window| {
+            if self.begun_steps > 0 {
+                window.note_peaks(self.last_ns, &self.totals, &self.steps);
+            }
+            window.peak
+        })
     }
 }
 
