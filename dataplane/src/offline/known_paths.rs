@@ -40,13 +40,14 @@ impl Path {
 
 /// What a command knows about each path of one input.
 pub(super) struct KnownPaths<T> {
-    last: Option<(Path, T)>,
+    /// The last two that were looked up. In a file with sides A and B, they take turns.
+    last: [Option<(Path, T)>; 2],
     all: HashMap<Path, T>,
 }
 
 impl<T> Default for KnownPaths<T> {
     fn default() -> Self {
-        KnownPaths { last: None, all: HashMap::default() }
+        KnownPaths { last: [None, None], all: HashMap::default() }
     }
 }
 
@@ -101,7 +102,8 @@ impl<T: Copy> KnownPaths<T> {
                 let segment = read(protocol, payload)?;
                 let path = Path::new(words, frame.interface, lane, &segment.session);
                 let known = match &self.last {
-                    Some((last, known)) if *last == path => *known,
+                    [Some((last, known)), _] if *last == path => *known,
+                    [_, Some((last, known))] if *last == path => *known,
                     _ => self.find(path)?,
                 };
                 take(known, segment, payload)
@@ -112,7 +114,7 @@ impl<T: Copy> KnownPaths<T> {
     #[inline(never)]
     fn find(&mut self, path: Path) -> Option<T> {
         let known = *self.all.get(&path)?;
-        self.last = Some((path, known));
+        self.last = [Some((path, known)), self.last[0]];
         Some(known)
     }
 }
