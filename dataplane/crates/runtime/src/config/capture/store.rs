@@ -115,17 +115,21 @@ impl Store {
     const WRITE_BUFFER_BYTES: u64 = 64 << 20;
     /// The smallest default write buffer.
     const WRITE_BUFFER_BYTES_MIN: u64 = 16 << 20;
+    /// A live store gets so many blocks also if they are large, so that a stall of the disk finds free ones.
+    const LIVE_BLOCKS_MIN: u32 = 64;
+    /// The smallest default write buffer has so many blocks, of which four can wait for the compressor.
+    const BLOCKS_MIN: u32 = 16;
     /// `check` refuses a smaller block.
     const BLOCK_BYTES_MIN: u64 = 128 << 10;
 
     /// The blocks of the default write buffer, with blocks of this size.
     pub(in crate::config) fn blocks_of_live_input(block: Bytes) -> u32 {
-        Store::blocks_in(Store::WRITE_BUFFER_BYTES, block).max(64)
+        Store::blocks_in(Store::WRITE_BUFFER_BYTES, block).max(Store::LIVE_BLOCKS_MIN)
     }
 
     /// The fewest blocks of a default write buffer.
     pub fn default_blocks_min(&self) -> u32 {
-        Store::blocks_in(Store::WRITE_BUFFER_BYTES_MIN, self.block).clamp(16, 64)
+        Store::blocks_in(Store::WRITE_BUFFER_BYTES_MIN, self.block).clamp(Store::BLOCKS_MIN, Store::LIVE_BLOCKS_MIN)
     }
 
     fn blocks_in(bytes: u64, block: Bytes) -> u32 {
