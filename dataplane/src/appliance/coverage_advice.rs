@@ -155,9 +155,6 @@ fn usual_step(cause: Cause, spans: &[&Span], is_day: bool) -> String {
             "{REPAIR}. If this venue never sends an end mark, as Cboe One, describe its protocol without end and end_message: \
              see \"Describe your own feed\" in feeds.md"
         ),
-        Cause::NotProved if has(Reason::StoredTwice) => {
-            "some messages are stored twice: \"sluice store verify\" names each file to remove, and says how".into()
-        }
         Cause::NotProved if has(Reason::NeedsHours) => HOW_TO_GIVE_HOURS.into(),
         Cause::NotProved if spans.iter().all(|span| span.is(Reason::NotOver)) => {
             "messages can still arrive until the time shown, so check again then. If the market has closed, the feed's end mark \

@@ -233,17 +233,30 @@ fn a_cursor_that_stops_inside_a_run_reports_the_loss_of_its_repaired_beginning()
     }
 }
 
-/// Damage had taken only the last packet of the first segment. The repair's source got it some milliseconds later than this host.
-#[test]
-fn second_copies_with_a_slightly_later_time_give_3() {
+/// Damage had taken only the last packet of the first segment. The repair's source got it 2 s later than this host.
+fn with_second_copies(content: u8) -> Site {
     let site = Site::new();
     site.segment(FIRST_DAY).messages(1..=6).close();
     site.segment(FIRST_DAY).messages(7..=9).close();
-    site.segment(FIRST_DAY).late(5, 30).late(6, 30).close();
+    site.segment(Stream { content, ..FIRST_DAY }).late(5, 2_000).late(6, 2_000).close();
+    site
+}
 
-    for command in ["query", "verify"] {
-        let output = sluice(&["store", command, site.path()]);
-        let printed = text(&output.stdout) + &text(&output.stderr);
-        assert!(output.status.code() == Some(3) && printed.contains("can come twice"), "{command}: {printed}");
+#[test]
+fn only_their_bytes_decide_about_second_copies() {
+    for (content, code, rows) in [(0, 0, 9), (1, 3, 11)] {
+        let site = with_second_copies(content);
+        for command in ["query", "verify"] {
+            let output = sluice(&["store", command, site.path()]);
+            let (printed, said) = (text(&output.stdout), text(&output.stderr));
+            assert_eq!(output.status.code(), Some(code), "{command}: {said}");
+            assert_eq!(said.contains(&format!("message 5 of {MONDAY} is stored twice")), code == 3, "{said}");
+            assert!(command == "verify" || printed.matches(",message,").count() == rows, "{printed}");
+        }
+
+        let (tail_code, ranges, _) = site.tail(NO_RING, &["--from", "oldest"]);
+        assert_eq!((tail_code, ranges.replace("? ", "").replace(" ?", "").as_str()), (code, "1..9"));
+        assert_eq!(replay(&site, &[]), (Some(code), "1..9".into()));
+        assert_eq!(export(&site).0, Some(code));
     }
 }

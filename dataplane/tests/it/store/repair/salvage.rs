@@ -249,7 +249,7 @@ fn one_repair_gives_a_running_store_the_end_of_a_run_that_has_lost_each_record()
 }
 
 #[test]
-fn a_segment_that_returns_after_a_repair_is_reported() {
+fn a_segment_that_returns_after_a_repair_doubles_nothing() {
     // The messages of the middle segment come back as late fills, and those of the last one continue the run.
     for place in [1, 2] {
         let (folder, _) = stores("");
@@ -260,20 +260,13 @@ fn a_segment_that_returns_after_a_repair_is_reported() {
         assert_whole(folder);
 
         fs::rename(&away, &segment).unwrap();
-        let name = segment.file_name().unwrap().to_str().unwrap();
-        for command in ["store query own", "store export own --out doubled.pcap", "store verify own"] {
-            let printed = expect(folder, command, 3);
-            assert!(printed.contains("can come twice") && printed.contains(name), "{command}: {printed}");
-        }
-
-        fs::rename(&segment, &away).unwrap();
-        expect(folder, "store repair own away.tri", 3);
+        expect(folder, "store verify own", 0);
         assert_whole(folder);
     }
 }
 
 #[test]
-fn a_backup_that_is_copied_over_a_repaired_store_is_reported_and_the_advice_loses_nothing() {
+fn a_backup_that_is_copied_over_a_repaired_store_needs_no_work() {
     for (part, place) in [("own", 1), ("own/part-0", 0), ("own/part-0", 2)] {
         let folder = tempfile::tempdir().unwrap();
         let folder = folder.path();
@@ -295,20 +288,9 @@ fn a_backup_that_is_copied_over_a_repaired_store_is_reported_and_the_advice_lose
         expect(folder, &job, 0);
         shell(folder, "cp -a backup/. own");
 
-        let name = segment.file_name().unwrap().to_str().unwrap();
-        let verdict = format!("store coverage own {TIME}");
-        for command in ["store query own", "store export own --out doubled.pcap", "store verify own", &verdict, &job] {
-            let printed = expect(folder, command, 3);
-            assert!(printed.contains("can come twice") && printed.contains(name), "{command}: {printed}");
-            assert!(printed.contains("leave an empty file"), "{command}: {printed}");
-        }
-
-        fs::rename(&segment, folder.join("away.tri")).unwrap();
-        fs::write(&segment, b"").unwrap();
-        // MITCH has no end mark, and the other part lacks its own.
-        expect(folder, "store repair own away.tri", if part == "own" { 3 } else { 1 });
         assert_whole(folder);
-        for command in ["store query own", &verdict, &job] {
+        let verdict = format!("store coverage own {TIME}");
+        for command in ["store query own", "store export own --out once.pcap", "store verify own", &verdict, &job] {
             expect(folder, command, 0);
         }
     }

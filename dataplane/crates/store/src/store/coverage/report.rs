@@ -142,8 +142,6 @@ pub enum Reason {
     NotOver,
     /// A session has packets, but no end mark.
     NoEndMark,
-    /// A segment came back after a repair had stored its messages again.
-    StoredTwice,
     /// The channel only seems silent: the capture has refused its packets.
     Refused,
 }

@@ -6,7 +6,6 @@
 //! `remains` reads the original, and `copy` writes the new file. This file decides, and swaps the two.
 
 mod copy;
-mod refilled;
 mod remains;
 
 use std::fs::{self, File, Metadata};
@@ -16,7 +15,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use self::copy::SegmentWriter;
-use self::refilled::Refilled;
 use self::remains::Remains;
 use crate::store::StoreError;
 use crate::store::coverage::manifest::part::name_of;
@@ -88,10 +86,8 @@ pub fn salvage(segment: &Path, must_stop: MustStop<'_>) -> Result<Salvage, Store
 
     let mut new = AtomicFile::create(&temporary_path(segment)).map_err(failed)?;
     let mut writer = SegmentWriter::begin(new.file(), &remains).map_err(failed)?;
-    let refilled = if remains.is_framed() { Refilled::default() } else { Refilled::read(part, remains.info.number)? };
     for block in remains.blocks(must_stop) {
-        let Some(mut block) = block? else { continue };
-        refilled.leave_out(&mut block);
+        let Some(block) = block? else { continue };
         writer.add(&block).map_err(failed)?;
     }
 

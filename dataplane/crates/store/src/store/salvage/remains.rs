@@ -91,7 +91,7 @@ impl<'a> Remains<'a> {
     }
 
     /// Whether it has its header and its footer.
-    pub fn is_framed(&self) -> bool {
+    fn is_framed(&self) -> bool {
         self.has_header && self.footer_offset.is_some()
     }
 

@@ -52,6 +52,8 @@ pub(crate) struct Overlaps {
     /// Number and next arrival index of the last segment.
     last: Option<(u64, u64)>,
     is_mixed: bool,
+    /// A segment has more messages of a stream than numbers.
+    has_repeats: bool,
     streams: HashMap<Arc<str>, SeenStream>,
     found: Vec<Hole>,
 }
@@ -114,12 +116,15 @@ impl Overlaps {
             let known = self.streams.entry(totals.key.clone()).or_default();
             known.in_order.add(totals.class(RangeClass::Data).span());
             known.fills.add(totals.class(RangeClass::Late).span());
+
+            let data = totals.class(RangeClass::Data);
+            self.has_repeats |= data.records.saturating_sub(1) > data.max.saturating_sub(data.min);
         }
     }
 
-    /// Whether a repair can have stored some message a second time. Segments of two stores have their own report.
+    /// Whether some message can be stored a second time. Segments of two stores have their own report.
     pub(crate) fn may_have_refills(&self, has_late_fills: bool) -> bool {
-        !self.is_mixed && (has_late_fills || !self.found.is_empty())
+        !self.is_mixed && (has_late_fills || self.has_repeats || !self.found.is_empty())
     }
 
     pub(crate) fn finish(self) -> Vec<Hole> {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 
-use super::duplicates::{returned_segments, segments_of_another_store};
+use super::duplicates::segments_of_another_store;
 use super::frames::RawFeeds;
 use super::missing::{Certainty, MissingRecords, RecordRange, reason_text};
 use super::stream_spans::Stream;
@@ -380,7 +380,7 @@ impl StoreFacts {
             self.facts.spans.push(Span::during(Cause::Damaged, (from.min(to), from.max(to)), damage.clone()));
         }
         all_missing.into_iter().for_each(|missing| self.add_missing(missing));
-        self.add_second_copies(part, &present)?;
+        self.add_other_store(part, &present);
         let path = part.path.display();
         if faults.has_bad_spans {
             let command = part.repair_command();
@@ -401,26 +401,19 @@ impl StoreFacts {
         Ok(())
     }
 
-    /// A time whose messages are stored twice is not proved, so that the nightly job fails where the readers do.
-    fn add_second_copies(&mut self, part: &Part, present: &[RecordRange]) -> Result<(), StoreError> {
-        // Both searches read each segment's facts again.
-        if !self.streams.values().any(Stream::repeats_numbers) {
-            return Ok(());
+    /// A time that segments of two stores have is not proved, so that the nightly job fails where the readers do.
+    fn add_other_store(&mut self, part: &Part, present: &[RecordRange]) {
+        let is_one_store = present.is_sorted_by(|before, after| before.arrivals.1 < after.arrivals.0);
+        if is_one_store || !self.streams.values().any(Stream::repeats_numbers) {
+            return;
         }
 
-        let is_one_store = present.is_sorted_by(|before, after| before.arrivals.1 < after.arrivals.0);
-        let holes = match is_one_store {
-            true => returned_segments(part, &BTreeSet::from_iter(present.iter().map(|range| range.at.0)))?,
-            false => segments_of_another_store(part),
-        };
-        for hole in holes {
+        for hole in segments_of_another_store(part) {
             // A file of zeros can have kept its size and its date. Its messages were rightly stored again.
             for damage in hole.damage.iter().filter(|damage| info_of(&damage.file).is_some()) {
-                let span = Span::during(Cause::NotProved, hole.extent.times, damage.to_string());
-                self.facts.spans.push(span.because(damage.is_of_second_copies().then_some(Reason::StoredTwice)));
+                self.facts.spans.push(Span::during(Cause::NotProved, hole.extent.times, damage.to_string()));
             }
         }
-        Ok(())
     }
 
     fn add_missing(&mut self, missing: MissingRecords) {

@@ -38,7 +38,7 @@ impl Search {
     pub(crate) fn datagram_of(&self, reader: &Reader, first: &Located) -> Option<LocatedDatagram> {
         let (stored, datagram) = Datagram::parse(&self.bytes[first.record_at..])?;
         // Each single message can be a hidden copy.
-        if stored.sequence != first.header.sequence || reader.hides_copies() {
+        if stored.sequence != first.header.sequence || !self.block.as_ref()?.copies.is_empty() {
             return None;
         }
 

@@ -19,11 +19,6 @@ impl Reader {
         }
     }
 
-    /// Whether queries leave out second copies, as in an archive. The totals count them.
-    pub fn hides_copies(&self) -> bool {
-        !self.duplicates.is_empty()
-    }
-
     /// What a stream had in segments that are damaged or missing now.
     pub fn lost_stream(&self, key: &str) -> Option<LostStream> {
         self.lost_streams.get(key).copied()

@@ -7,7 +7,7 @@ use crate::store::coverage::Cause;
 use crate::store::coverage::manifest::part::{Part, name_of};
 use crate::store::coverage::manifest::segment_facts::{follows, pieces};
 use crate::store::coverage::ranges::{count, meet};
-use crate::store::coverage::verdict::duplicates::{Duplicates, returned_segments};
+use crate::store::coverage::verdict::duplicates::Duplicates;
 use crate::store::coverage::verdict::lost_segments::add_lost_streams;
 use crate::store::coverage::verdict::missing::{Certainty, MissingRecords, RecordRange};
 use crate::store::segments::copies::Overlaps;
@@ -78,14 +78,8 @@ impl Reader {
         let skipped = self.holes.extract_if(.., |hole| hole.damage.is_empty());
         let skipped: BTreeMap<u64, Extent> = skipped.map(|hole| (hole.extent.arrivals.1, hole.extent)).collect();
         let part = Part::new(&self.path, self.live, self.manifest.clone(), files);
-        self.duplicates = Duplicates::of(&part)?;
-        let returned = match overlaps.may_have_refills(!present.filling.is_empty()) {
-            true => {
-                let readable = BTreeSet::from_iter(present.ranges.iter().map(|range| range.at.0));
-                returned_segments(&part, &readable)?
-            }
-            false => Vec::new(),
-        };
+        let readable = BTreeSet::from_iter(present.ranges.iter().map(|range| range.at.0));
+        self.duplicates = Duplicates::of(&part, &readable, overlaps.may_have_refills(!present.filling.is_empty()))?;
 
         let mut all_missing = part.missing_records(present.ranges, &present.filling)?;
         self.lost_streams.clear();
@@ -142,8 +136,6 @@ impl Reader {
             self.holes.push(Hole { at: missing.at, extent, damage: vec![damage] });
         }
         self.holes.extend(of_frames);
-        self.damage.extend(returned.iter().flat_map(|hole| &hole.damage).cloned());
-        self.holes.extend(returned);
         Ok(())
     }
 
