@@ -118,9 +118,9 @@ pub fn run(args: Args) -> Outcome {
         true => println!("{}", json!({"ring": args.ring.to_string_lossy(), "played": played.messages})),
         false => println!("{}: {} played", args.ring.display(), counted(played.messages, "message")),
     }
-    let has_sound_files = [played.too_long, played.damage, left_out.late_fills] == [0; 3];
-    let is_whole = has_sound_files && left_out.messages == 0 && !answer.is_incomplete();
-    if played.finished && played.messages == 0 && has_sound_files && (is_whole || answer.is_incomplete()) {
+    let has_sound_files = [played.too_long, played.damage] == [0; 2];
+    let is_whole = has_sound_files && !answer.is_incomplete();
+    if played.finished && played.messages == 0 && has_sound_files {
         return Err(crate::cli::store::empty(args.records.nothing_in(&answer), &answer, args.partial));
     }
     crate::cli::store::print_warnings(&answer);
@@ -128,11 +128,6 @@ pub fn run(args: Args) -> Outcome {
     let late_ms = played.slipped_ns / NANOS_PER_MILLI;
     for (count, unit, what) in [
         (played.too_long, "message", "left out, too long for the ring: give a larger --arena"),
-        (
-            left_out.late_fills,
-            "late fill",
-            "left out, of gaps before the first played record: select them with --sequence",
-        ),
         (left_out.messages, "message", "missing in the store: the ring has a gap in their place"),
         (played.damage, "part", "of the store could not be read: \"sluice store verify\" names the damage"),
     ] {

@@ -342,7 +342,7 @@ fn played(store: &Path, ring: &Shm) -> Vec<Record> {
         let mut answer = sluice::store::Answer::open(store, &Default::default()).expect("opens");
         let (played, left_out) =
             play(&mut answer, (None, false), ring.path(), &settings, &mut |_| true).expect("plays");
-        assert_eq!((left_out.messages, left_out.late_fills), (0, 0));
+        assert_eq!(left_out.messages, 0);
         assert_eq!((played.finished, played.too_long, played.damage), (true, 0, 0));
         reader.join().expect("the reader ends well")
     })

@@ -137,7 +137,7 @@ impl CursorReader {
         let (mut file, mut written) = opened.map_or((None, None), |(file, written)| (Some(file), written));
         let after = written.clone().map(Begin::After);
         let reader = HistoryReader::open(ring, store, after.as_ref().unwrap_or(begin), settings)?;
-        let last = reader.position();
+        let last = reader.position_or_beginning();
         if let Some(file) = file.as_mut().filter(|_| written.is_none()) {
             file.write(written.insert(reader.first_position(begin)?))?;
         }
@@ -274,7 +274,7 @@ impl CursorReader {
     fn note_saved(&mut self) {
         self.saved = self.returned;
         if let Some(trail) = &mut self.trail {
-            *trail = Trail::new(self.reader.position(), self.returned);
+            *trail = Trail::new(self.reader.position_or_beginning(), self.returned);
         }
     }
 

@@ -6,7 +6,7 @@
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::stored::StoredRecords;
-use super::{DISORDER_NS, fills};
+use super::{DISORDER_NS, is_late};
 use crate::store::{RecordKind, Select, StoreError, some_keys};
 use crate::units::NANOS_PER_SECOND;
 
@@ -66,7 +66,7 @@ pub(super) fn compare(store: &mut StoredRecords, sample: &Sample) -> Result<Fit,
         let is_later = found.header.capture_ns > sample.capture_ns.saturating_add(CLOCKS_APART_NS);
         is_other = match sample.digest.filter(|_| sequence == sample.sequence) {
             Some(known) => known != digest(found.body),
-            None => is_later && !fills::is_late(&found.header),
+            None => is_later && !is_late(&found.header),
         };
         (!is_other).then_some(())
     })?;

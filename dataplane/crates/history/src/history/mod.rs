@@ -18,13 +18,14 @@ use crate::wire::tri::{
 pub mod answer;
 mod cursor;
 mod disk_thread;
-mod fills;
 mod identity;
 #[cfg(feature = "capture")]
 mod play;
 mod position;
 mod reader;
 mod record;
+#[cfg(feature = "cli")]
+mod returned_gaps;
 mod ring_records;
 mod stored;
 mod stream_name;
@@ -37,12 +38,14 @@ pub use cursor::{CursorReader, Save};
 #[cfg(feature = "capture")]
 pub use play::{PlaySettings, Played};
 #[cfg(feature = "cli")]
-pub use play::{is_feed, late_fills::ReturnedGaps, play};
+pub use play::{is_feed, play};
 pub use position::{Position, StreamPosition};
 pub use reader::{Begin, HistorySettings};
 // For the simulation.
 pub use reader::{Host, Reader, Step};
 pub use record::RingRecorder;
+#[cfg(feature = "cli")]
+pub use returned_gaps::ReturnedGaps;
 pub use whole::HistoryReader;
 
 /// Messages are captured on several cores, so a later record can have an earlier time by this much.
@@ -146,10 +149,15 @@ fn stored_last(totals: &StreamTotals) -> Option<u64> {
     span(RangeClass::Data).map(|data| data.max(span(RangeClass::Mark).unwrap_or(0)))
 }
 
+/// Whether a record is a late fill.
+fn is_late(header: &RecordHeader) -> bool {
+    header.kind == RecordKind::Message && header.flags & FLAG_LATE_FILL != 0
+}
+
 /// A stored record as in a published ring; `None` for records that are never published. For a gap, both have the last sequence in the body.
 fn published(header: &RecordHeader, stamp_source: StampSource, clock_epoch: u8) -> Option<(FeedMeta, FeedRecord)> {
     let (record, flags) = match header.kind {
-        RecordKind::Message if header.flags & FLAG_LATE_FILL == 0 => (FeedRecord::Message, 0),
+        RecordKind::Message => (FeedRecord::Message, 0),
         RecordKind::Gap if header.flags & FLAG_LAPPED == 0 => (FeedRecord::Gap, 0),
         RecordKind::Gap | RecordKind::Lost => (FeedRecord::Gap, FeedMeta::FLAG_NOT_HELD),
         RecordKind::StreamBegin => (FeedRecord::StreamBegin, 0),

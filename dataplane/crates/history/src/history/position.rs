@@ -27,7 +27,7 @@ pub(super) const ENDED_MAX: usize = 1_024;
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Position {
     version: u32,
-    /// The stream of the last message or gap that the reader returned. A repaired run that came before its place in the store does not
+    /// The stream of the last message or gap that the reader returned. A late fill or a repaired message that came in its place does not
     /// count. A gap of messages that neither the ring nor the store has counts only as the first record.
     pub stream: String,
     /// Its sequence; for a gap, the last one.
@@ -48,7 +48,13 @@ pub struct Position {
     /// The streams that ended last, oldest first. Up to 0.7.0, only a position with parts had them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) ended: Option<Vec<StreamPosition>>,
-    /// The streams whose repaired records come before the reader reaches them in the store, also those that have ended.
+    /// Imported messages before this capture time are not wanted, unless the position names their stream.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) since_ns: Option<i64>,
+    /// With [`Beginning::Oldest`]: the arrival indexes that retention had deleted in all parts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) deleted: Option<u64>,
+    /// Further ended streams, as releases up to 0.8.0 wrote them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) repaired: Vec<StreamPosition>,
     /// How far the reader has returned or reported the repairs in each part.
@@ -112,8 +118,6 @@ pub(super) struct Move {
     /// The next sequence of the stream.
     pub next: u64,
     pub moved: Moved,
-    /// The stream belongs in [`Position::repaired`].
-    pub is_repaired: bool,
 }
 
 /// The effect of a record on its stream.
@@ -157,7 +161,7 @@ impl Position {
     pub(super) fn begin_stream(&mut self, key: &str, next: u64) -> bool {
         let is_new = self.streams.iter().all(|stream| stream.key != key);
         if is_new {
-            self.apply(&Move { key: key.into(), next, moved: Moved::Begun, is_repaired: false });
+            self.apply(&Move { key: key.into(), next, moved: Moved::Begun });
         }
         is_new
     }
@@ -179,15 +183,8 @@ impl Position {
     }
 
     /// Continues by one record.
-    pub(super) fn apply(&mut self, Move { key, next, moved, is_repaired }: &Move) {
+    pub(super) fn apply(&mut self, Move { key, next, moved }: &Move) {
         self.arrival = None;
-        if *is_repaired {
-            match self.repaired.iter_mut().rfind(|stream| stream.key == **key) {
-                Some(stream) => stream.next = *next,
-                None => self.repaired.push(StreamPosition { key: key.to_string(), next: *next }),
-            }
-        }
-
         let open = self.streams.iter().rposition(|stream| stream.key == **key);
         if open.is_none() || matches!(moved, Moved::Ended) {
             let ended = self.ended.get_or_insert_default();
@@ -208,6 +205,7 @@ impl Position {
         }
         if let Moved::Passed { capture_ns, digest } = *moved {
             if self.begin.take().is_some() {
+                self.deleted = None;
                 self.version = if self.parts.is_empty() { VERSION } else { VERSION_PARTS };
             }
             (**key).clone_into(&mut self.stream);

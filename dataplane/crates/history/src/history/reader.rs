@@ -1,28 +1,25 @@
 //! Reads a feed from its store and its ring: every message once, and in order within its stream. State machine: the caller passes the time.
 //!
-//! A store without parts is a store with one part. The reader merges the parts by time, and the sequences of each stream decide
-//! what is new. It then reads the ring, and goes back to the store for records that the ring has lost.
+//! A store without parts is a store with one part. The reader merges the parts by time, and the store's merge puts late messages
+//! in their place. The sequences of each stream decide what is new. It then reads the ring, and goes back to the store for records that the ring has lost.
 //!
 //! With parts, ring and store have no common order. The reader leaves the store when all parts are at their end. In the ring it compares
 //! the totals of each part with its streams, and so moves its place without reading. Without parts, `order` uses the common order.
 
-mod ahead;
-mod audit;
 mod begin;
 mod first_position;
 mod head;
 mod host;
 mod identity;
-mod inside_repair;
 mod later_repairs;
 mod live;
 mod losses;
+mod merged;
 mod order;
 mod outages;
 mod part;
 mod past;
-mod refills;
-mod repaired;
+mod place;
 mod survey;
 mod verdict;
 
@@ -30,15 +27,14 @@ use std::collections::{HashSet, VecDeque};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use self::audit::Audit;
 use self::head::Head;
 pub use self::host::Host;
 use self::identity::Check;
 use self::later_repairs::LaterRepairs;
 use self::live::Live;
+use self::merged::Merged;
 use self::order::Order;
 use self::part::{Part, Store};
-use self::past::Detour;
 use self::survey::Surveyor;
 use super::identity::{digest, protocol_of};
 use super::position::{Checkpoint, Move};
@@ -46,7 +42,6 @@ use super::streams::{Extent, Streams, Verdict};
 use super::{DISORDER_NS, HistoryError, Position};
 use crate::ring::feed::follow::Followed;
 use crate::ring::{ConsumerSettings, Received, StartAt, Wait};
-use crate::store::RepairedRuns;
 use crate::store::streams::renames::Renames;
 use crate::wire::feed_record::FeedRecord;
 
@@ -125,14 +120,11 @@ pub struct Reader<H: Host> {
     settings: HistorySettings,
     store: Store,
     surveyor: Surveyor,
-    /// `None` once all repaired runs were returned.
-    repaired: Option<Box<RepairedRuns>>,
-    /// The filled gaps inside which the reader begins. They come before the records of the store.
-    first_gaps: VecDeque<Head>,
+    /// `None` until the reader needs it.
+    merged: Option<Box<Merged>>,
     outages: outages::Outages,
     ahead: verdict::Ahead,
     later_repairs: LaterRepairs,
-    audit: Audit,
     /// It has met damage, or retention has passed its place.
     has_lost_records: bool,
     has_warned_of_order: bool,
@@ -149,14 +141,14 @@ pub struct Reader<H: Host> {
     has_ended: bool,
     /// It began in the ring, so it need not have the beginning of a stream.
     began_in_ring: bool,
-    /// Late fills of gaps before the first record count as left out.
-    wants_all_fills: bool,
+    /// It began at a time or at a number, so it can have asked for messages that retention has deleted.
+    is_selective: bool,
+    /// See [`Reader::is_unasked`].
+    since_ns: i64,
     /// Earlier records are left out, until their stream has a later one.
     from_ns: Option<i64>,
     /// The streams that had only such records.
     early: HashSet<usize>,
-    /// Parts that are read before their time, because they have the next messages of a stream. The last one comes first.
-    detours: Vec<Detour>,
     /// The stream and the sequence that were last searched in all parts.
     searched: Option<(usize, u64)>,
     /// Gaps for damage, and records of the ring in their place. They come before all others.
@@ -173,7 +165,6 @@ pub struct Reader<H: Host> {
     /// The confirmed position from before the feed got parts, until the next confirmation.
     inherited: Option<Option<Position>>,
     pub(super) not_held: u64,
-    fills_left_out: u64,
     pub(super) warnings: Vec<String>,
     pub(super) store_warnings: Vec<String>,
     /// The record that is ready to be returned.
@@ -263,19 +254,29 @@ impl<H: Host> Reader<H> {
         }
     }
 
-    /// Takes a record if it is new. The caller has made sure that no source has the messages that are missing before it.
+    /// Takes a record that is not from the store, if it is new. The store's messages in a gap come first.
     fn offer(&mut self, head: &Head) -> Result<Offer, HistoryError> {
+        let gap = head.extent().filter(|record| record.kind == FeedRecord::Gap && self.judge(record) != Verdict::Known);
+        if let Some(gap) = gap
+            && self.fill_gap(&gap)?
+        {
+            return Ok(Offer::GapFirst);
+        }
+        Ok(self.offer_in_order(head))
+    }
+
+    /// Takes a record if it is new. The caller has made sure that no source has the messages that are missing before it.
+    fn offer_in_order(&mut self, head: &Head) -> Offer {
         let Some(extent) = head.extent() else {
             self.head = *head;
-            return Ok(Offer::Given);
+            return Offer::Given;
         };
         self.expect_missing_start(&extent);
-        Ok(match self.judge(&extent) {
+        match self.judge(&extent) {
             Verdict::Known => Offer::Known,
             Verdict::Next if extent.kind == FeedRecord::Gap => {
-                // The caller takes the body of a given record, so a late fill must not count as one.
-                let is_last = self.give_gap(head)?;
-                if is_last && self.head.record == head.record { Offer::Given } else { Offer::GapFirst }
+                self.give_gap(head);
+                Offer::Given
             }
             Verdict::Next => {
                 self.head = *head;
@@ -283,10 +284,10 @@ impl<H: Host> Reader<H> {
                 Offer::Given
             }
             Verdict::Hole { first, last } => {
-                self.give_gap(&Head::not_held(head.meta, first, last))?;
+                self.give_gap(&Head::not_held(head.meta, first, last));
                 Offer::GapFirst
             }
-        })
+        }
     }
 
     fn step_ready(&mut self) -> Result<Step, HistoryError> {
@@ -302,9 +303,11 @@ impl<H: Host> Reader<H> {
     /// Forgets the oldest ended streams, if there are many and no record waits.
     fn forget_old(&mut self) {
         assert!(self.ready.is_empty(), "ready records come before all others");
-        if self.live.is_empty() && self.detours.is_empty() && self.streams.forget_old() {
+        if self.live.is_empty()
+            && let Some(forgotten_ns) = self.streams.forget_old()
+        {
             self.live.forget_names();
-            self.forget_audited();
+            self.since_ns = self.since_ns.max(forgotten_ns.saturating_add(1));
             (self.searched, self.early) = (None, HashSet::new());
         }
     }
@@ -368,6 +371,10 @@ impl<H: Host> Reader<H> {
 
     /// The position after the last returned record. Without parts it has version 1, which all releases read.
     pub fn position(&self) -> Option<Position> {
+        self.position_or_beginning().filter(|_| self.streams.has_moved())
+    }
+
+    pub(super) fn position_or_beginning(&self) -> Option<Position> {
         let position = self.with_repairs(self.streams.position()?);
         Some(if self.has_parts() { position.in_parts(self.checkpoint()) } else { position })
     }
@@ -393,15 +400,10 @@ impl<H: Host> Reader<H> {
         Some(self.with_repairs(position))
     }
 
-    /// Adds to a position how far the reader has returned or reported the store's repairs.
-    pub(super) fn with_repairs(&self, position: Position) -> Position {
+    /// Adds to a position how far the reader has returned or reported the store's repairs, and which of them it does not want.
+    pub(super) fn with_repairs(&self, mut position: Position) -> Position {
+        position.since_ns = (self.since_ns > i64::MIN).then_some(self.since_ns);
         self.later_repairs.mark(position)
-    }
-
-    /// The late fills that it does not return, because their gap is before its first record.
-    pub(super) fn late_fills_left_out(&self) -> u64 {
-        // Both numbers can have the same fills.
-        self.fills_left_out.max(self.audit.skipped_fills)
     }
 
     /// Whether it has warned of repaired messages that it does not return, or could not search for.

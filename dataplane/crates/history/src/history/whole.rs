@@ -67,7 +67,7 @@ impl Host for RealHost {
 /// `ring_sequence` of 0 means that the record comes from the store.
 ///
 /// Late fills that the store has take the place of their gap. A reader that keeps up with the ring returns the gap, because its late
-/// fills do not exist yet. Side states come only from the ring. A run that was repaired before the reader was opened comes in its place.
+/// fills do not exist yet. Side states come only from the ring. Repaired messages come among the other streams by their capture times.
 ///
 /// The ring and the store can have parts. The order is then exact within each stream, and the past is merged by capture time.
 pub struct HistoryReader(Box<Reader<RealHost>>);
@@ -95,6 +95,11 @@ impl HistoryReader {
     pub(super) fn first_position(&self, begin: &Begin) -> Result<Position, RingError> {
         let position = self.0.first_position(begin, &self.0.ring().map(FeedFollower::cursors).unwrap_or_default())?;
         Ok(self.with_repairs(position))
+    }
+
+    /// As [`HistoryReader::position`], also before the first message of a reader that began in the store.
+    pub(super) fn position_or_beginning(&self) -> Option<Position> {
+        self.0.position_or_beginning()
     }
 
     /// Adds to a position how far the reader has returned or reported the store's repairs.
@@ -228,13 +233,9 @@ impl HistoryReader {
     }
 
     /// Messages in the returned gaps with [`FeedMeta::FLAG_NOT_HELD`](crate::wire::feed_record::FeedMeta::FLAG_NOT_HELD).
+    /// A gap between the late fills of a time that retention had deleted before the reader began does not count.
     pub fn not_held(&self) -> u64 {
         self.0.not_held
-    }
-
-    /// Late fills that the reader has left out, because their gap is before its first record.
-    pub fn late_fills_left_out(&self) -> u64 {
-        self.0.late_fills_left_out()
     }
 
     /// Arguments of [`HistoryReader::open`] that are probably mistakes, such as a ring that does not exist. One line for each.

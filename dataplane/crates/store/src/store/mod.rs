@@ -51,9 +51,10 @@ pub use headers::{count_envelopes, is_header};
 pub use parts::has_parts;
 pub use parts::later_format::refuse_later_format;
 pub use parts::list as parts_of;
+pub use read::answer::order;
+pub use read::answer::order::LateWatch;
 #[doc(inline)]
 pub use read::answer::{Answer, Selection};
-pub use read::answer::{LateWatch, RepairedRuns, Tally, UsualRecord};
 #[cfg(feature = "capture")]
 #[doc(inline)]
 pub use read::export;
@@ -65,7 +66,6 @@ pub use read::reader::without_parts;
 #[doc(inline)]
 pub use read::reader::{Reader, StreamInfo, Wanted};
 pub use read::repair_scan::{RepairScan, RepairedRange};
-pub use read::time_border::TimeBorder;
 #[cfg(all(feature = "capture", feature = "ring"))]
 pub use read::whole_store::WholeStore;
 pub use segments::codec::Packer;

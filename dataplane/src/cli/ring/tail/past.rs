@@ -201,7 +201,6 @@ pub(super) fn feed(args: &Args, store: &Path, out: &mut Out<'_>) -> Result<(), E
         (reader.not_held(), "message", "neither in the ring nor in the store"),
         (losses, "part", "of the store missing, damaged or left out"),
         (fills, "late fill", "stored after the gap was printed: read the range again"),
-        (reader.late_fills_left_out(), "late fill", "left out, of gaps before the first record"),
     ] {
         if count > 0 {
             out.missing.push(format!("{} {what}", counted(count, unit)));

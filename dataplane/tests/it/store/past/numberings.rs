@@ -104,7 +104,11 @@ fn a_cursor_that_is_ahead_of_the_store_skips_and_repeats_nothing() {
         }
 
         let streams = json!([{ "key": MONDAY, "next": 6 }]);
-        let cursor = json!({ "version": 1, "stream": MONDAY, "sequence": 5, "capture_ns": FIRST_DAY.time(5), "streams": streams });
+        let ended = json!([{ "key": ended.key, "next": 103 }, { "key": cut.key, "next": 205 }]);
+        let last_ns = FIRST_DAY.time(5);
+        let cursor = json!({
+            "version": 1, "stream": MONDAY, "sequence": 5, "capture_ns": last_ns, "streams": streams, "ended": ended,
+        });
         std::fs::write(&site.cursor, cursor.to_string()).expect("written");
 
         site.expect(NO_RING, &["--cursor", &site.cursor], 0, if source_ns.is_some() { "6..9" } else { "8..9" });

@@ -5,8 +5,6 @@ use sluice::internal::store::StampSource;
 use super::repaired::{THIRD_DAY, add, replay};
 use super::*;
 
-const ADVICE: &str = "A query gives all records";
-
 /// The exit code and the error output of an export as pcap.
 fn export(site: &Site) -> (Option<i32>, String) {
     let output = sluice(&["store", "export", site.path(), "--format", "pcap", "--out", "-"]);
@@ -94,9 +92,33 @@ fn a_cursor_gets_a_refilled_beginning_that_looks_like_pruned_time() {
     site.delete(0..1);
     std::fs::remove_file(site.store.join("segments.manifest")).expect("deleted");
 
-    site.expect(NO_RING, &["--from", "oldest", "--cursor", &site.cursor, "--limit", "2"], 0, "1..2");
+    site.expect(NO_RING, &["--from", "oldest", "--cursor", &site.cursor, "--limit", "3"], 0, "1..2");
     site.expect(NO_RING, &["--cursor", &site.cursor], 0, "3..9");
     assert_eq!(replay(&site, &[]), (Some(0), "1..9".into()));
+}
+
+/// Makes the cursor one of release 0.7.0.
+fn forget_ended_streams(site: &Site) {
+    let mut cursor: Value = serde_json::from_slice(&std::fs::read(&site.cursor).expect("a file")).expect("JSON");
+    cursor.as_object_mut().expect("an object").remove("ended");
+    std::fs::write(&site.cursor, cursor.to_string()).expect("written");
+}
+
+#[test]
+fn a_cursor_without_ended_streams_is_refused_if_damage_has_taken_its_place() {
+    let site = Site::new();
+    site.segment(FIRST_DAY).messages(1..=3).end(3).close();
+    let other = Stream { key: "moldudp64/OTHER/r0", ..SECOND_DAY };
+    add(site.segment(other), &[(other, 1..=2), (SECOND_DAY, 4..=6)], StampSource::Software).close();
+    site.segment(THIRD_DAY).messages(7..=9).close();
+    site.expect(NO_RING, &["--from", "oldest", "--cursor", &site.cursor, "--limit", "11"], 0, "1..3 1..2 4..4");
+    forget_ended_streams(&site);
+
+    site.delete(1..2);
+    refill_of(&site, other, 1..=2);
+    refill_of(&site, SECOND_DAY, 4..=6);
+    let errors = site.expect(NO_RING, &["--cursor", &site.cursor], 3, "");
+    assert!(errors.contains("with --from 2024-03-16T13:30:00.004Z"), "{errors}");
 }
 
 /// Three days of five records, each in its own segment, and two late starts. A cursor reads `read` records. Then the second day is lost and repaired.
@@ -108,9 +130,7 @@ fn cursor_before_a_loss(read: &str, names_ended: bool) -> Site {
     site.tail(NO_RING, &["--from", "oldest", "--cursor", &site.cursor, "--limit", read]);
 
     if !names_ended {
-        let mut cursor: Value = serde_json::from_slice(&std::fs::read(&site.cursor).expect("a file")).expect("JSON");
-        cursor.as_object_mut().expect("an object").remove("ended");
-        std::fs::write(&site.cursor, cursor.to_string()).expect("written");
+        forget_ended_streams(&site);
     }
     site.delete(1..2);
     refill_of(&site, SECOND_DAY, 4..=6);
@@ -129,58 +149,63 @@ fn a_cursor_neither_repeats_nor_misses_a_run_that_was_lost_and_repaired() {
     }
 }
 
-/// No writer of sluice leaves such a store. It stands for a fault that the readers do not know yet.
+/// No writer of sluice leaves such a store: a program has stored lower numbers later, and without the flag.
 #[test]
-fn messages_that_a_reader_cannot_put_in_their_place_give_3() {
-    for part in ["", "part-0"] {
+fn messages_come_by_their_numbers_without_a_flag_or_an_earlier_time() {
+    for (part, is_one_block) in [("", false), ("", true), ("part-0", false)] {
         let mut site = Site::new();
         let store = site.store.clone();
         site.store.push(part);
-        site.segment(FIRST_DAY).messages(4..=9).flush().messages(1..=3).close();
+        let segment = site.segment(FIRST_DAY).messages(4..=6).gap(7, 7).messages(8..=9);
+        let segment = if is_one_block { segment } else { segment.flush() };
+        segment.messages(1..=3).flush().messages(7..=7).close();
         site.store = store;
 
-        let (code, ranges, errors) = site.tail(NO_RING, &["--from", "oldest"]);
-        assert!(code == 3 && ranges.contains('?') && errors.contains(ADVICE), "{part}: {ranges}, {errors}");
-        assert!(errors.contains(&format!("of the 9 stored messages of {MONDAY}")), "{errors}");
-
-        assert_eq!(replay(&site, &[]).0, Some(3));
-
-        let (code, errors) = export(&site);
-        assert!(code == Some(3) && errors.contains(&format!("message 1 of {MONDAY} has come")), "{errors}");
+        site.expect(NO_RING, &["--from", "oldest"], 0, "1..9");
+        assert_eq!(replay(&site, &[]), (Some(0), "1..9".into()));
+        assert_eq!(export(&site).0, Some(0));
+        site.expect(NO_RING, &["--from", "oldest", "--cursor", &site.cursor, "--limit", "2"], 0, "1..1");
+        site.expect(NO_RING, &["--cursor", &site.cursor], 0, "2..9");
     }
 }
 
 #[test]
-fn a_cursor_that_stops_inside_a_run_reports_a_beginning_that_it_cannot_put_in_its_place() {
-    for part in ["", "part-0"] {
-        let mut site = Site::new();
-        let store = site.store.clone();
-        site.store.push(part);
-        site.segment(FIRST_DAY).messages(4..=9).flush().messages(1..=3).close();
-        site.store = store;
-
-        let (code, _, errors) = site.tail(NO_RING, &["--from", "oldest", "--cursor", &site.cursor, "--limit", "1"]);
-        assert_eq!(code, 3, "{part}: {errors}");
-        assert!(errors.contains(&format!("at least 3 of the 9 stored messages of {MONDAY}")), "{errors}");
-
-        site.expect(NO_RING, &["--cursor", &site.cursor], 0, "5..9");
-    }
-}
-
-#[test]
-fn a_cursor_that_stops_inside_a_run_reports_the_late_fills_of_a_pruned_gap() {
+fn a_message_behind_its_gap_in_the_same_block_and_without_the_flag_gives_3() {
     let site = Site::new();
-    site.segment(FIRST_DAY).messages(1..=3).gap(4, 6).messages(7..=9).close();
-    site.segment(FIRST_DAY).messages(10..=15).close();
-    refill(&site, 4..=5);
-    site.delete(0..1);
+    site.segment(FIRST_DAY).messages(1..=3).gap(4, 4).messages(5..=6).messages(4..=4).close();
 
-    let whole = site.expect(NO_RING, &["--from", "oldest"], 3, "10..15");
-    let first_step = site.expect(NO_RING, &["--from", "oldest", "--cursor", &site.cursor, "--limit", "2"], 3, "10..11");
-    for errors in [whole, first_step] {
-        assert!(errors.contains("2 late fills left out"), "{errors}");
+    site.expect(NO_RING, &["--from", "oldest"], 3, "1..3 gap 4..4 5..6");
+    assert_eq!(replay(&site, &[]).0, Some(3));
+    let (code, errors) = export(&site);
+    assert!(code == Some(3) && errors.contains("only 5 of 6 stored messages"), "{errors}");
+}
+
+/// Retention has deleted the first segment, and not yet its repair.
+fn pruned_but_for_its_repair(is_read_before: bool) -> Site {
+    let site = Site::new();
+    site.segment(FIRST_DAY).messages(1..=3).gap(4, 5).messages(6..=9).close();
+    refill(&site, 4..=5);
+    site.segment(FIRST_DAY).messages(10..=15).close();
+    if is_read_before {
+        site.expect(NO_RING, &["--from", "oldest", "--cursor", &site.cursor, "--limit", "4"], 0, "1..4");
     }
-    site.expect(NO_RING, &["--cursor", &site.cursor], 0, "12..15");
+    site.delete(0..1);
+    site
+}
+
+#[test]
+fn the_fills_of_a_pruned_time_come_and_are_a_loss_only_for_a_reader_before_it() {
+    let (site, all) = (pruned_but_for_its_repair(false), "4..5 lost 6..9 10..15");
+    site.expect(NO_RING, &["--from", "oldest"], 0, all);
+    assert_eq!(replay(&site, &[]), (Some(0), all.into()));
+    site.expect(NO_RING, &["--from", "4"], 3, all);
+
+    site.expect(NO_RING, &["--from", "oldest", "--cursor", &site.cursor, "--limit", "1"], 0, "4..4");
+    site.expect(NO_RING, &["--cursor", &site.cursor], 0, "5..5 lost 6..9 10..15");
+
+    let site = pruned_but_for_its_repair(true);
+    let (code, ranges, errors) = site.tail(NO_RING, &["--cursor", &site.cursor]);
+    assert!(code == 3 && ranges.ends_with("5..5 lost 6..9 10..15"), "{ranges}: {errors}");
 }
 
 /// Each record of a reading in steps of `limit` records, as its kind and its sequence.

@@ -75,8 +75,8 @@ fn late_fills_take_the_place_of_their_gap() {
         "1..10 gap 11..11 12..12",
     );
     site.expect(NO_RING, &["--cursor", &site.cursor], 3, "13..13 gap 14..19 20..30");
-    let errors = site.expect(NO_RING, &["--from", "2024-03-15T13:30:00.025Z"], 3, "25..30");
-    assert!(errors.contains("3 late fills left out"), "{errors}");
+    // These fills were sent before the time, although they came within it.
+    site.expect(NO_RING, &["--from", "2024-03-15T13:30:00.025Z"], 0, "25..30");
     // The ring has only the gap.
     let mut publisher = FIRST_DAY.publish(&ring, 1..=10);
     publisher.gap(StreamId(0), 11, 20, FIRST_DAY.time(20));

@@ -77,12 +77,7 @@ mod tests {
         let (mut trail, key) = (Trail::new(None, 0), std::sync::Arc::<str>::from("a/r0"));
         assert_eq!(trail.after(0).expect("known"), None);
         for next in 2..=RECORDS_MAX as u64 + 3 {
-            trail.add(Some(Move {
-                key: key.clone(),
-                next,
-                moved: Moved::Passed { capture_ns: 1, digest: None },
-                is_repaired: false,
-            }));
+            trail.add(Some(Move { key: key.clone(), next, moved: Moved::Passed { capture_ns: 1, digest: None } }));
         }
         assert_eq!(trail.moves.len(), RECORDS_MAX);
         assert!(size_of::<Option<Move>>() <= 48);

@@ -79,19 +79,14 @@ impl<H: Host> Reader<H> {
             if has_sequence {
                 let digest = record.gap_last.is_none().then(|| digest(record.body));
                 let next = record.gap_last.unwrap_or(first).saturating_add(1);
-                position.apply(&Move {
-                    key: key.into(),
-                    next,
-                    moved: Moved::Passed { capture_ns, digest },
-                    is_repaired: false,
-                });
+                position.apply(&Move { key: key.into(), next, moved: Moved::Passed { capture_ns, digest } });
             } else if record.record == Some(FeedRecord::StreamBegin) && record.meta.flags & FeedMeta::FLAG_REPEATED == 0
             {
                 position.begin_stream(key, first);
             } else if record.record == Some(FeedRecord::StreamEnd)
                 && let Some(open) = position.streams.iter().find(|stream| stream.key == key)
             {
-                position.apply(&Move { key: key.into(), next: open.next, moved: Moved::Ended, is_repaired: false });
+                position.apply(&Move { key: key.into(), next: open.next, moved: Moved::Ended });
             }
             true
         })?;
@@ -101,7 +96,6 @@ impl<H: Host> Reader<H> {
     /// Goes to the place that a position with [`Beginning::Live`] names.
     pub(super) fn resume_live(&mut self, position: &Position) -> Result<(), StoreError> {
         self.began_in_ring = true;
-        self.wants_all_fills = false;
         if let Some(from_ns) = position.from_ns {
             self.forget_deleted();
             self.begin_at_time(from_ns)?;

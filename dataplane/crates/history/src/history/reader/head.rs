@@ -1,11 +1,11 @@
 //! A record without its body, whether it comes from the ring or from the store.
 
 use crate::history::published;
-use crate::history::stored::Stored;
 use crate::history::streams::{Extent, Streams};
 use crate::ring::Received;
 use crate::ring::feed::follow::Followed;
 use crate::wire::feed_record::{FeedMeta, FeedRecord};
+use crate::wire::tri::{RecordHeader, StampSource};
 
 /// A record without its body.
 #[derive(Clone, Copy, Default, Debug)]
@@ -43,9 +43,10 @@ impl Head {
     }
 }
 
-/// A stored record as in a ring; `None` for records that are no part of the merged stream.
-pub(super) fn head_of(stored: &Stored) -> Option<Head> {
+/// A stored record with its last sequence, as in a ring; `None` for records that are no part of the merged stream.
+pub(super) fn head_of(header: &RecordHeader, stamp_source: StampSource, clock_epoch: u8, last: u64) -> Option<Head> {
     // The change to the ring is found by sequences, and side states have none.
-    let (meta, record) = published(&stored.header, stored.stamp_source, stored.clock_epoch)?;
-    (record != FeedRecord::SideState).then_some(Head { ring_sequence: 0, meta, record: Some(record), gap_last: None })
+    let (meta, record) = published(header, stamp_source, clock_epoch)?;
+    let gap_last = (record == FeedRecord::Gap).then_some(last);
+    (record != FeedRecord::SideState).then_some(Head { ring_sequence: 0, meta, record: Some(record), gap_last })
 }

@@ -1,18 +1,17 @@
 //! Warns of repaired messages that the reader does not return, because they were stored after it had passed their place.
 //!
-//! A reader returns in their place only the repairs that it finds when it is opened. So it searches the store for later ones each
+//! A reader never goes back in a stream, and reads no file while it keeps up with the ring. So it searches the store for repairs each
 //! second. A position names how far that search has come, and the next reader continues it.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use super::part::OWN;
 use super::{Begin, Host, Reader};
 use crate::history::disk_thread::DiskThread;
 use crate::history::position::SearchedPart;
 use crate::history::streams::Extent;
-use crate::history::{Position, fills, ring_key};
-use crate::store::{RecordKind, RepairScan, RepairedRange, Select, StoreError, parts};
+use crate::history::{Position, ring_key};
+use crate::store::{RepairScan, RepairedRange, StoreError, parts};
 use crate::units::NANOS_PER_SECOND;
 use crate::wire::tri::RangeClass;
 
@@ -87,11 +86,6 @@ impl LaterRepairs {
     pub fn mark(&self, mut position: Position) -> Position {
         position.searched.clone_from(&self.settled);
         position
-    }
-
-    /// Whether the reader has asked for the messages of this capture time.
-    pub fn is_asked(&self, capture_ns: i64) -> bool {
-        capture_ns >= self.from_ns
     }
 
     /// Takes over how far the reader of a position has come.
@@ -201,15 +195,12 @@ impl<H: Host> Reader<H> {
 
     /// The last check of a reader that has no ring, at the end of the store.
     pub(super) fn check_repairs_at_end(&mut self, now_ns: i64) {
-        // Without its ended streams, a position does not show which of them the earlier reader has had.
-        if !self.streams.lacks_ended {
-            let is_passed = |Pending { range, .. }: &mut Pending| {
-                let stored = self.store.sequences(&range.key);
-                stored.is_some_and(|(lowest, highest)| lowest <= range.first && range.last <= highest)
-            };
-            let passed = self.later_repairs.take_pending(is_passed);
-            passed.iter().for_each(|pending| self.warn_of_missed(&pending.range));
-        }
+        let is_passed = |Pending { range, .. }: &mut Pending| {
+            let stored = self.store.sequences(&range.key);
+            stored.is_some_and(|(lowest, highest)| lowest <= range.first && range.last <= highest)
+        };
+        let passed = self.later_repairs.take_pending(is_passed);
+        passed.iter().for_each(|pending| self.warn_of_missed(&pending.range));
 
         self.later_repairs.due_ns = now_ns;
         self.search_repairs(true, now_ns);
@@ -274,7 +265,7 @@ impl<H: Host> Reader<H> {
     }
 
     /// The lowest stored message of a stream that is no late fill.
-    fn first_stored(&self, key: &str) -> Option<u64> {
+    pub(super) fn first_stored(&self, key: &str) -> Option<u64> {
         let of_parts = self.store.all().filter_map(|records| {
             let (_, info) = records.stream(key)?;
             let segments = info.segments.iter().map(|&segment| &records.reader().segments()[segment]);
@@ -292,24 +283,6 @@ impl<H: Host> Reader<H> {
             lost.first(searched.map_or(0, |searched| searched.arrival))
         });
         of_parts.min()
-    }
-
-    /// Whether a repaired beginning or gap lies below messages that an earlier reader has had. A position can lack ended streams.
-    #[cold]
-    pub(super) fn is_before_position(&mut self, record: &Extent) -> Result<bool, StoreError> {
-        let resumed_at = self.order.as_ref().and_then(|order| order.resumed_at);
-        let Some(resumed_at) = resumed_at.filter(|_| self.streams.next(record.stream).is_none()) else {
-            return Ok(false);
-        };
-        let key = self.key(record.stream);
-        let Some(records) = &mut self.store.parts[OWN].records else { return Ok(false) };
-        let Some((stream, _)) = records.stream(&key) else { return Ok(false) };
-
-        let later = Select::Sequence { stream, first: record.last.saturating_add(1), last: u64::MAX };
-        let arrival = records.find(later, |found| {
-            (found.header.kind == RecordKind::Message && !fills::is_late(&found.header)).then_some(found.arrival)
-        })?;
-        Ok(arrival.is_some_and(|arrival| arrival < resumed_at))
     }
 
     /// The reader returns a message or a gap. It has then reached some pending messages, or passed them.

@@ -278,7 +278,7 @@ impl<H: Host> Reader<H> {
             true => Offer::Known,
             false if !is_released && self.lacks_earlier(&seen)? => return self.wait_in_store(),
             false if is_released && self.lacks_beginning(&seen.head) => {
-                self.give_gap(&Head::not_held(seen.head.meta, 1, seen.head.meta.sequence - 1))?;
+                self.give_gap(&Head::not_held(seen.head.meta, 1, seen.head.meta.sequence - 1));
                 Offer::GapFirst
             }
             false => self.offer(&seen.head)?,

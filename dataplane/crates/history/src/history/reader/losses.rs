@@ -1,32 +1,13 @@
-//! Turns what the parts cannot give into gaps, or into an error if no sequence is known. Puts late fills in the place of their gap.
+//! Turns what the parts cannot give into gaps, or into an error if no sequence is known.
 
 use super::head::Head;
 use super::{Host, Reader};
-use crate::history::fills::{Fill, is_late};
-use crate::history::streams::Streams;
-use crate::history::{HistoryError, published, ring_key};
+use crate::history::streams::{Extent, Streams};
+use crate::history::{HistoryError, Position, is_late, ring_key};
 use crate::store::coverage::Cause;
 use crate::store::scan::{Damage, LostSequences};
 use crate::store::{RecordKind, Select};
-use crate::wire::feed_record::{FeedMeta, FeedRecord};
-
-/// The part of a gap that begins at `first`: the late `fill`, or the messages before it. The body of a fill goes into `body`.
-///
-/// Also returns the number of its messages that count as not held.
-fn gap_part(gap: &Head, first: u64, fill: Option<&Fill>, body: &mut Vec<u8>) -> (Head, u64) {
-    let stream_index = gap.meta.stream_index;
-    if let Some(fill) = fill.filter(|fill| fill.header.sequence == first)
-        && let Some((meta, record)) = published(&fill.header, fill.stamp_source, fill.clock_epoch)
-    {
-        body.clone_from(&fill.body);
-        let meta = FeedMeta { stream_index, ..meta };
-        return (Head { ring_sequence: 0, meta, record: Some(record), gap_last: None }, 0);
-    }
-    let last = fill.map_or(gap.gap_last.unwrap_or(gap.meta.sequence), |fill| fill.header.sequence.saturating_sub(1));
-    let counts = gap.meta.flags & FeedMeta::FLAG_NOT_HELD != 0;
-    let head = Head { meta: FeedMeta { sequence: first, ..gap.meta }, gap_last: Some(last), ..*gap };
-    (head, if counts { last.saturating_sub(first).saturating_add(1) } else { 0 })
-}
+use crate::wire::feed_record::FeedMeta;
 
 /// The text for records that retention has deleted before they were read.
 fn deleted_text(streams: &Streams) -> String {
@@ -38,50 +19,67 @@ fn deleted_text(streams: &Streams) -> String {
 }
 
 impl<H: Host> Reader<H> {
-    /// Makes the next part of a gap ready: a late fill, or the messages before the next one. Returns whether no part remains.
-    pub(super) fn give_gap(&mut self, gap: &Head) -> Result<bool, HistoryError> {
-        let Some(extent) = gap.extent() else { return Ok(true) };
-        let (first, key) = (self.streams.first_new(&extent), self.streams.key(extent.stream).unwrap_or_default());
-        let mut lowest: Option<&Fill> = None;
-        for records in self.store.parts.iter_mut().filter_map(|part| part.records.as_mut()) {
-            let fill = records.first_fill(key, first, extent.last)?.filter(|fill| fill.header.sequence >= first);
-            lowest = lowest.into_iter().chain(fill).min_by_key(|fill| fill.header.sequence);
-        }
-        let not_held;
-        (self.head, not_held) = gap_part(gap, first, lowest, &mut self.body);
-        self.not_held = self.not_held.saturating_add(not_held);
-        let given = self.head.extent().unwrap_or(extent);
+    /// Makes the new part of a gap ready.
+    pub(super) fn give_gap(&mut self, gap: &Head) {
+        let Some(extent) = gap.extent() else { return };
+        let given = Extent { first: self.streams.first_new(&extent), ..extent };
+        self.head = Head { meta: FeedMeta { sequence: given.first, ..gap.meta }, ..*gap };
 
-        // The next reader could not find such a gap in the store. By its time, it would return messages of ended streams again.
-        let is_not_held = given.kind == FeedRecord::Gap && given.flags & FeedMeta::FLAG_NOT_HELD != 0;
-        self.streams.keeps_anchor |= is_not_held && self.streams.anchor().is_some();
+        if given.flags & FeedMeta::FLAG_NOT_HELD != 0 {
+            let count = if self.is_pruned(&given) { 0 } else { (given.last - given.first).saturating_add(1) };
+            self.not_held = self.not_held.saturating_add(count);
+            // The next reader could not find such a gap in the store.
+            self.streams.keeps_anchor |= self.streams.anchor().is_some();
+        }
         self.streams.pass(&given);
-        Ok(given.last >= extent.last)
+    }
+
+    /// Whether retention had deleted a gap's messages before the reader began. It keeps a repair longer than the time that it fills.
+    fn is_pruned(&self, gap: &Extent) -> bool {
+        let key = self.key(gap.stream);
+        let is_above_fill =
+            self.store.sequences(&key).is_some_and(|(lowest, highest)| lowest < gap.first && gap.last < highest);
+        let has_lost_some = self.has_lost_records || self.store.all().any(|records| records.lost(&key).is_some());
+        let is_before_others = self.first_stored(&key).is_none_or(|first| gap.last < first);
+        !self.is_selective && !has_lost_some && self.store.deleted() > 0 && is_above_fill && is_before_others
+    }
+
+    /// Reports damage ahead of the reader that has taken messages before the first record of a stream, as of a repaired morning.
+    /// The next reader of a cursor would take them for messages that this one has returned.
+    #[cold]
+    pub(super) fn has_lost_beginning(&mut self, record: &Extent) -> Result<bool, HistoryError> {
+        let key = self.key(record.stream);
+        let is_reported = self.has_lost_records || self.not_held > 0;
+        for records in self.store.parts.iter_mut().filter_map(|part| part.records.as_mut()).filter(|_| !is_reported) {
+            let lost =
+                records.lost(&key).filter(|lost| lost.ends.0 > records.next_arrival() && lost.numbers.0 < record.first);
+            let Some((lost, (stream, _))) = lost.zip(records.stream(&key)) else { continue };
+
+            let select = Select::Sequence { stream, first: lost.numbers.0, last: record.first - 1 };
+            if let Some(damage) = records.first_damage(select)? {
+                self.note_loss(self.store.path.clone(), format!("records are missing: {damage}"));
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// The capture time at which a reader begins with this sequence, if the store has it.
     pub(super) fn time_of(&mut self, sequence: u64) -> Option<i64> {
-        let key = self.streams.key(self.begun_stream?)?;
-        let times = self.store.parts.iter_mut().filter_map(|part| {
-            let records = part.records.as_mut()?;
-            let (stream, _) = records.stream(key)?;
+        let key = self.key(self.begun_stream?);
 
-            // A repaired morning is stored behind later records. The reader meets an error again when it reads.
-            let times = [sequence, u64::MAX].map(|last| {
-                records
-                    .find(Select::Sequence { stream, first: sequence, last }, |found| Some(found.header.capture_ns))
-                    .ok()?
-            });
-            times.into_iter().flatten().min()
-        });
-        times.min()
+        // A live capture's fill is later than the messages after it. The reader meets an error again when it reads.
+        let own_ns = self.message_ns(&key, sequence).ok()?;
+        let later = self.find(&key, sequence, u64::MAX).ok()?;
+        let next_ns = later.filter(|(first, ..)| *first >= sequence || own_ns.is_none()).map(|(_, ns, ..)| ns);
+        own_ns.into_iter().chain(next_ns).min()
     }
 
     /// Notes damage at the reader's place in a part.
     pub(super) fn note_damage(&mut self, index: usize, damage: &Damage, now_ns: i64) -> Result<(), HistoryError> {
         self.has_lost_records = true;
 
-        // Nothing is missing, but the second copies can disturb the order of the runs.
+        // Nothing is missing, but one of two copies is wrong.
         if damage.is_of_second_copies() {
             self.note_loss(self.store.path.clone(), damage.to_string());
             return Ok(());
@@ -201,6 +199,13 @@ impl<H: Host> Reader<H> {
         let capture_ns = known_ns.or_else(|| Some(self.stored_times()?.0)).unwrap_or(0);
         let meta = FeedMeta { stream_index: stream as u32, capture_ns, ..FeedMeta::default() };
         self.ready.push_back((Head::not_held(meta, first, last), Vec::new()));
+    }
+
+    /// Notes an error if retention has deleted records since the reader of a position began at the oldest one.
+    pub(super) fn note_deleted_since(&mut self, position: &Position) {
+        if position.deleted.is_some_and(|before| before < self.store.deleted()) {
+            self.note_loss(self.store.path.clone(), deleted_text(&self.streams));
+        }
     }
 
     /// Retention has deleted the reader's place in a part. Notes an error, unless the stored sequences show what is missing.

@@ -36,10 +36,6 @@ pub(super) struct Order {
     pub read_to: Option<u64>,
     /// The text of a recorder's lap after the reader's beginning. As damage, it would come only at the end of the store.
     pub lap: Option<String>,
-    /// The time of the reader's beginning, until it first reaches the ring. It must get the repaired messages from then on.
-    pub repairs_from_ns: Option<i64>,
-    /// The arrival index of the last such message, until the reader has passed it.
-    pub last_repaired: Option<u64>,
 }
 
 impl Order {
@@ -65,23 +61,6 @@ impl<H: Host> Reader<H> {
     pub(super) fn is_returned_mark(&self, record: &Extent) -> bool {
         let Some((order, key)) = self.order.as_ref().zip(self.streams.key(record.stream)) else { return false };
         order.last_marks.get(key).is_some_and(|&last| self.store.parts[OWN].offset() < last)
-    }
-
-    /// Whether the rest of the store has messages that the ring never had. A repair can extend a run after the next one has begun.
-    #[cold]
-    pub(super) fn has_repair_ahead(&mut self) -> Result<bool, StoreError> {
-        let from_ns = self.order.as_mut().and_then(|order| order.repairs_from_ns.take());
-        let own_keys = |_| Vec::from_iter(self.store.keys().filter(|key| self.is_ours(key)).map(String::from));
-        let keys = from_ns.map(own_keys);
-        let (Some(order), Some(records)) = (&mut self.order, &mut self.store.parts[OWN].records) else {
-            return Ok(false);
-        };
-
-        if let Some((keys, from_ns)) = keys.zip(from_ns) {
-            order.last_repaired = records.last_repaired(&keys, from_ns)?;
-        }
-        order.last_repaired.take_if(|last| *last < records.next_arrival());
-        Ok(order.last_repaired.is_some())
     }
 
     /// Goes to the ring before the end of the store. A lap can have hidden whole streams, so it is a loss also without a gap.
@@ -120,10 +99,10 @@ impl<H: Host> Reader<H> {
     pub(super) fn leave_store(&mut self) -> Result<Step, HistoryError> {
         self.notice_parts()?;
         if let Some(order) = &mut self.order {
-            assert!(self.store.parts.len() == 1 && self.detours.is_empty(), "only one part has the order of the ring");
+            assert!(self.store.parts.len() == 1, "only one part has the order of the ring");
             order.may_miss = std::mem::take(&mut order.needs_store);
             self.in_store = false;
-            self.end_audit();
+            self.merged = None;
             self.close_files();
         }
         Ok(Step::Again)
@@ -160,11 +139,7 @@ impl<H: Host> Reader<H> {
     /// The arrival index of the message or gap after the last returned one, or the end. `None`: the store lacks the returned one.
     fn first_unread(&mut self) -> Result<Option<u64>, StoreError> {
         self.store.parts[OWN].refresh()?;
-        let Some((.., last)) = self.find_the_last()? else { return Ok(None) };
-        if !self.has_kept_the_last(last, None)? {
-            return Ok(None);
-        }
-
+        let Some((.., last)) = self.kept_last(None)? else { return Ok(None) };
         let Some(records) = &mut self.store.parts[OWN].records else { return Ok(None) };
         let unread = records.find(Select::Arrival { first: last.saturating_add(1), last: u64::MAX }, |found| {
             matches!(found.header.kind, RecordKind::Message | RecordKind::Gap).then_some(found.arrival)

@@ -1,12 +1,14 @@
 //! The parts of a store, each with the reader's place in it.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use super::Host;
 use crate::history::position::PartPosition;
 use crate::history::ring_key;
-use crate::history::stored::StoredRecords;
+use crate::history::stored::{Entry, StoredRecords};
+use crate::store::order::Parts;
 use crate::store::read::moved_streams;
 use crate::store::scan::Damage;
 use crate::store::{Segment, StoreError, parts};
@@ -114,6 +116,10 @@ impl Part {
 
     pub fn has_more(&self) -> bool {
         self.records.as_ref().is_some_and(StoredRecords::has_more)
+    }
+
+    pub fn current(&self) -> Option<&Entry> {
+        self.records.as_ref()?.current()
     }
 
     pub fn is_at_hand(&self) -> bool {
@@ -266,9 +272,22 @@ impl Store {
         self.all().filter_map(|records| records.sequences(key)).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)))
     }
 
-    /// The reader of each part, for queries.
-    pub fn readers(&mut self) -> Vec<&mut crate::store::Reader> {
-        self.parts.iter_mut().flat_map(|part| &mut part.records).map(StoredRecords::reader_mut).collect()
+    /// For each stream with messages before the places in the parts, the number after the highest one.
+    pub fn passed(&mut self) -> Result<HashMap<Arc<str>, u64>, StoreError> {
+        let mut passed = HashMap::new();
+        let mut all = self.parts.iter_mut().flat_map(|part| &mut part.records);
+        all.try_for_each(|records| records.add_passed(&mut passed)).map(|()| passed)
+    }
+
+    /// It changes with [`StoredRecords::edition`] of any part.
+    #[inline]
+    pub fn edition(&self) -> u64 {
+        self.all().fold(0, |sum, records| sum.rotate_left(1) ^ records.edition)
+    }
+
+    /// The arrival indexes that retention has deleted in all parts.
+    pub fn deleted(&self) -> u64 {
+        self.all().map(StoredRecords::first).sum()
     }
 
     pub fn is_closed(&self) -> bool {
@@ -282,5 +301,11 @@ impl Store {
     /// Whether the next entry of each part is in memory.
     pub fn is_at_hand(&self) -> bool {
         self.parts.iter().any(Part::is_at_hand) && self.parts.iter().all(|part| part.is_at_hand() || !part.has_more())
+    }
+}
+
+impl Parts for Store {
+    fn readers(&mut self) -> Vec<&mut crate::store::Reader> {
+        self.parts.iter_mut().flat_map(|part| &mut part.records).map(StoredRecords::reader_mut).collect()
     }
 }

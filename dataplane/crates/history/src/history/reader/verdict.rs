@@ -54,7 +54,7 @@ impl<H: Host> Reader<H> {
 
         for start in &verdict.missing_starts {
             let Some(key) = ring_key(&start.stream) else { continue };
-            if is_by_time || self.streams.progress(&key).1.is_none() {
+            if self.streams.progress(&key).1.is_none() {
                 let first = self.ahead.starts.entry(key).or_insert(start.first);
                 *first = start.first.min(*first);
             }
@@ -76,8 +76,6 @@ impl<H: Host> Reader<H> {
         self.outages.judged_until_ns = self.stored_times().map(|(_, latest)| latest);
         self.store_warnings = verdict.lines(&command);
         if let Some(order) = &mut self.order {
-            // A position is a place in the store's order, so all repairs behind it are unread.
-            order.repairs_from_ns = Some(if matches!(begin, Begin::After(_)) { i64::MIN } else { from_ns });
             let lap = verdict.losses.iter().find(|loss| loss.is_lap());
             order.lap = lap.map(|lap| format!("records are missing: {}: {}", lap.cause.text(), lap.detail));
         }

@@ -19,7 +19,6 @@ pub(super) mod repair_scan;
 #[cfg(feature = "capture")]
 pub(super) mod snapshot;
 pub mod stream_groups;
-pub(super) mod time_border;
 pub mod verify;
 mod whole_packets;
 #[cfg(all(feature = "capture", feature = "ring"))]

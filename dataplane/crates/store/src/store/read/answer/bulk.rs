@@ -2,7 +2,6 @@
 //!
 //! Never does: change their order, or pass a message that the check of the order has not counted.
 
-use super::order::Choice;
 use super::{Answer, Part};
 use crate::store::read::query::datagrams::{LocatedDatagram, WholeDatagram};
 use crate::store::read::query::envelopes::Enveloped;
@@ -25,17 +24,17 @@ impl Answer {
             return Ok(Some(Piece::Single(damage)));
         }
 
-        let usual = match self.order.is_some().then(|| self.choose_in_order()).transpose()? {
-            None => self.take_next()?,
-            Some(Choice::Usual(part)) => self.parts[part].take_chosen().map(|next| (part, next)),
-            Some(choice) => return Ok(self.give_chosen(choice, true).map(Piece::Single)),
-        };
-        let Some((part, next)) = usual else { return Ok(self.last_result().map(Piece::Single)) };
+        let taken = if self.is_in_late_packet() { None } else { self.take_next()? };
+        let Some((part, next)) = taken else { return Ok(self.step_in_order(true)?.map(Piece::Single)) };
 
         if let Next::Record(first) = &next
             && let Some(datagram) = self.pass_datagram(part, first)
         {
             return Ok(Some(Piece::Datagram(self.give_datagram(part, first, datagram))));
+        }
+        if !self.passes_at_once(part, &next) {
+            self.parts[part].next = Some(next);
+            return Ok(self.step_in_order(true)?.map(Piece::Single));
         }
         Ok(self.give(part, next, true).map(Piece::Single))
     }
@@ -46,7 +45,7 @@ impl Answer {
         let Part { reader, places, search, .. } = &self.parts[part];
         let datagram = search.as_ref()?.datagram_of(reader, first)?;
         let Some(order) = &mut self.order else { return Some(datagram) };
-        order.pass_datagram(part, places[first.stream], &first.header, &datagram).then_some(datagram)
+        order.merge.pass_if_next(places[first.stream], &first.header, datagram.sequence_last).then_some(datagram)
     }
 
     #[inline(always)]

@@ -61,7 +61,7 @@ impl Answer {
             }
 
             let time_ns = match &part.next {
-                Some(Next::Record(record)) => Some(part.filled_until_ns.unwrap_or(record.header.capture_ns)),
+                Some(Next::Record(record)) => Some(record.header.capture_ns),
                 Some(Next::Damage(_)) => return Ok(Some(index)),
                 None => None,
             };

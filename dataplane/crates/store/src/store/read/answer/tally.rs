@@ -12,7 +12,7 @@ use crate::store::{ClassTotals, Segment, Selection};
 use crate::wire::tri::{RangeClass, RecordHeader, RecordKind};
 
 /// The messages that a reader has given of each stream of an answer.
-pub struct Tally {
+pub(super) struct Tally {
     store: PathBuf,
     streams: Vec<Count>,
 }
@@ -66,11 +66,6 @@ impl Tally {
         }
         count.last = last;
         count.given += last - first + 1;
-    }
-
-    /// Whether a message of the stream has come.
-    pub fn has_given(&self, stream: usize) -> bool {
-        self.streams[stream].given > 0
     }
 
     /// At the end of the answer: the first stream for which the promise does not hold.

@@ -39,6 +39,12 @@ impl Tournament {
         }
     }
 
+    /// The least key, if a source has one.
+    #[inline]
+    pub fn least(&self) -> Option<i128> {
+        self.winner().map(|source| self.keys[source])
+    }
+
     /// The first source with the least key.
     #[inline]
     pub fn winner(&self) -> Option<usize> {

@@ -105,7 +105,7 @@ impl Reader {
     }
 
     /// Whether queries can leave out second copies. The totals count them.
-    pub fn hides_copies(&self) -> bool {
+    pub(crate) fn hides_copies(&self) -> bool {
         !self.duplicates.is_empty()
     }
 }

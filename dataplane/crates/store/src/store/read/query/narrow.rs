@@ -1,6 +1,7 @@
 //! Narrows a query down to the segments, blocks and chunks that can have selected records.
 
 use super::Select;
+use crate::store::is_of_feed;
 use crate::store::read::reader::Reader;
 use crate::store::segments::segment::{LoadedIndex, Segment, StreamRanges};
 use crate::wire::tri::{BlockHeader, BlockIndex, RangeClass};
@@ -125,11 +126,13 @@ pub(super) fn chunks(block: &(BlockHeader, BlockIndex), segment: &Segment, selec
     }
 }
 
-/// Those of some chunks in which a query finds other records than late fills.
+/// Those of some chunks in which a query finds other records than a feed's late fills.
 pub(super) fn without_fills(index: &BlockIndex, segment: &Segment, chunks: impl Iterator<Item = u16>) -> Vec<u16> {
     let mut has_others = vec![false; index.chunks.len()];
-    for range in index.ranges.iter().filter(|range| range.class != RangeClass::Late) {
-        has_others[usize::from(range.chunk)] |= segment.stream_of(index.streams[usize::from(range.local)].0).is_some();
+    for range in &index.ranges {
+        let (id, key) = &index.streams[usize::from(range.local)];
+        let is_fill = range.class == RangeClass::Late && is_of_feed(key);
+        has_others[usize::from(range.chunk)] |= !is_fill && segment.stream_of(*id).is_some();
     }
     chunks.filter(|&chunk| has_others[usize::from(chunk)]).collect()
 }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use super::runs::Place;
 use crate::store::FoundRecord;
 use crate::wire::framing::envelope::Envelope;
+use crate::wire::tri::RangeClass;
 
 /// Memory of the slices that wait for their turn. Sessions whose late messages share a block then read it once.
 const CACHED_BYTES_MAX: usize = 32 << 20;
@@ -15,7 +16,7 @@ const BLOCK_BYTES: usize = 1 << 10;
 
 pub(super) struct Message {
     pub place: Place,
-    /// Without its body. The stream is an index in the answer.
+    /// Without its body. The stream has the number that the merge's caller gave it.
     pub record: FoundRecord<'static>,
     /// In the bytes of its slice.
     body_at: u32,
@@ -80,15 +81,16 @@ impl Slice {
     }
 }
 
-/// A block, or a complete segment.
+/// The records of one class in a block, or in a complete segment.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Location {
     pub part: usize,
     pub segment: usize,
     pub block: Option<u32>,
+    pub class: RangeClass,
 }
 
-/// The index of a stream in the answer, and the number of one of its slices in a block.
+/// A stream, and the number of one of its slices in a block.
 pub(super) type SliceName = (usize, usize);
 
 /// The slices of the blocks that were read last. A slice leaves when its turn comes.
