@@ -371,13 +371,10 @@ struct Absent {
     raw_streams: BTreeSet<String>,
 }
 
-/// The times that another capture can have for the same messages.
-pub(crate) fn near((from_ns, to_ns): (i64, i64)) -> (i64, i64) {
-    (from_ns.saturating_sub(SAME_TIME_NS), to_ns.saturating_add(SAME_TIME_NS))
-}
-
-pub(crate) fn is_other_run(had: &Fact<'_>, new: &Fact<'_>) -> bool {
-    meet(had.numbers, new.numbers) && !meet(near(had.times), new.times)
+/// Whether two facts have the same numbers at times that no two captures can have for the same messages.
+fn is_other_run(had: &Fact<'_>, new: &Fact<'_>) -> bool {
+    let near = (had.times.0.saturating_sub(SAME_TIME_NS), had.times.1.saturating_add(SAME_TIME_NS));
+    meet(had.numbers, new.numbers) && !meet(near, new.times)
 }
 
 impl Absent {
