@@ -253,8 +253,7 @@ fn a_cursor_that_stops_inside_a_run_reports_the_loss_of_its_repaired_beginning()
             site.zero(1)
         }
 
-        let errors = site.expect(NO_RING, &["--from", "oldest", "--cursor", &site.cursor, "--limit", "2"], 3, "? 4..5");
-        assert!(errors.contains("records are missing"), "{errors}");
+        site.expect(NO_RING, &["--from", "oldest", "--cursor", &site.cursor, "--limit", "2"], 3, "lost 1..3 4..4");
     }
 }
 
@@ -283,5 +282,35 @@ fn only_their_bytes_decide_about_second_copies() {
         assert_eq!((tail_code, ranges.replace("? ", "").replace(" ?", "").as_str()), (code, "1..9"));
         assert_eq!(replay(&site, &[]), (Some(code), "1..9".into()));
         assert_eq!(export(&site).0, Some(code));
+    }
+}
+
+#[test]
+fn a_segment_that_returns_after_another_part_got_its_fills_gives_3() {
+    let site = Site::new();
+    site.segment(FIRST_DAY).messages(1..=3).gap(4, 4).messages(5..=6).close();
+    let other_part = Site { store: site.store.join("part-0"), ..Site::new() };
+    refill(&other_part, 4..=4);
+    assert_eq!(sluice(&["store", "query", site.path()]).status.code(), Some(0));
+
+    refill(&other_part, 1..=6);
+    let output = sluice(&["store", "query", site.path()]);
+    assert!(output.status.code() == Some(3) && text(&output.stderr).contains("several parts have"), "{output:?}");
+}
+
+#[test]
+fn retention_that_passes_a_cursor_is_a_loss_although_older_fills_stay() {
+    for (continues, limit, rest) in
+        [(true, "7", "lost 8..9 10..12"), (false, "7", "? 1..3"), (false, "3", "? 4..5 1..3")]
+    {
+        let site = Site::new();
+        site.segment(FIRST_DAY).messages(1..=3).gap(4, 5).messages(6..=9).close();
+        refill(&site, 4..=5);
+        let (stream, numbers) = if continues { (FIRST_DAY, 10..=12) } else { (SECOND_DAY, 1..=3) };
+        site.segment(stream).messages(numbers).close();
+
+        site.tail(NO_RING, &["--from", "oldest", "--cursor", &site.cursor, "--limit", limit]);
+        site.delete(0..1);
+        site.expect(NO_RING, &["--cursor", &site.cursor], 3, rest);
     }
 }

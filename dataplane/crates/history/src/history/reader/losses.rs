@@ -44,26 +44,6 @@ impl<H: Host> Reader<H> {
         !self.is_selective && !has_lost_some && self.store.deleted() > 0 && is_above_fill && is_before_others
     }
 
-    /// Reports damage ahead of the reader that has taken messages before the first record of a stream, as of a repaired morning.
-    /// The next reader of a cursor would take them for messages that this one has returned.
-    #[cold]
-    pub(super) fn has_lost_beginning(&mut self, record: &Extent) -> Result<bool, HistoryError> {
-        let key = self.key(record.stream);
-        let is_reported = self.has_lost_records || self.not_held > 0;
-        for records in self.store.parts.iter_mut().filter_map(|part| part.records.as_mut()).filter(|_| !is_reported) {
-            let lost =
-                records.lost(&key).filter(|lost| lost.ends.0 > records.next_arrival() && lost.numbers.0 < record.first);
-            let Some((lost, (stream, _))) = lost.zip(records.stream(&key)) else { continue };
-
-            let select = Select::Sequence { stream, first: lost.numbers.0, last: record.first - 1 };
-            if let Some(damage) = records.first_damage(select)? {
-                self.note_loss(self.store.path.clone(), format!("records are missing: {damage}"));
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
     /// The capture time at which a reader begins with this sequence, if the store has it.
     pub(super) fn time_of(&mut self, sequence: u64) -> Option<i64> {
         let key = self.key(self.begun_stream?);
@@ -216,7 +196,7 @@ impl<H: Host> Reader<H> {
         let part = &self.store.parts[index];
         let is_empty = part.segments().next().is_none();
         let is_own = |key| is_empty || part.records.as_ref().is_some_and(|records| records.stream(key).is_some());
-        let lowest = |key| self.store.sequences(key).map(|(lowest, _)| lowest);
+        let lowest = |key| self.first_stored(key);
         let (mut open, ended) = (Vec::from_iter(self.streams.open()), self.streams.ended(false));
         if open.is_empty() && self.has_parts() {
             // A stop ends all streams, and the next start continues them.

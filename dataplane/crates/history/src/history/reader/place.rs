@@ -185,7 +185,11 @@ impl<H: Host> Reader<H> {
         let (first, records) = (self.store.parts[OWN].first, self.store.parts[OWN].records.as_ref());
         let (oldest_ns, newest_ns) = records.and_then(|records| records.first_and_latest_ns()).unzip();
         let stream = records.and_then(|records| records.stream(key));
-        let is_before = oldest_ns >= Some(capture_ns) || (stream.is_none() && newest_ns >= Some(capture_ns));
+
+        // Retention keeps the fills of a stream longer than its own messages.
+        let is_pruned = self.first_stored(key).map_or(newest_ns >= Some(capture_ns), |lowest| lowest > sequence)
+            && (stream.is_none() || records.is_some_and(|records| records.lost(key).is_none()));
+        let is_before = oldest_ns >= Some(capture_ns) || is_pruned || read_to.is_some_and(|read_to| read_to < first);
         if oldest_ns.map_or(self.has_parts(), |_| first > 0 && is_before) {
             let was_read = |read_to| read_to == first || (read_to > first && (stream.is_some() || self.has_parts()));
             if oldest_ns.is_none() || !read_to.is_some_and(was_read) {

@@ -84,7 +84,7 @@ impl<H: Host> Reader<H> {
     /// Before the first record of a stream is offered: makes the stream expect its missing start, which then comes as a gap.
     #[inline]
     pub(super) fn expect_missing_start(&mut self, record: &Extent) {
-        if self.outages.has_ring_lost && record.has_sequence() && self.streams.next(record.stream).is_none() {
+        if record.first > 1 && self.streams.next(record.stream).is_none() {
             self.expect_start_of_lost_beginning(record);
         }
         if self.ahead.starts.is_empty() || !record.has_sequence() {
@@ -99,11 +99,17 @@ impl<H: Host> Reader<H> {
     }
 
     /// A stream can have begun in the records that the ring has lost. A store that records the ring may lack its start too.
+    /// Or the store has lost a repaired morning, whose damage stands behind the messages that follow it.
     #[cold]
     fn expect_start_of_lost_beginning(&mut self, record: &Extent) {
         let key = self.key(record.stream);
-        if self.store.sequences(&key).is_none_or(|(lowest, _)| lowest >= record.first) {
-            self.ahead.starts.entry(key).or_insert(1);
+        let lost_ahead =
+            self.store.all().filter_map(|part| part.lost(&key).filter(|lost| lost.ends.0 > part.next_arrival()));
+        let in_ring = (self.outages.has_ring_lost && record.has_sequence()).then_some(1);
+        if let Some(first) = lost_ahead.map(|lost| lost.numbers.0).chain(in_ring).min()
+            && self.store.sequences(&key).is_none_or(|(lowest, _)| lowest >= record.first)
+        {
+            self.ahead.starts.entry(key).or_insert(first);
         }
     }
 

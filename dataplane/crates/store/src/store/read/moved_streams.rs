@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 
+use crate::store::coverage::ranges::{around, count};
 use crate::store::segments::scan::{Damage, whole_file};
 use crate::store::{RAW_PREFIX, Reader, is_unplaced, split_run};
 use crate::wire::tri::RangeClass;
@@ -14,12 +15,13 @@ struct Range<'a> {
     sequences: (u64, u64),
     part: usize,
     segment: usize,
+    messages: u64,
 }
 
 /// The ranges of the streams that are in several parts, in order. Each part numbers its raw frames by itself.
 ///
 /// A stream can move to another part and back. But each start begins new segments, so the ranges of its segments never overlap.
-fn moved_ranges<'a>(readers: impl Iterator<Item = &'a Reader> + Clone) -> Vec<Range<'a>> {
+fn moved_ranges<'a>(readers: impl Iterator<Item = &'a Reader> + Clone, class: RangeClass) -> Vec<Range<'a>> {
     if readers.clone().nth(1).is_none() {
         return Vec::new();
     }
@@ -33,8 +35,9 @@ fn moved_ranges<'a>(readers: impl Iterator<Item = &'a Reader> + Clone) -> Vec<Ra
     for (part, reader) in readers.enumerate().filter(|_| !parts.is_empty()) {
         for (segment, file) in reader.segments().iter().enumerate() {
             for totals in file.summary.streams.iter().filter(|totals| parts.contains_key(&*totals.key)) {
-                let range = |sequences| Range { key: &totals.key, sequences, part, segment };
-                ranges.extend(totals.class(RangeClass::Data).span().map(range));
+                let messages = totals.class(class).records;
+                let range = |sequences| Range { key: &totals.key, sequences, part, segment, messages };
+                ranges.extend(totals.class(class).span().map(range));
             }
         }
     }
@@ -48,7 +51,7 @@ pub(crate) type Predecessors = Vec<BTreeMap<usize, usize>>;
 /// The predecessors in each part. Capture times do not show them if the clock was set back between two starts.
 pub(crate) fn predecessors<'a>(readers: impl Iterator<Item = &'a Reader> + Clone) -> Vec<Predecessors> {
     let mut all = vec![Predecessors::new(); readers.clone().count()];
-    for ranges in moved_ranges(readers).chunk_by(|a, b| a.key == b.key) {
+    for ranges in moved_ranges(readers, RangeClass::Data).chunk_by(|a, b| a.key == b.key) {
         let mut earlier: BTreeMap<usize, &Range<'_>> = BTreeMap::new();
         for range in ranges {
             let own = &mut all[range.part];
@@ -67,16 +70,25 @@ pub(crate) fn predecessors<'a>(readers: impl Iterator<Item = &'a Reader> + Clone
 
 /// The streams of which two parts have messages with the same sequences.
 pub fn doubled<'a>(readers: impl Iterator<Item = &'a Reader> + Clone) -> Vec<&'a str> {
+    // A repair fills a part without a writer through another one. Fills can lie between the messages, so only their count shows copies.
+    let fills = moved_ranges(readers.clone(), RangeClass::Late);
+    let is_refilled = |range: &Range<'_>| {
+        let mut others = fills.iter().filter(|fill| fill.part != range.part && fill.key == range.key);
+        others.any(|fill| fill.messages + range.messages > count(around(fill.sequences, range.sequences)))
+    };
+
     let overlaps = |ranges: &&[Range<'_>]| {
         // The range that reaches highest so far.
         let (mut end, mut owner) = (ranges[0].sequences.1, ranges[0].part);
-        ranges[1..].iter().any(|&Range { sequences: (first, last), part, .. }| {
-            let is_doubled = first <= end && part != owner;
-            (end, owner) = (end, owner).max((last, part));
-            is_doubled
-        })
+        ranges.iter().any(is_refilled)
+            || ranges[1..].iter().any(|&Range { sequences: (first, last), part, .. }| {
+                let is_doubled = first <= end && part != owner;
+                (end, owner) = (end, owner).max((last, part));
+                is_doubled
+            })
     };
-    moved_ranges(readers).chunk_by(|a, b| a.key == b.key).filter(overlaps).map(|ranges| ranges[0].key).collect()
+    let in_order = moved_ranges(readers, RangeClass::Data);
+    in_order.chunk_by(|a, b| a.key == b.key).filter(overlaps).map(|ranges| ranges[0].key).collect()
 }
 
 /// The damage for one of the [`doubled`] streams.

@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use crate::store::coverage::manifest::fact::{Fact, Kind};
 use crate::store::coverage::manifest::part::{Part, Source};
-use crate::store::coverage::ranges::meet;
 use crate::store::segments::copies::Overlaps;
 use crate::store::segments::holes::Hole;
 use crate::store::segments::segment::read_summary;
@@ -85,8 +84,7 @@ impl Duplicates {
     }
 
     fn around(&self, arrival: u64) -> Option<&Duplicate> {
-        let (&last, duplicate) = self.0.range(arrival..).next()?;
-        meet((duplicate.arrival_first, last), (arrival, arrival)).then_some(duplicate)
+        self.0.range(arrival..).next().map(|(_, duplicate)| duplicate).filter(|own| own.arrival_first <= arrival)
     }
 }
 
