@@ -58,6 +58,10 @@ class Plot(NamedTuple):
     is_down_at_night: bool = False
     # Whether a live capture is killed at its stops.
     is_killed: bool = False
+    # Before the first night, the job runs with a source that lacks this share of the packets.
+    first_source_drops: float = 0
+    # Whether the files between the stops are imported in the reverse order.
+    is_imported_backwards: bool = False
 
 
 NAMED = {
@@ -69,6 +73,16 @@ NAMED = {
     "late-start": Plot((Night(((Harm.FIRST_BLOCK, FIRST),)),), ("14:00",), (("00:00", "09:00"),), step_minutes=5),
     # The backup has the messages that the salvage has given up, and does not know their repair.
     "backup": Plot((Night(((Harm.BIT, FIRST),), (Mishap.BACKUP,)),)),
+    # Two sources fill the same outages in turn, the second one after Wednesday. Retention then takes Monday.
+    "rounds": Plot(
+        (Night(), Night(mishaps=(Mishap.PRUNED,))),
+        outages=(("00:00", "06:03"), ("10:33", "13:03")),
+        drops=0.05,
+        step_minutes=10,
+        is_noticed_late=True,
+        first_source_drops=0.3,
+    ),
+    "shuffled": Plot((Night(),), ("08:03", "12:03"), (("10:33", "11:33"),), step_minutes=10, is_imported_backwards=True),
     # The damage takes a gap record together with the last messages of its run.
     "one-bit": Plot((Night(((Harm.LAST_BLOCK, LAST),)),), ("15:03",), (("15:15", "15:25"),)),
     # The archive has the lost segment with its gap, and also the repair of all its messages.
@@ -109,4 +123,5 @@ def plot_of(name: str) -> Plot | None:
         is_noticed_late=random.random() < 0.5,
         is_down_at_night=random.random() < 0.4,
         is_killed=random.random() < 0.5,
+        first_source_drops=random.choice((0, 0, 0.3)),
     )

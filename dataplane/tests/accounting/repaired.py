@@ -12,7 +12,7 @@ import sys
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
-from itertools import groupby, product
+from itertools import groupby, pairwise, product
 from pathlib import Path
 from random import Random
 from typing import NamedTuple
@@ -40,7 +40,7 @@ from trial import FAILURES, Faults
 from venues import END, SECOND, VENUES
 from week import HOUR, MINUTE
 
-WHOLE, RESTORED = "disk/whole", "disk/restored"
+WHOLE, LOSSY, RESTORED = "disk/whole", "disk/lossy", "disk/restored"
 CHANNELS = 0, 1, 2
 # This channel stays whole, unless the capture crashes.
 HEALTHY = 1
@@ -75,8 +75,7 @@ DAYS = {1: (TUESDAY,), 2: (MONDAY, TUESDAY), 3: (MONDAY, TUESDAY, WEDNESDAY)}
 # These need no strace.
 DEFAULT_SEEDS = 6, 69, 90, 368, 380
 METADATA = "segments.manifest", "segments.spans", "segments.index"
-# A reader of second copies names the file to remove. After lost metadata and lost records, it names what it lacks.
-NAMES_A_FILE = re.compile(r"\.tri\b")
+# After lost metadata and lost records, a reader names what it lacks.
 NAMES_A_LOSS = re.compile(r"missing|damage|not a segment|not proved|lost on|lost all")
 
 
@@ -96,6 +95,9 @@ NAMED_STORIES = (
     Story("moldudp64", "last-segment", "stopped", 3),
     Story("moldudp64", "late-start", "stopped", 1),
     Story("moldudp64", "backup", "stopped", 1),
+    Story("moldudp64", "rounds", "stopped", 3),
+    Story("cboe-pitch", "rounds", "parts", 3),
+    Story("moldudp64", "shuffled", "stopped", 3),
     Story("moldudp64", "emptied", "live", 1),
     Story("moldudp64", "one-bit", "live", 1),
     Story("moldudp64", "uploaded", "live", 1),
@@ -347,6 +349,7 @@ class SiteWithPlot(Site):
         lost.update(packet for packet in tuesday if self._random.random() < plot.drops)
         self._kept = [packet for packet in self._sent if packet not in lost]
         self._never_stored = {label for packet in lost for label in packet.labels}
+        self._first_lost = frozenset(self._never_stored)
         self._labels_of_tuesday = {label for packet in tuesday for label in packet.labels}
 
     def play(self) -> Iterator[Breach]:
@@ -358,6 +361,8 @@ class SiteWithPlot(Site):
         if plot.is_noticed_late or END not in self._feed.venue.controls or self._feed.venue.continues:
             self._capture_until(self._night_ns)
 
+        if plot.first_source_drops:
+            self._repair_from_lossy_source()
         for at, night in enumerate(plot.nights, 1):
             yield from ((f"night {at}: {name}", example) for name, example in self._play_night(night))
             if self._counts_as_pruned:
@@ -373,6 +378,13 @@ class SiteWithPlot(Site):
         if self._capture:
             self._restore(self._capture)
             yield from ((f"restored: {name}", example) for name, example in self._asker(RESTORED).everything(RESTORED))
+
+    def _repair_from_lossy_source(self) -> None:
+        """Let the job run with a source that has losses of its own. A later round must add the rest."""
+        ahead_ns, drops = self._plot.source_ahead_ns, self._plot.first_source_drops
+        kept = [packet for packet in self._sent if self._random.random() >= drops]
+        self._import(LOSSY, [replace(own, minute_ns=own.minute_ns + ahead_ns) for own in kept])
+        self._host.run("store", "repair", STORE, LOSSY, *self._tuesday, codes=(0, 1, INCOMPLETE))
 
     def _hours_to_begin(self) -> list[int]:
         """Give the full hours at which a reader gets no earlier packet."""
@@ -394,6 +406,14 @@ class SiteWithPlot(Site):
             self._make_parts()
 
         self._capture_until(self._feed.at(TUESDAY, "00:00"))
+        if self._plot.is_imported_backwards:
+            borders = [self._feed.at(TUESDAY, clock) for clock in ("00:00", *self._plot.stops, "23:00")]
+            for begin_ns, end_ns in reversed([*pairwise(borders)]):
+                self._captured_ns = begin_ns
+                self._capture_until(end_ns)
+            self._captured_ns = borders[-1]
+            return
+
         for clock in self._plot.stops:
             self._capture_until(self._feed.at(TUESDAY, clock))
             if self._capture:
@@ -429,6 +449,7 @@ class SiteWithPlot(Site):
     def _asker(self, store: str) -> Asker:
         asker = Asker(self._host, store, [own for own in self._sent if own.minute_ns < self._captured_ns], range(0))
         asker.never_stored = self._never_stored
+        asker.first_lost = self._first_lost
         if self._may_stay_incomplete():
             asker.excuse = NAMES_A_LOSS
         return asker
@@ -524,26 +545,14 @@ class SiteWithPlot(Site):
             yield "the job", f"exit code {done.returncode}: {said[-900:]!r}"
 
     def _copy_back(self, evening: Path, *, is_whole: bool) -> Iterator[Breach]:
-        """Put old files into a copy of the repaired store. If that doubles messages, each command must say so."""
+        """Put old files into a copy of the repaired store. Each reader must still give each message once."""
         mixed, name = self._copy("mixed"), "disk/mixed"
         for file in (file for file in evening.rglob("*") if file.is_file()):
             target = mixed / file.relative_to(evening)
             if is_whole or not target.exists():
                 shutil.copy2(file, target)
 
-        asker = self._asker(name)
-        asker.excuse = re.compile(f"{NAMES_A_FILE.pattern}|{NAMES_A_LOSS.pattern}")
-        yield from asker.everything(name)
-
-        labels = LABEL.findall(self._host.run("store", "query", name, codes=CODES).stdout.decode())
-        if len(labels) > len(set(labels)):
-            export = "store", "export", name, "--format", "pcap", "--out", "-"
-            for words in ("store", "query", name), export, ("store", "verify", name), self._job(name):
-                done = self._host.run(*words, codes=(0, 1, INCOMPLETE))
-                said = (done.stderr + done.stdout).decode(errors="replace")
-                is_loud = done.returncode == INCOMPLETE or (done.returncode and self._may_stay_incomplete())
-                if not is_loud or not NAMES_A_FILE.search(said):
-                    yield f"second copies in {words[1]}", f"exit code {done.returncode}: {done.stderr[-600:]!r}"
+        yield from self._asker(name).everything(name)
 
 
 def _breaches(host: Host, story: Story) -> Iterator[Breach]:

@@ -17,7 +17,7 @@ from contextlib import suppress
 from enum import Enum, Flag, auto
 from functools import partial
 from http.client import IncompleteRead
-from itertools import pairwise
+from itertools import accumulate, pairwise
 from pathlib import Path
 from select import select
 from subprocess import CompletedProcess
@@ -48,7 +48,7 @@ class Order(Enum):
 
     ANY = auto()
     IN_CHANNEL = auto()
-    # Also across the channels.
+    # Also across the channels, as in an unbroken store.
     BY_TIME = auto()
 
 
@@ -154,7 +154,7 @@ def _history(store: str, begin: str = "oldest") -> tuple[str, ...]:
 
 
 class Asker:
-    """Asks a store that should have all of `sent`. In the times of `outage`, an export must merge the channels."""
+    """Asks a store that should have all of `sent`. In the times of `outage`, no packet has waited for another."""
 
     def __init__(self, host: Host, store: str, sent: Sequence[Packet], outage: range) -> None:
         self._outage = outage
@@ -167,6 +167,8 @@ class Asker:
         self.excuse: re.Pattern[str] | None = None
         # The messages that no host has given to the store so far. An early reader can pass their place.
         self.never_stored: Collection[int] = ()
+        # The messages that the capture has missed. None of them has waited in its arbiter.
+        self.first_lost: Collection[int] = ()
         self._is_excused = False
         self._is_partial = self._has_said_partial = False
 
@@ -298,6 +300,23 @@ class Asker:
             times = [ns for label in got if (ns := self._packets[label].minute_ns) in self._outage]
             if times != sorted(times):
                 yield name, f"the time steps back: minutes {[(ns - times[0]) // MINUTE for ns in times]}"
+            elif late := self._overtaken(got):
+                yield name, f"{len(late)} messages come after later ones of other channels: {late[:9]}"
+
+    def _overtaken(self, got: Sequence[int]) -> list[int]:
+        """Give the labels that come too late. The arbiter may hold a packet until its channel has sent two more."""
+        due_ns: dict[int, int] = {}
+        for channel in {packet.channel for packet in self._sent}:
+            own = [packet for packet in self._sent if packet.channel == channel and packet.labels]
+            own = [packet for packet in own if packet.labels[0] not in self.first_lost]
+            for packet, later in zip(own, own[2:], strict=False):
+                due_ns.update(dict.fromkeys(packet.labels, later.minute_ns))
+
+        def due(label: int) -> int:
+            return self._packets[label].minute_ns if label in self.first_lost else due_ns.get(label, ALL.stop)
+
+        latest = accumulate((self._packets[label].minute_ns for label in got), max)
+        return [label for label, latest_ns in zip(got, latest, strict=True) if latest_ns > due(label)]
 
     def _judge_ending(self, code: int, errors: str) -> None:
         if code == INCOMPLETE and self.excuse and self.excuse.search(errors):
@@ -486,9 +505,9 @@ READERS = (
     Reader("merge", Asker.merge, Order.IN_CHANNEL, Kind.ALL),
     Reader("query", Asker.query, Order.ANY, SELECTIONS | Kind.DAY),
     Reader("/records", Asker.records, Order.ANY, Kind.FROM_TIME | Kind.NUMBERS),
-    Reader("ring play", Asker.play, Order.IN_CHANNEL, SELECTIONS),
-    Reader("history", Asker.tail, Order.IN_CHANNEL, Kind.ALL | Kind.FROM_TIME),
-    Reader("cursor", Asker.in_steps, Order.IN_CHANNEL, Kind.ALL | Kind.FROM_TIME | Kind.FROM_NUMBER),
+    Reader("ring play", Asker.play, Order.BY_TIME, SELECTIONS),
+    Reader("history", Asker.tail, Order.BY_TIME, Kind.ALL | Kind.FROM_TIME),
+    Reader("cursor", Asker.in_steps, Order.BY_TIME, Kind.ALL | Kind.FROM_TIME | Kind.FROM_NUMBER),
     Reader("feed answer", Asker.request, Order.IN_CHANNEL, Kind.REQUESTS),
     EarlyReader("old cursor at the end", Asker.begin_cursor, Moment.BEFORE_DAMAGE),
     EarlyReader("old cursor inside", partial(Asker.begin_cursor, share=0.6), Moment.BEFORE_DAMAGE),
