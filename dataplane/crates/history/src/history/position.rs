@@ -1,5 +1,6 @@
 //! The position of a reader in a feed, stored in a file.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::{fs, io};
@@ -48,6 +49,9 @@ pub struct Position {
     /// The streams that ended last, oldest first. Up to 0.7.0, only a position with parts had them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) ended: Option<Vec<StreamPosition>>,
+    /// By key, the first sequence that the reader has returned of a named stream. Only a repair below it is missed without a gap.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) first: BTreeMap<String, u64>,
     /// Imported messages before this capture time are not wanted, unless the position names their stream.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) since_ns: Option<i64>,

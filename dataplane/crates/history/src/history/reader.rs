@@ -39,7 +39,7 @@ use self::survey::Surveyor;
 use super::identity::{digest, protocol_of};
 use super::position::{Checkpoint, Move};
 use super::streams::{Extent, Streams, Verdict};
-use super::{DISORDER_NS, HistoryError, Position};
+use super::{DISORDER_NS, HistoryError, Position, StreamPosition};
 use crate::ring::feed::follow::Followed;
 use crate::ring::{ConsumerSettings, Received, StartAt, Wait};
 use crate::store::streams::renames::Renames;
@@ -402,6 +402,9 @@ impl<H: Host> Reader<H> {
 
     /// Adds to a position how far the reader has returned or reported the store's repairs, and which of them it does not want.
     pub(super) fn with_repairs(&self, mut position: Position) -> Position {
+        let named = position.streams.iter().chain(position.ended.iter().flatten());
+        let first = |own: &StreamPosition| self.streams.progress(&own.key).0.filter(|first| *first < own.next);
+        position.first = named.filter_map(|own| Some((own.key.clone(), first(own)?))).collect();
         position.since_ns = (self.since_ns > i64::MIN).then_some(self.since_ns);
         self.later_repairs.mark(position)
     }

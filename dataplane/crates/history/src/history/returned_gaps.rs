@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::{is_late, ring_key};
 use crate::store::scan::ScanMode;
-use crate::store::{QueryResult, Reader, Select, StoreError, WholeStore};
+use crate::store::{Select, StoreError, WholeStore};
 
 /// Gaps that a reader has returned, by their streams' keys in a ring. Their late fills came later.
 #[derive(Default)]
@@ -35,27 +35,20 @@ impl ReturnedGaps {
         if self.gaps.is_empty() {
             return Ok(0);
         }
-        let mut parts = WholeStore::open(store, ScanMode::Index)?.readers.into_iter();
-        parts.try_fold(0, |fills, reader| self.add_late_fills(reader, fills, is_stopped))
-    }
 
-    fn add_late_fills(
-        &self,
-        mut reader: Reader,
-        mut fills: u64,
-        is_stopped: &dyn Fn() -> bool,
-    ) -> Result<u64, StoreError> {
-        let filled = reader.streams().iter().enumerate().filter(|(_, info)| info.late_fills > 0);
-        let gaps = filled.filter_map(|(stream, info)| Some((stream, self.gaps.get(&ring_key(&info.key)?)?)));
-        for (stream, gaps) in gaps.collect::<Vec<_>>() {
-            for &(first, last) in gaps {
+        let mut fills = 0;
+        for mut reader in WholeStore::open(store, ScanMode::Index)?.readers {
+            let filled = reader.streams().iter().enumerate().filter(|(_, info)| info.late_fills > 0);
+            let gaps = filled.filter_map(|(stream, info)| Some((stream, self.gaps.get(&ring_key(&info.key)?)?)));
+            let gaps = Vec::from_iter(gaps.flat_map(|(stream, gaps)| gaps.iter().map(move |&gap| (stream, gap))));
+            for (stream, (first, last)) in gaps {
                 if fills > 0 && is_stopped() {
                     return Ok(fills);
                 }
-                let mut query = reader.query(Select::Sequence { stream, first, last });
-                while let Some(step) = query.step()? {
-                    fills += u64::from(matches!(step, QueryResult::Record(found) if is_late(&found.header)));
-                }
+                reader.find_record(Select::Sequence { stream, first, last }, |found| {
+                    fills += u64::from(is_late(&found.header));
+                    None::<()>
+                })?;
             }
         }
         Ok(fills)

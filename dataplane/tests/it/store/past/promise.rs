@@ -314,3 +314,30 @@ fn retention_that_passes_a_cursor_is_a_loss_although_older_fills_stay() {
         site.expect(NO_RING, &["--cursor", &site.cursor], 3, rest);
     }
 }
+
+#[test]
+fn a_replay_that_ends_inside_a_filled_gap_has_only_the_gap_that_stays() {
+    let site = Site::new();
+    site.segment(FIRST_DAY)
+        .messages(1..=3)
+        .record(RecordKind::Gap, 0, (4, 3), &9_u64.to_le_bytes())
+        .messages(10..=12)
+        .close();
+    refill(&site, 4..=9);
+
+    let time = format!("{}ns..{}ns", FIRST_DAY.time(2), FIRST_DAY.time(6));
+    assert_eq!(replay(&site, &["--time", &time]), (Some(0), "2..6".into()));
+}
+
+#[test]
+fn a_cursor_gets_no_warning_for_the_gaps_that_it_has_had_in_a_repaired_morning() {
+    let site = Site::new();
+    site.segment(FIRST_DAY).messages(7..=9).close();
+    let mut repair = site.segment(FIRST_DAY);
+    repair.store.set_clock(StampSource::File, 0);
+    repair.gap(1, 6).late(1, 1).late(3, 3).late(4, 4).late(6, 6).close();
+    site.expect(NO_RING, &["--from", "oldest", "--cursor", &site.cursor], 3, "1..1 gap 2..2 3..4 gap 5..5 6..9");
+
+    refill(&site, 2..=2);
+    site.expect(NO_RING, &["--cursor", &site.cursor], 0, "");
+}

@@ -500,3 +500,25 @@ fn an_earlier_salvage_hides_no_damage_that_stays() {
     expect(folder, "store verify own", 3);
     assert!(expect(folder, &format!("store repair own other {TIME}"), 3).contains("stays damaged"));
 }
+
+#[test]
+fn a_repaired_morning_that_outlives_its_day_is_no_loss_and_brings_no_pruned_time_back() {
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path();
+    let end_of_session = [[14, 0, 1, 1].as_slice(), &1_500_u32.to_le_bytes(), &[6, 0x2d, 0, 0, 0, 0]].concat();
+    let payload = |nth| if nth == 1_499 { end_of_session.clone() } else { pitch(nth) };
+    let day =
+        |day: u64, packets: Range<u64>| packets.map(move |nth| (1, (1 + 24 * day) * HOUR_MS + nth * 100, payload(nth)));
+    import_payloads(folder, "other", "cboe-pitch", day(0, 0..1_500));
+    import_payloads(folder, "own", "cboe-pitch", day(0, 500..1_500));
+    expect(folder, "store repair own other", 0);
+    import_payloads(folder, "own", "cboe-pitch", day(1, 0..1_500));
+
+    shell(folder, &format!("touch -d 2000-01-01 {}", segments(&folder.join("own"))[0].display()));
+    expect(folder, "store prune own --max-age 30days", 0);
+    let kept = messages(folder, "own");
+    expect(folder, "store query own", 0);
+
+    expect(folder, "store repair own other", 0);
+    assert_eq!(messages(folder, "own").len(), kept.len());
+}

@@ -231,7 +231,7 @@ impl<H: Host> Reader<H> {
 
     fn note_repair(&mut self, mut range: RepairedRange) {
         let (first_returned, next) = self.streams.progress(&range.key);
-        let first_lost = self.first_lost(&range.key);
+        let first_lost = self.store.all().filter_map(|records| records.lost(&range.key)?.first_in_order).min();
         let first_stored = self.first_stored(&range.key).into_iter().chain(first_lost).min();
 
         // A run that was lost as a whole is stored in order again. The source can have begun earlier than this host.
@@ -273,16 +273,6 @@ impl<H: Host> Reader<H> {
             totals.find_map(|totals| totals.class(RangeClass::Data).span().filter(|_| *totals.key == info.key))
         });
         of_parts.map(|(first, _)| first).min()
-    }
-
-    /// The lowest message of a stream that the reader has had in its place, before damage took it from the store.
-    fn first_lost(&self, key: &str) -> Option<u64> {
-        let of_parts = self.store.parts.iter().filter_map(|part| {
-            let lost = part.records.as_ref()?.lost(key)?;
-            let searched = self.later_repairs.settled.iter().find(|searched| searched.part == part.saved.part);
-            lost.first(searched.map_or(0, |searched| searched.arrival))
-        });
-        of_parts.min()
     }
 
     /// The reader returns a message or a gap. It has then reached some pending messages, or passed them.

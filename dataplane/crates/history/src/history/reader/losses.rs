@@ -141,7 +141,7 @@ impl<H: Host> Reader<H> {
 
     /// Whether the next message of a stream in some part is below `end`.
     fn has_unread_before(&mut self, key: &str, next: Option<u64>, end: u64) -> Result<bool, HistoryError> {
-        for records in self.store.parts.iter_mut().filter_map(|part| part.records.as_mut()) {
+        for records in self.store.all_mut() {
             let (Some((stream, _)), offset) = (records.stream(key), records.next_arrival()) else { continue };
             let select = match next {
                 Some(first) if first >= end => break,
@@ -161,16 +161,10 @@ impl<H: Host> Reader<H> {
 
     /// Whether a gap record covers these sequences. A start behind a lost end writes one, and it looks like a gap of the feed.
     fn is_in_recorded_gap(&mut self, key: &str, first: u64, last: u64) -> Result<bool, HistoryError> {
-        for records in self.store.parts.iter_mut().filter_map(|part| part.records.as_mut()) {
-            let Some((stream, _)) = records.stream(key) else { continue };
-            let gap = records.find(Select::Sequence { stream, first: last, last }, |found| {
-                (found.header.kind == RecordKind::Gap && found.header.sequence <= first).then_some(())
-            })?;
-            if gap.is_some() {
-                return Ok(true);
-            }
-        }
-        Ok(false)
+        let gaps = self.store.find(key, (last, last), |_, found| {
+            (found.header.kind == RecordKind::Gap && found.header.sequence <= first).then_some(())
+        })?;
+        Ok(!gaps.is_empty())
     }
 
     /// Makes a gap ready that no record shows. It gets the last known time.

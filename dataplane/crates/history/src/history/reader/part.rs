@@ -11,7 +11,7 @@ use crate::history::stored::{Entry, StoredRecords};
 use crate::store::order::Parts;
 use crate::store::read::moved_streams;
 use crate::store::scan::Damage;
-use crate::store::{Segment, StoreError, parts};
+use crate::store::{FoundRecord, Segment, Select, StoreError, parts};
 use crate::units::NANOS_PER_MILLI;
 use crate::wire::tri::RangeClass;
 
@@ -262,6 +262,25 @@ impl Store {
         self.parts.iter().filter_map(|part| part.records.as_ref())
     }
 
+    pub fn all_mut(&mut self) -> impl Iterator<Item = &mut StoredRecords> {
+        self.parts.iter_mut().flat_map(|part| &mut part.records)
+    }
+
+    /// For each part, the first result of `take` for a stream's records with these sequences. `take` gets the part's index too.
+    pub fn find<T>(
+        &mut self,
+        key: &str,
+        (first, last): (u64, u64),
+        take: impl Fn(usize, &FoundRecord<'_>) -> Option<T>,
+    ) -> Result<Vec<T>, StoreError> {
+        let of_parts = self.parts.iter_mut().enumerate().filter_map(|(index, part)| {
+            let records = part.records.as_mut()?;
+            let select = Select::Sequence { stream: records.stream(key)?.0, first, last };
+            records.find(select, |found| take(index, found)).transpose()
+        });
+        of_parts.collect()
+    }
+
     /// The keys of the streams, with repetitions.
     pub fn keys(&self) -> impl Iterator<Item = &str> {
         self.all().flat_map(StoredRecords::keys)
@@ -275,8 +294,7 @@ impl Store {
     /// For each stream with messages before the places in the parts, the number after the highest one.
     pub fn passed(&mut self) -> Result<HashMap<Arc<str>, u64>, StoreError> {
         let mut passed = HashMap::new();
-        let mut all = self.parts.iter_mut().flat_map(|part| &mut part.records);
-        all.try_for_each(|records| records.add_passed(&mut passed)).map(|()| passed)
+        self.all_mut().try_for_each(|records| records.add_passed(&mut passed)).map(|()| passed)
     }
 
     /// It changes with [`StoredRecords::edition`] of any part.
@@ -306,6 +324,6 @@ impl Store {
 
 impl Parts for Store {
     fn readers(&mut self) -> Vec<&mut crate::store::Reader> {
-        self.parts.iter_mut().flat_map(|part| &mut part.records).map(StoredRecords::reader_mut).collect()
+        self.all_mut().map(StoredRecords::reader_mut).collect()
     }
 }

@@ -7,11 +7,15 @@ use super::part::OWN;
 use super::{Host, Reader};
 use crate::history::position::{ENDED_MAX, PartPosition};
 use crate::history::{DISORDER_NS, HistoryError, Position, StreamPosition, is_late};
-use crate::store::{RecordKind, Segment, Select, StampSource, StoreError};
+use crate::store::{FoundRecord, RecordKind, Segment, Select, StampSource, StoreError};
 
 /// The last block of a capture's segment can be from a repair.
 fn is_of_capture(file: &Segment) -> bool {
     file.info.stamp_source != StampSource::File || file.summary.stamp_source != StampSource::File
+}
+
+fn time_of_message(_part: usize, found: &FoundRecord<'_>) -> Option<i64> {
+    (found.header.kind == RecordKind::Message).then_some(found.header.capture_ns)
 }
 
 impl<H: Host> Reader<H> {
@@ -83,18 +87,9 @@ impl<H: Host> Reader<H> {
 
     /// The capture time of the first stored message of a stream with this number, or else with a higher one.
     pub(super) fn message_ns(&mut self, key: &str, first: u64) -> Result<Option<i64>, StoreError> {
-        for last in [first, u64::MAX] {
-            for records in self.store.parts.iter_mut().filter_map(|part| part.records.as_mut()) {
-                let Some((stream, _)) = records.stream(key) else { continue };
-                let found = records.find(Select::Sequence { stream, first, last }, |found| {
-                    (found.header.kind == RecordKind::Message).then_some(found.header.capture_ns)
-                })?;
-                if found.is_some() {
-                    return Ok(found);
-                }
-            }
-        }
-        Ok(None)
+        let times = self.store.find(key, (first, first), time_of_message)?;
+        let times = if times.is_empty() { self.store.find(key, (first, u64::MAX), time_of_message)? } else { times };
+        Ok(times.into_iter().min())
     }
 
     pub(super) fn resume_part(

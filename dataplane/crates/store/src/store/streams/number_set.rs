@@ -33,6 +33,14 @@ impl NumberSet {
         self.0.len()
     }
 
+    /// The parts of a range that the set has, in order.
+    pub fn among(&self, (first, last): (u64, u64)) -> Vec<(u64, u64)> {
+        let own = self.0.range(..=last).rev().take_while(|(_, high)| **high >= first);
+        let mut parts = Vec::from_iter(own.map(|(&low, &high)| (low.max(first), high.min(last))));
+        parts.reverse();
+        parts
+    }
+
     /// The parts of a range that the set does not have, in order.
     pub fn absent(&self, (first, last): (u64, u64)) -> Vec<(u64, u64)> {
         let (mut absent, mut top) = (Vec::new(), Some(last));

@@ -53,9 +53,7 @@ impl Duplicates {
             }
 
             let earlier = seen.entry(fact.key.to_string()).or_default();
-            let mut new = NumberSet::default();
-            earlier.absent(fact.numbers).into_iter().for_each(|numbers| new.add(numbers));
-            for numbers in new.absent(fact.numbers) {
+            for numbers in earlier.among(fact.numbers) {
                 let duplicate = self.0.entry(arrivals.1).or_default();
                 duplicate.arrival_first = arrivals.0;
                 duplicate.numbers.entry(fact.key.to_string()).or_default().add(numbers);

@@ -53,9 +53,7 @@ pub struct LostStream {
     /// If it began there.
     pub(crate) groups: SideGroups,
     /// The lowest message that was stored in order.
-    first_in_order: Option<u64>,
-    /// The lowest late fill, and the arrival index behind its segment.
-    first_fill: Option<(u64, u64)>,
+    pub first_in_order: Option<u64>,
 }
 
 impl LostStream {
@@ -63,18 +61,9 @@ impl LostStream {
         self.numbers = around(self.numbers, fact.numbers);
         self.times = around(self.times, fact.times);
         self.ends = around(self.ends, (arrival_next, arrival_next));
-
-        let (first, _) = fact.numbers;
-        match fact.kind {
-            Kind::Filled => self.first_fill = self.first_fill.into_iter().chain([(first, arrival_next)]).min(),
-            _ => self.first_in_order = self.first_in_order.into_iter().chain([first]).min(),
+        if fact.kind == Kind::Stored {
+            self.first_in_order = self.first_in_order.into_iter().chain([fact.numbers.0]).min();
         }
-    }
-
-    /// The lowest of its messages. A late fill counts only if it was stored before this arrival index.
-    pub fn first(&self, fills_before: u64) -> Option<u64> {
-        let fill = self.first_fill.filter(|(_, arrival_next)| *arrival_next <= fills_before);
-        self.first_in_order.into_iter().chain(fill.map(|(first, _)| first)).min()
     }
 }
 
@@ -99,7 +88,6 @@ pub(crate) fn add_lost_streams(
                 ends: (arrival_next, arrival_next),
                 groups: SideGroups::default(),
                 first_in_order: None,
-                first_fill: None,
             };
             all.entry(fact.key.to_string()).or_insert(new).add(fact, arrival_next);
         }

@@ -99,7 +99,12 @@ impl Stream {
 
     /// Drops such fills of pruned time. They would seem to be a session, and would prove the time between them.
     pub(super) fn forget_lone_fills(&mut self, kept_from: i64) {
-        let lowest = self.lowest().unwrap_or(u64::MAX);
+        // A repaired morning has its own gap record, which goes with its fills.
+        let timed = self.claims.iter().filter(|claim| claim.is_timed()).map(|claim| claim.numbers.0);
+        let in_order = timed.min().unwrap_or(u64::MAX);
+        let is_old_fill =
+            |claim: &Claim| claim.kind == Kind::Filled && claim.numbers.1 < in_order && claim.times.1 < kept_from;
+        let lowest = if self.claims.iter().any(is_old_fill) { in_order } else { self.lowest().unwrap_or(u64::MAX) };
         let had_claims = !self.claims.is_empty();
         self.claims.retain(|claim| claim.numbers.1 >= lowest || claim.times.1 >= kept_from);
         if had_claims && self.claims.is_empty() {

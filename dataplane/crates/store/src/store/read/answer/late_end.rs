@@ -215,7 +215,7 @@ fn follow(reader: &mut Reader, borders: &mut [Option<Border>], lags: &[&[Lag]]) 
 
         let mut from = 0;
         while let Some(block) = next_block(reader, segment, from, borders)? {
-            let mut search = Search::of_block(reader, segment, block);
+            let mut search = Search::of_block(&[Select::All], reader, segment, block);
             // The query itself reports the damage that concerns it.
             while let Some(next) = search.next(reader)? {
                 let Next::Record(record) = &next else { continue };

@@ -72,8 +72,6 @@ struct Session {
     /// The stream of its last message, and whether the usual reading has brought that.
     stream: Option<usize>,
     is_usual: bool,
-    /// All unread messages below this place are late.
-    fetched_to: Place,
     /// The gaps that wait for their fills.
     held: VecDeque<Mark>,
     /// Its last message, if that was late and has not been checked for the end of its run.
@@ -240,8 +238,8 @@ impl Merge {
 
     /// The place below which the usual reading brings no more messages of a session.
     fn reached(&self, session: usize) -> Place {
-        let Session { stream, fetched_to, .. } = self.sessions[session];
-        let current = stream.map(|stream| &self.runs.all[stream]);
+        let fetched_to = self.late.fetched_to(session);
+        let current = self.sessions[session].stream.map(|stream| &self.runs.all[stream]);
         current.map_or(fetched_to, |run| fetched_to.max(run.place(run.next())))
     }
 
@@ -284,7 +282,6 @@ impl Merge {
         self.change(session);
         let has_more = self.late.fetch_below(session, end, trusted, parts, &self.runs)?;
         self.late.prepare(session, parts, &self.runs)?;
-        self.sessions[session].fetched_to = end;
         self.set_due(session);
         Ok(has_more)
     }
@@ -296,7 +293,7 @@ impl Merge {
         let end = match usual.header.kind {
             RecordKind::Message | RecordKind::StreamBegin => run.place(usual.header.sequence),
             RecordKind::Gap | RecordKind::Lost => run.place(usual.last.saturating_add(1)),
-            RecordKind::StreamEnd => self.sessions[session].fetched_to,
+            RecordKind::StreamEnd => self.late.fetched_to(session),
             RecordKind::Raw | RecordKind::SideState => return Ok(None),
         };
 
