@@ -93,11 +93,8 @@ impl Reader {
         for (first, last) in Vec::from_iter(self.duplicates.arrivals()) {
             let mut query = self.query(Select::Arrival { first, last });
             while let Some(result) = query.step()? {
-                if let QueryResult::Damage(damage) = result
-                    && damage.is_of_second_copies()
-                {
-                    all.push(*damage);
-                }
+                let QueryResult::Damage(damage) = result else { continue };
+                all.extend(damage.is_of_second_copies().then_some(*damage));
             }
         }
         all.dedup_by(|a, b| a.file == b.file);

@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
-use super::merge::Parts;
 use super::runs::Run;
+use super::scope::Parts;
 use crate::store::{FoundRecord, Select, StoreError};
 use crate::wire::tri::{RecordHeader, RecordKind};
 
@@ -42,7 +42,7 @@ impl Mark {
 
 /// The marks that come before all other records.
 pub(super) struct Marks {
-    /// See [`Scope::is_for_ring`](super::merge::Scope::is_for_ring).
+    /// See [`Scope::is_for_ring`](super::scope::Scope::is_for_ring).
     pub is_for_ring: bool,
     ready: VecDeque<Mark>,
     taken: Option<Mark>,

@@ -10,39 +10,18 @@ use std::collections::VecDeque;
 
 use super::late::Late;
 use super::marks::{Mark, Marks};
-use super::runs::{Place, Progress, Runs};
+use super::runs::{Place, Runs};
+use super::scope::{Parts, Progress, Scope};
 use crate::store::read::answer::tournament::Tournament;
 use crate::store::read::query::envelopes::Enveloped;
 use crate::store::segments::scan::Damage;
-use crate::store::{FoundRecord, QueryResult, Reader, Select, StoreError};
+use crate::store::{FoundRecord, QueryResult, Select, StoreError};
 use crate::units::NANOS_PER_MILLI;
 use crate::wire::tri::{FLAG_LATE_FILL, RecordHeader, RecordKind};
 
 /// A late message waits so long for the usual messages before it, because the clock of a repair's source can be behind.
 /// Fetching these instead reads their block a second time.
 const WAIT_NS: i64 = 10 * NANOS_PER_MILLI;
-
-/// The parts of a store. They must keep their segments while a merge uses them.
-pub trait Parts {
-    fn readers(&mut self) -> Vec<&mut Reader>;
-}
-
-/// What the caller of a merge reads.
-pub struct Scope {
-    pub parts: Vec<PartScope>,
-    /// A run that has not begun needs no block that ends before this capture time.
-    pub since_ns: i64,
-    /// Each run gets its beginning, its gaps and its end in their places among its messages, as in a ring.
-    /// Otherwise each such record comes once as it is stored, and a gap after its fills.
-    pub is_for_ring: bool,
-}
-
-pub struct PartScope {
-    /// The usual reading has the records that any of these selects.
-    pub selects: Vec<Select>,
-    /// It continues at this arrival index.
-    pub arrival: u64,
-}
 
 /// The next record of the usual reading.
 pub struct Usual {
