@@ -82,7 +82,9 @@ NAMED = {
         is_noticed_late=True,
         first_source_drops=0.3,
     ),
-    "shuffled": Plot((Night(),), ("08:03", "12:03"), (("10:33", "11:33"),), step_minutes=10, is_imported_backwards=True),
+    "shuffled": Plot(
+        (Night(),), ("08:03", "12:03"), (("10:33", "11:33"),), step_minutes=10, is_imported_backwards=True
+    ),
     # The damage takes a gap record together with the last messages of its run.
     "one-bit": Plot((Night(((Harm.LAST_BLOCK, LAST),)),), ("15:03",), (("15:15", "15:25"),)),
     # The archive has the lost segment with its gap, and also the repair of all its messages.

@@ -221,7 +221,7 @@ fn the_server_waits_for_its_store() {
 }
 
 #[test]
-fn a_replay_keeps_the_rest_of_a_gap_and_counts_late_fills_without_a_place() {
+fn a_replay_keeps_the_rest_of_a_gap_and_plays_late_fills_without_their_gap() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut writer = Writer::open(folder.path(), "r0");
     let far = 1 << 40;
@@ -235,8 +235,7 @@ fn a_replay_keeps_the_rest_of_a_gap_and_counts_late_fills_without_a_place() {
     assert_eq!((code, got), (Some(3), ranges(&[("message", 13, 13), ("gap", 14, 20)])), "{log}");
     // The gap has arrival index 10.
     let (code, log, got) = played(folder.path(), &["--arrival", "11.."]);
-    assert_eq!((code, got), (Some(3), ranges(&[("message", far + 1, far + 5)])), "{log}");
-    assert!(log.contains("4 late fills left out"), "{log}");
+    assert_eq!((code, got), (Some(3), ranges(&[&all[2..], &rest].concat())), "{log}");
 }
 
 #[test]

@@ -49,6 +49,7 @@ fn small() -> SyncSettings {
 fn records(seed: u64, count: u64) -> Vec<(StreamId, Kept)> {
     let mut random = Pcg64Mcg::seed_from_u64(seed);
     let mut next = [1u64, 1000];
+    let mut unfilled = [None; 2];
     let mut out = Vec::new();
     for at in 0..count {
         let stream = random.random_range(0..2usize);
@@ -67,10 +68,11 @@ fn records(seed: u64, count: u64) -> Vec<(StreamId, Kept)> {
                 kept.kind = RecordKind::Gap;
                 kept.body = (kept.sequence + 4).to_le_bytes().to_vec();
                 next[stream] += 5;
+                unfilled[stream] = Some(kept.sequence + 2);
             }
-            1 if kept.sequence > 20 => {
+            1 if let Some(sequence) = unfilled[stream].take() => {
                 kept.flags = FLAG_LATE_FILL;
-                kept.sequence -= 15;
+                kept.sequence = sequence;
             }
             _ => next[stream] += 1,
         }
