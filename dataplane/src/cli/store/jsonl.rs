@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::time_text;
-use crate::feed::rows::text::{is_bare, push_eight_digits, push_hex, push_pair, push_signed, push_unsigned};
+use crate::feed::rows::text::{push_eight_digits, push_hex, push_pair, push_signed, push_string, push_unsigned};
 use crate::store::export::send_unix_ns;
 use crate::store::{FoundRecord, NO_TIME, RecordKind, clock_name};
 use crate::units::NANOS_PER_SECOND;
@@ -110,12 +110,8 @@ impl Lines {
         numbers.push(out, b",\"sequence\":", |out| push_unsigned(out, header.sequence));
         out.extend_from_slice(b",\"side\":\"");
         out.push(header.side.letter() as u8);
-        if is_bare(key.as_bytes()) {
-            push_name(out, b"\",\"stream\":\"", key);
-        } else {
-            out.extend_from_slice(b"\",\"stream\":");
-            serde_json::to_writer(&mut *out, key).expect("a list of bytes takes any text");
-        }
+        out.extend_from_slice(b"\",\"stream\":");
+        push_string(out, key);
         out.extend_from_slice(b"}\n");
     }
 }

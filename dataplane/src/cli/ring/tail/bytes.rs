@@ -1,23 +1,21 @@
 //! `sluice ring tail` for records of an unknown type: prints them as bytes.
 
-use std::io::Write;
 use std::time::Duration;
 
-use serde_json::json;
-
-use super::{Args, Course, Ended, Losses, Out, hex, is_over, unopened};
+use super::{Args, Course, Ended, Idle, Losses, Out, unopened};
 use crate::cli::ring::failure;
+use crate::feed::rows::text::{push_hex, push_pair, push_unsigned};
 use crate::ring::{BytesConsumer, ConsumerSettings, Received, StartAt, Wait};
 use crate::sys::clock;
 
 /// Pause between two checks of the ring. A reader that slept on the futex would cost the producer a system call for each record.
 const LOOK_EVERY: Duration = Duration::from_millis(1);
 
-pub(super) fn print(args: &Args, start: StartAt, out: &mut Out<'_>) -> Result<(), Ended> {
+pub(super) fn print(args: &Args, start: StartAt, out: &mut Out) -> Result<(), Ended> {
     let settings = ConsumerSettings { register: false, sleeps: false, follow: args.follow, ..Default::default() };
     let mut reader = BytesConsumer::open_any(&args.ring, start, &settings).map_err(|error| unopened(args, error))?;
     let (mut records, mut losses, mut record) = (0, Losses::new(out), Vec::new());
-    let mut idle_since = clock::monotonic_ns();
+    let mut idle = Idle::new(args);
 
     while args.count.is_none_or(|count| records < count) {
         let received = reader.recv(Wait::Spin, Duration::ZERO, &mut record);
@@ -27,19 +25,17 @@ pub(super) fn print(args: &Args, start: StartAt, out: &mut Out<'_>) -> Result<()
 
         match received {
             Received::Record { sequence, .. } => {
-                match out.json {
-                    true => writeln!(out.out, "{}", json!({"ring_sequence": sequence, "bytes": hex(&record)}))?,
-                    false => writeln!(out.out, "{sequence} {}", hex(&record))?,
-                }
-                (records, idle_since) = (records + 1, clock::monotonic_ns());
+                push_line(&mut out.lines, sequence, &record, args.json);
+                out.flush_if_full()?;
+                records += 1;
             }
             // Only some polls search for the end of a gap.
-            Received::TimedOut if reader.lag() > 0 && reader.geometry().is_sparse() => {}
-            Received::TimedOut if is_over(args.idle, idle_since) => {
+            Received::TimedOut if reader.lag() > 0 && reader.geometry().is_sparse() => out.flush()?,
+            Received::TimedOut if idle.is_over(records) => {
                 return Ok(out.end_in_copies(reader.unproved_ends())?);
             }
             Received::TimedOut => {
-                out.out.flush()?;
+                out.flush()?;
                 clock::sleep(LOOK_EVERY);
             }
             Received::Stalled | Received::Resumed => {}
@@ -55,4 +51,18 @@ pub(super) fn print(args: &Args, start: StartAt, out: &mut Out<'_>) -> Result<()
         }
     }
     Ok(())
+}
+
+fn push_line(line: &mut Vec<u8>, sequence: u64, record: &[u8], is_json: bool) {
+    if is_json {
+        line.extend_from_slice(b"{\"bytes\":\"");
+        push_hex(line, record);
+        push_pair(line, b"\",\"ring_sequence\":", sequence);
+        line.push(b'}');
+    } else {
+        push_unsigned(line, sequence);
+        line.push(b' ');
+        push_hex(line, record);
+    }
+    line.push(b'\n');
 }

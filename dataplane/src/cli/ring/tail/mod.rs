@@ -1,29 +1,31 @@
 //! `sluice ring tail`: prints the records of a ring as they come. Records of a feed are decoded.
 
 mod bytes;
+mod lines;
 mod past;
 
-use std::io::{BufWriter, Write};
+use std::io::{StdoutLock, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::{duration, failure, inspect_first, warn_of_new_ring};
 use crate::cli::{Exit, Failure, Outcome};
-use crate::feed::messages::{Message, Value as Field};
 use crate::ring::feed::follow::{FeedFollower, Followed};
 use crate::ring::inspect::Inspected;
 use crate::ring::{ConsumerSettings, Received, RingError, StartAt, Wait};
 use crate::sys::clock;
 use crate::units::counted;
 use crate::values;
-use crate::wire::feed_record::{FeedMeta, FeedRecord};
+use crate::wire::feed_record::FeedMeta;
 
 /// Longest wait for a record. A new record ends it early.
 const WAIT: Duration = Duration::from_millis(100);
 /// Checks before a sleep: printing need not be fast.
 const SPINS: u32 = 0;
+/// While records keep coming, their lines are written in pieces of about this size.
+const LINES_BYTES: usize = 64 << 10;
 
 /// Pause between two checks for the writer.
 const WRITER_EVERY: Duration = Duration::from_millis(20);
@@ -127,13 +129,9 @@ impl Args {
 }
 
 pub fn run(mut args: Args) -> Outcome {
-    let stdout = std::io::stdout().lock();
-    let out: Box<dyn Write> = match args.store {
-        Some(_) => Box::new(BufWriter::with_capacity(1 << 16, stdout)),
-        None => Box::new(stdout),
-    };
     let mut out = Out {
-        out,
+        stdout: std::io::stdout().lock(),
+        lines: Vec::new(),
         json: args.json,
         has_store: args.store.is_some(),
         was_first: false,
@@ -155,7 +153,8 @@ pub fn run(mut args: Args) -> Outcome {
             break result;
         }
     };
-    match result {
+    let flushed = out.flush().map_err(Ended::Output);
+    match result.and(flushed) {
         // The reader has closed the pipe.
         Err(Ended::Output(error)) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(Exit::Done),
         Err(Ended::Output(error)) => Err(Failure::host(format!("stdout: {error}"))),
@@ -165,7 +164,7 @@ pub fn run(mut args: Args) -> Outcome {
 }
 
 /// The ring at the path. With `--follow`, waits for its writer. Then the output begins with its first record.
-fn ring_of(args: &mut Args, began_ns: i64, out: &mut Out<'_>) -> Result<Inspected, Failure> {
+fn ring_of(args: &mut Args, began_ns: i64, out: &mut Out) -> Result<Inspected, Failure> {
     let mut reported = false;
     loop {
         let error = match inspect_first(&args.ring) {
@@ -207,8 +206,10 @@ impl From<std::io::Error> for Ended {
     }
 }
 
-struct Out<'a> {
-    pub out: Box<dyn Write + 'a>,
+struct Out {
+    stdout: StdoutLock<'static>,
+    /// The lines that are not written yet.
+    lines: Vec<u8>,
     json: bool,
     /// The command reads a store too.
     has_store: bool,
@@ -222,7 +223,30 @@ struct Out<'a> {
     missing: Vec<String>,
 }
 
-impl Out<'_> {
+impl Out {
+    fn flush(&mut self) -> std::io::Result<()> {
+        let written = self.stdout.write_all(&self.lines);
+        self.lines.clear();
+        written.and_then(|()| self.stdout.flush())
+    }
+
+    fn flush_if_full(&mut self) -> std::io::Result<()> {
+        if self.lines.len() < LINES_BYTES { Ok(()) } else { self.flush() }
+    }
+
+    /// How long the command may wait for the next record. A line never waits, so it only looks while it has one.
+    fn wait(&self) -> Duration {
+        if self.lines.is_empty() { WAIT } else { Duration::ZERO }
+    }
+
+    fn record(&mut self, record: &Followed<'_>) -> std::io::Result<()> {
+        match self.json {
+            true => lines::push_json(&mut self.lines, record),
+            false => lines::push_text(&mut self.lines, record, self.has_store),
+        }
+        self.flush_if_full()
+    }
+
     /// Reports what the output lacks. `partial`: the user has asked for what there is.
     fn finish(mut self, partial: bool) -> Outcome {
         if self.missed > 0 {
@@ -244,10 +268,11 @@ impl Out<'_> {
     /// Prints a line that is no record.
     pub fn marker(&mut self, what: &str, details: Value) -> std::io::Result<()> {
         match self.json {
-            true => writeln!(self.out, "{}", json!({"marker": what, "details": details})),
-            false if details.is_null() => writeln!(self.out, "-- {what}"),
-            false => writeln!(self.out, "-- {what} {details}"),
+            true => writeln!(self.lines, "{}", json!({"marker": what, "details": details}))?,
+            false if details.is_null() => writeln!(self.lines, "-- {what}")?,
+            false => writeln!(self.lines, "-- {what} {details}")?,
         }
+        self.flush()
     }
 
     /// Reports that one part of a feed has failed. The others continue.
@@ -306,12 +331,12 @@ struct Losses {
 }
 
 impl Losses {
-    fn new(out: &Out<'_>) -> Losses {
+    fn new(out: &Out) -> Losses {
         Losses { printed: (0, 0), has_begun: out.was_first }
     }
 
     /// `now` has the reader's lapped and skipped records. `has_begun`: it has got a record, or has reached the head.
-    fn note(&mut self, out: &mut Out<'_>, now: (u64, u64), has_begun: bool) -> std::io::Result<()> {
+    fn note(&mut self, out: &mut Out, now: (u64, u64), has_begun: bool) -> std::io::Result<()> {
         let (lapped, skipped) = std::mem::replace(&mut self.printed, now);
         out.missed += if self.has_begun { now.0 - lapped } else { 0 };
         self.has_begun |= has_begun;
@@ -323,15 +348,15 @@ impl Losses {
     }
 }
 
-fn feed(args: &Args, start: StartAt, out: &mut Out<'_>) -> Result<(), Ended> {
+fn feed(args: &Args, start: StartAt, out: &mut Out) -> Result<(), Ended> {
     let settings =
         ConsumerSettings { name: "sluice ring tail".into(), follow: args.follow, ..ConsumerSettings::default() };
     let mut follower = FeedFollower::open(&args.ring, start, &settings).map_err(|error| unopened(args, error))?;
     let (mut records, mut losses, mut not_held) = (0, Losses::new(out), 0_u64);
-    let mut idle_since = clock::monotonic_ns();
+    let mut idle = Idle::new(args);
 
     while args.count.is_none_or(|count| records < count) {
-        let received = match follower.recv(Wait::Futex { spins: SPINS }, WAIT) {
+        let received = match follower.recv(Wait::Futex { spins: SPINS }, out.wait()) {
             Err(error) if error.is_of_part() => {
                 out.part_fault(&error)?;
                 continue;
@@ -342,11 +367,11 @@ fn feed(args: &Args, start: StartAt, out: &mut Out<'_>) -> Result<(), Ended> {
         let event = match received.into_record::<()>() {
             Ok(record) => {
                 losses.note(out, (record.lapped, record.skipped), true)?;
-                print_feed(out, &record)?;
+                out.record(&record)?;
                 if let Some(last) = record.gap_last.filter(|_| record.meta.flags & FeedMeta::FLAG_NOT_HELD != 0) {
                     not_held = not_held.saturating_add(last.saturating_sub(record.meta.sequence)).saturating_add(1);
                 }
-                (records, idle_since) = (records + 1, clock::monotonic_ns());
+                records += 1;
                 continue;
             }
             Err(event) => event,
@@ -356,13 +381,13 @@ fn feed(args: &Args, start: StartAt, out: &mut Out<'_>) -> Result<(), Ended> {
         let (follows, has_counted_change) = (follower.follows(), follower.has_counted_change());
         let course = Course { follows, has_counted_change, unproved_ends: follower.unproved_ends() };
         let continues = out.producer_event(&event, course, args)?;
-        out.out.flush()?;
+        out.flush()?;
 
         if !continues {
             break;
         }
         // In a new mirror, a message can wait for the key of its stream.
-        if event == Received::TimedOut && follower.lag() == 0 && is_over(args.idle, idle_since) {
+        if event == Received::TimedOut && idle.is_over(records) && follower.lag() == 0 {
             out.end_in_copies(course.unproved_ends)?;
             break;
         }
@@ -378,102 +403,24 @@ fn is_over(idle: Option<Duration>, since_ns: i64) -> bool {
     idle.is_some_and(|idle| clock::monotonic_ns() - since_ns >= idle.as_nanos() as i64)
 }
 
-/// A feed's record as (key, value) pairs in a fixed order.
-fn print_feed(out: &mut Out<'_>, record: &Followed<'_>) -> std::io::Result<()> {
-    let meta = &record.meta;
-    let kind = record.record.map_or("unknown", FeedRecord::label);
-    let stream = record.stream.map_or_else(|| format!("#{}", meta.stream_index), str::to_owned);
-    let side = char::from(b'A'.wrapping_add(meta.side));
-    let send = (meta.send_ns != FeedMeta::NO_SEND_TIME).then_some(meta.send_ns);
-    let (message, fields) = decoded(record);
-    if out.json {
-        let mut line = Map::new();
-        line.insert("ring_sequence".into(), json!((record.ring_sequence > 0).then_some(record.ring_sequence)));
-        line.insert("kind".into(), json!(kind));
-        line.insert("stream".into(), json!(stream));
-        line.insert("sequence".into(), json!(meta.sequence));
-        line.insert("last".into(), json!(record.gap_last));
-        line.insert("side".into(), json!(side.to_string()));
-        line.insert("flags".into(), json!(meta.flags));
-        line.insert("capture_ns".into(), json!(meta.capture_ns));
-        line.insert("send_ns".into(), json!(send));
-        line.insert("stamp_source".into(), json!(meta.stamp_source));
-        line.insert("clock_epoch".into(), json!(meta.clock_epoch));
-        line.insert("body".into(), json!(hex(record.body)));
-        line.insert("message".into(), json!(message));
-        line.insert("fields".into(), Value::Object(fields));
-        return writeln!(out.out, "{}", Value::Object(line));
-    }
-    let range = match (record.record, record.gap_last) {
-        (Some(FeedRecord::Gap), Some(last)) if meta.flags & FeedMeta::FLAG_NOT_HELD != 0 => {
-            let place = if out.has_store { "neither in the ring nor in the store" } else { "not in this ring" };
-            format!("{} .. {last} ({place})", meta.sequence)
-        }
-        (Some(FeedRecord::Gap), Some(last)) => format!("{} .. {last}", meta.sequence),
-        (Some(FeedRecord::StreamBegin), _) if meta.flags & FeedMeta::FLAG_END_MARK != 0 => {
-            format!("{} (the feed's end mark)", meta.sequence)
-        }
-        (Some(FeedRecord::SideState), _) => {
-            format!("{side} {}", if meta.flags & FeedMeta::FLAG_LIVE != 0 { "live" } else { "silent" })
-        }
-        _ => format!("{} {side}", meta.sequence),
-    };
-    // Another process gave the key, so control characters are escaped for the terminal.
-    let stream = stream.escape_debug();
-    // A record of the store has no number in the ring.
-    match record.ring_sequence {
-        0 => write!(out.out, "-")?,
-        number => write!(out.out, "{number}")?,
-    }
-    write!(out.out, " {stream} {kind} {range} captured {}", meta.capture_ns)?;
-    if let Some(send) = send {
-        write!(out.out, " sent {send}")?;
-    }
-    match message {
-        Some(name) => {
-            write!(out.out, " {}", name.escape_debug())?;
-            fields.iter().try_for_each(|(name, value)| write!(out.out, " {name}={}", plain(value)))?;
-        }
-        None if !record.body.is_empty() => write!(out.out, " {}", hex(record.body))?,
-        None => {}
-    }
-    writeln!(out.out)
+/// Measures the time without a record. It reads the clock only when there is none.
+struct Idle {
+    limit: Option<Duration>,
+    records: u64,
+    since_ns: i64,
 }
 
-fn plain(value: &Value) -> String {
-    value.as_str().map_or_else(|| value.to_string(), |text| text.escape_debug().to_string())
-}
-
-/// Type and fields of an IEX message; empty for other records.
-fn decoded(record: &Followed<'_>) -> (Option<String>, Map<String, Value>) {
-    let mut fields = Map::new();
-    let is_iex = record.stream.is_some_and(|stream| stream.starts_with("iex-tp/"));
-    if !is_iex || record.record != Some(FeedRecord::Message) {
-        return (None, fields);
+impl Idle {
+    fn new(args: &Args) -> Idle {
+        Idle { limit: args.idle, records: 0, since_ns: clock::monotonic_ns() }
     }
-    let Ok(message) = Message::decode(record.body) else { return (None, fields) };
-    if let Some(symbol) = message.symbol() {
-        fields.insert("symbol".into(), json!(String::from_utf8_lossy(symbol.as_bytes())));
-    }
-    fields.insert("timestamp_ns".into(), json!(message.timestamp_ns()));
-    message.fields(|name, value| {
-        fields.insert(name.into(), field(value));
-    });
-    (Some(char::from(message.kind()).to_string()), fields)
-}
 
-fn field(value: Field<'_>) -> Value {
-    match value {
-        Field::Unsigned(number) => json!(number),
-        Field::Signed(number) => json!(number),
-        Field::Text(text) => json!(String::from_utf8_lossy(text).trim_end()),
+    /// The command has found no record, after so many in all. Returns whether it has waited enough.
+    fn is_over(&mut self, records: u64) -> bool {
+        if std::mem::replace(&mut self.records, records) == records {
+            return is_over(self.limit, self.since_ns);
+        }
+        self.since_ns = clock::monotonic_ns();
+        false
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    use std::fmt::Write;
-    bytes.iter().fold(String::with_capacity(2 * bytes.len()), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
 }

@@ -1,11 +1,10 @@
 //! `sluice ring tail --store`: prints a feed from its past into the live stream.
 
 use std::path::Path;
-use std::time::Duration;
 
 use serde_json::json;
 
-use super::{Args, Course, Ended, First, Out, WRITER_EVERY, is_over, print_feed};
+use super::{Args, Course, Ended, First, Idle, Out, WRITER_EVERY, is_over};
 use crate::cli::ring::{history_failure, inspect_first};
 use crate::cli::store::interrupt::Interrupt;
 use crate::cli::{Exit, Failure};
@@ -16,8 +15,6 @@ use crate::units::{NANOS_PER_SECOND, counted};
 use crate::values;
 use crate::wire::feed_record::FeedMeta;
 
-/// Longest wait for a record. A new record ends it early.
-const WAIT: Duration = Duration::from_millis(100);
 /// How often the position is written.
 const CURSOR_EVERY_NS: i64 = NANOS_PER_SECOND;
 /// A number is ambiguous if it is also a time this near to those of the store: a day.
@@ -102,26 +99,26 @@ impl Warnings {
 }
 
 /// As [`save`], without a wait for the disk.
-fn begin_save(reader: &mut CursorReader, out: &mut Out<'_>) -> Result<(), Ended> {
-    out.out.flush()?;
+fn begin_save(reader: &mut CursorReader, out: &mut Out) -> Result<(), Ended> {
+    out.flush()?;
     reader.begin_save().map_err(failed)
 }
 
 /// Flushes the output, then writes the position.
-fn save(reader: &mut CursorReader, out: &mut Out<'_>) -> Result<(), Ended> {
-    out.out.flush()?;
+fn save(reader: &mut CursorReader, out: &mut Out) -> Result<(), Ended> {
+    out.flush()?;
     reader.save().map_err(failed)
 }
 
 /// Prints the feed until its producer ends, a limit is reached or a signal comes.
-pub(super) fn feed(args: &Args, store: &Path, out: &mut Out<'_>) -> Result<(), Ended> {
+pub(super) fn feed(args: &Args, store: &Path, out: &mut Out) -> Result<(), Ended> {
     let mut reader = open(args, store)?;
     let mut warnings = Warnings::default();
     warnings.print_new(&reader);
     warn_of_number(args, &reader);
     let has_ring = reader.reader().has_ring();
     let interrupt = Interrupt::watch().map_err(Ended::Ring)?;
-    let (mut records, mut idle_since, mut saved_at) = (0, clock::monotonic_ns(), clock::monotonic_ns());
+    let (mut records, mut idle, mut saved_at) = (0, Idle::new(args), clock::monotonic_ns());
     let (mut gaps, mut in_gaps) = (ReturnedGaps::default(), 0_u64);
     let (mut losses, mut outages) = (0, 0);
     // A cursor has no place before the first message, so each start would print the same beginnings.
@@ -132,30 +129,33 @@ pub(super) fn feed(args: &Args, store: &Path, out: &mut Out<'_>) -> Result<(), E
     {
         // Before each save, because a saved position counts the warning as given.
         warnings.print_new(&reader);
-        let now = clock::monotonic_ns();
-        if now - saved_at >= CURSOR_EVERY_NS {
-            saved_at = now;
+        let wait = out.wait();
+        if !wait.is_zero() && clock::monotonic_ns() - saved_at >= CURSOR_EVERY_NS {
+            saved_at = clock::monotonic_ns();
             begin_save(&mut reader, out)?;
         }
-        match reader.recv(Wait::Futex { spins: 0 }, WAIT) {
+
+        match reader.recv(Wait::Futex { spins: 0 }, wait) {
             Ok(Received::Record { record, .. }) => {
-                let is_live = record.ring_sequence > 0;
-                print_feed(out, &record)?;
+                out.record(&record)?;
                 if let Some((key, last)) = record.stream.zip(record.gap_last) {
                     gaps.add(key, record.meta.sequence, last);
                     if record.meta.flags & FeedMeta::FLAG_NOT_HELD == 0 {
                         in_gaps = in_gaps.saturating_add(last.saturating_sub(record.meta.sequence)).saturating_add(1);
                     }
                 }
-                if is_live {
-                    out.out.flush()?;
-                }
-                (records, idle_since) = (records + 1, now);
+                records += 1;
             }
             Ok(Received::TimedOut) => {
+                let is_idle = idle.is_over(records);
+                if wait.is_zero() {
+                    out.flush()?;
+                    continue;
+                }
+
                 warnings.print_new(&reader);
                 begin_save(&mut reader, out)?;
-                if is_over(args.idle, idle_since) && !reader.reader().is_behind() {
+                if is_idle && !reader.reader().is_behind() {
                     out.end_in_copies(reader.reader().unproved_ends())?;
                     break;
                 }

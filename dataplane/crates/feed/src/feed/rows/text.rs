@@ -168,13 +168,15 @@ pub fn push_csv(out: &mut Vec<u8>, mut text: &[u8]) {
         out.extend_from_slice(text);
         return;
     }
-    for byte in text {
-        if *byte == b'"' {
-            out.push(b'"');
-        }
-        out.push(*byte);
+
+    // The room is filled with quotes, so a quote is doubled by a longer step. A cell of JSON has too many for a branch.
+    let mut at = out.len();
+    out.resize(at + 2 * text.len() + 1, b'"');
+    for &byte in text {
+        out[at] = byte;
+        at += 1 + usize::from(byte == b'"');
     }
-    out.push(b'"');
+    out.truncate(at + 1);
 }
 
 /// A JSON string of printable ASCII.
@@ -190,6 +192,17 @@ pub fn push_json(out: &mut Vec<u8>, text: &[u8]) {
     } else {
         out.extend_from_slice(text);
     }
+    out.push(b'"');
+}
+
+/// A JSON string of any text.
+#[inline]
+pub fn push_string(out: &mut Vec<u8>, text: &str) {
+    if !is_bare(text.as_bytes()) {
+        return serde_json::to_writer(out, text).expect("a list of bytes takes any text");
+    }
+    out.push(b'"');
+    out.extend_from_slice(text.as_bytes());
     out.push(b'"');
 }
 
