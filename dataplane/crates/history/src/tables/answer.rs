@@ -292,6 +292,12 @@ impl TableAnswer {
         self.layout.names()
     }
 
+    /// The rows of the last step, column by column.
+    #[cfg(feature = "cli")]
+    pub(super) fn batch(&self) -> (&Table, &Rows) {
+        (self.table(), &self.rows)
+    }
+
     pub(super) fn table(&self) -> &Table {
         self.content.table(&self.layout)
     }

@@ -184,7 +184,7 @@ impl Cells {
         self.push_bytes(text.iter().map(|byte| char::from(*byte)).collect::<String>().as_bytes());
     }
 
-    fn value<'a>(&'a self, column: &'a Column, row: usize) -> Value<'a> {
+    pub fn value<'a>(&'a self, column: &'a Column, row: usize) -> Value<'a> {
         let range = |ends: &[i32]| ends[row] as usize..ends[row + 1] as usize;
         let columns = column.members();
         match (&self.values, &column.kind) {

@@ -9,6 +9,8 @@ mod dictionary;
 #[cfg(all(feature = "cli", feature = "parquet"))]
 mod hybrid;
 #[cfg(feature = "cli")]
+mod lines;
+#[cfg(feature = "cli")]
 pub mod output;
 #[cfg(all(feature = "cli", feature = "parquet"))]
 pub(super) mod parquet;

@@ -7,15 +7,13 @@ use std::thread::JoinHandle;
 #[cfg(feature = "parquet")]
 use arrow_ipc::writer::{FileWriter, StreamWriter};
 
+use super::lines::{self, LineFormat};
 #[cfg(feature = "parquet")]
 use super::parquet::{Group, OpenGroup, ParquetFile};
-use super::text::{csv_line, json_object};
 use crate::tables::TableAnswer;
 #[cfg(feature = "parquet")]
 use crate::tables::cells::Rows;
 
-/// Lines are written in pieces of about this size.
-const TEXT_BYTES: usize = 64 << 10;
 /// Rows are collected for a row group until they have this many bytes in memory.
 #[cfg(feature = "parquet")]
 const GROUP_BYTES: usize = 16 << 20;
@@ -35,7 +33,7 @@ pub enum TableFormat {
 /// Without [`TableOutput::finish`], the output has no end.
 pub enum TableOutput<W: Write + Send> {
     /// With the lines that wait. The header waits for the first row.
-    Text(W, Vec<u8>, TableFormat),
+    Text(W, Vec<u8>, LineFormat),
     /// With the rows that wait, and the thread that encodes the row group before them.
     #[cfg(feature = "parquet")]
     Parquet(Box<ParquetFile<W>>, Vec<Rows>, Option<JoinHandle<io::Result<Group>>>),
@@ -50,9 +48,9 @@ impl<W: Write + Send> TableOutput<W> {
         Ok(match format {
             TableFormat::Csv => {
                 let names: Vec<&str> = answer.table().columns.iter().map(|column| column.name.as_str()).collect();
-                TableOutput::Text(out, format!("{}\n", names.join(",")).into(), format)
+                TableOutput::Text(out, format!("{}\n", names.join(",")).into(), LineFormat::Csv)
             }
-            TableFormat::Jsonl { .. } => TableOutput::Text(out, Vec::new(), format),
+            TableFormat::Jsonl { as_text } => TableOutput::Text(out, Vec::new(), LineFormat::Json { as_text }),
             #[cfg(feature = "parquet")]
             TableFormat::Parquet => {
                 TableOutput::Parquet(Box::new(ParquetFile::new(answer.table(), out)?), Vec::new(), None)
@@ -73,21 +71,7 @@ impl<W: Write + Send> TableOutput<W> {
     /// Writes the rows of the answer's last step.
     pub fn write(&mut self, answer: &mut TableAnswer) -> io::Result<()> {
         match self {
-            TableOutput::Text(out, lines, format) => {
-                for row in answer.rows() {
-                    if let TableFormat::Jsonl { as_text } = *format {
-                        json_object(lines, row, as_text);
-                        lines.push(b'\n');
-                    } else {
-                        csv_line(lines, row);
-                    }
-                    if lines.len() >= TEXT_BYTES {
-                        out.write_all(lines)?;
-                        lines.clear();
-                    }
-                }
-                out.write_all(lines).map(|()| lines.clear())
-            }
+            TableOutput::Text(out, waiting, format) => lines::write(out, waiting, answer.batch(), *format),
             #[cfg(feature = "parquet")]
             TableOutput::Parquet(file, waiting, encoding) => {
                 waiting.push(answer.take_rows());

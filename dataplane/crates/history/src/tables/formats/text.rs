@@ -2,32 +2,31 @@
 
 use std::io::Write;
 
-use crate::feed::rows::text::{is_bare, push_csv, push_hex, push_printable, push_signed, push_unsigned};
+use crate::feed::rows::text::{
+    push_csv, push_eight_digits, push_hex, push_printable, push_signed, push_string, push_unsigned,
+};
 use crate::tables::columns::Type;
 use crate::tables::{Fields, Value};
 
-/// Appends a line. A composite or a group is one cell with JSON.
-pub(super) fn csv_line(out: &mut Vec<u8>, fields: Fields<'_>) {
-    for (_, value) in fields {
-        match value {
-            Value::Null => {}
-            Value::Text(text) if text.bytes().all(|byte| byte.is_ascii_alphanumeric()) => out.extend(text.as_bytes()),
-            Value::Text(text) => {
-                let mut printable = Vec::with_capacity(text.len());
-                push_printable(&mut printable, text.as_bytes());
-                push_csv(out, &printable);
-            }
-            Value::Struct(_) | Value::List(_) => {
-                let mut cell = Vec::new();
-                json_value(&mut cell, value, false, false);
-                push_csv(out, &cell);
-            }
-            value => bare(out, &value),
+/// Room for a group with a few entries.
+const CELL_BYTES: usize = 1_024;
+const POWERS: [u64; 9] = [1, 10, 100, 1_000, 10_000, 100_000, 1_000_000, 10_000_000, 100_000_000];
+
+/// Appends a cell. A composite or a group is one cell with JSON.
+pub(super) fn csv_value(out: &mut Vec<u8>, value: Value<'_>) {
+    match value {
+        Value::Text(text) => {
+            let mut printable = Vec::with_capacity(text.len());
+            push_printable(&mut printable, text.as_bytes());
+            push_csv(out, &printable);
         }
-        out.push(b',');
+        Value::Struct(_) | Value::List(_) => {
+            let mut cell = Vec::with_capacity(CELL_BYTES);
+            json_value(&mut cell, value, false, false);
+            push_csv(out, &cell);
+        }
+        value => bare(out, &value),
     }
-    out.pop();
-    out.push(b'\n');
 }
 
 /// Appends an object. With `as_text`, decimals and 64-bit integers are strings.
@@ -42,7 +41,7 @@ pub fn json_object(out: &mut Vec<u8>, fields: Fields<'_>, as_text: bool) {
     out.push(b'}');
 }
 
-fn json_value(out: &mut Vec<u8>, value: Value<'_>, as_text: bool, is_long: bool) {
+pub(super) fn json_value(out: &mut Vec<u8>, value: Value<'_>, as_text: bool, is_long: bool) {
     match value {
         Value::Null => out.extend_from_slice(b"null"),
         Value::Struct(fields) => json_object(out, fields, as_text),
@@ -54,9 +53,7 @@ fn json_value(out: &mut Vec<u8>, value: Value<'_>, as_text: bool, is_long: bool)
             }
             out.push(b']');
         }
-        Value::Text(text) if !is_bare(text.as_bytes()) => {
-            serde_json::to_writer(&mut *out, text).expect("a list of bytes takes any text");
-        }
+        Value::Text(text) => push_string(out, text),
         Value::Integer(_) | Value::Decimal(..) if !(as_text && is_long) => bare(out, &value),
         Value::Float(float) if float.is_finite() => bare(out, &value),
         value => {
@@ -80,18 +77,32 @@ fn bare(out: &mut Vec<u8>, value: &Value<'_>) {
             Err(_) => push_signed(out, micros),
         },
         Value::Float(float) => drop(write!(out, "{float:?}")),
-        Value::Text(text) => out.extend_from_slice(text.as_bytes()),
         Value::Bytes(bytes) => push_hex(out, bytes),
-        Value::Null | Value::Struct(_) | Value::List(_) => {}
+        Value::Null | Value::Text(_) | Value::Struct(_) | Value::List(_) => {}
     }
 }
 
-fn decimal(out: &mut Vec<u8>, digits: i128, scale: usize) {
+/// Appends the `scale` digits after a point. `scale` is from 1 to 8.
+#[inline(always)]
+pub(super) fn push_fraction(out: &mut Vec<u8>, fraction: u64, scale: usize) {
+    out.push(b'.');
+    let end = out.len() + scale;
+    push_eight_digits(out, fraction * POWERS[8 - scale]);
+    out.truncate(end);
+}
+
+#[inline(always)]
+pub(super) fn decimal(out: &mut Vec<u8>, digits: i128, scale: usize) {
     if digits < 0 {
         out.push(b'-');
     }
+
     let begin = out.len();
     match u64::try_from(digits.unsigned_abs()) {
+        Ok(short) if (1..POWERS.len()).contains(&scale) => {
+            push_unsigned(out, short / POWERS[scale]);
+            return push_fraction(out, short % POWERS[scale], scale);
+        }
         Ok(short) => push_unsigned(out, short),
         Err(_) => drop(write!(out, "{}", digits.unsigned_abs())),
     }
@@ -111,6 +122,8 @@ mod tests {
             (-5, 4, "-0.0005"),
             (0, 2, "0.00"),
             (7, 0, "7"),
+            (-123_456_789, 8, "-1.23456789"),
+            (5, 9, "0.000000005"),
             (1 << 64, 1, "1844674407370955161.6"),
         ];
         for (digits, scale, text) in cases {
