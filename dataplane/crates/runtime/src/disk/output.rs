@@ -20,8 +20,11 @@ pub use crate::disk::ending::{Packing, kind, packing};
 
 /// Bytes of one write: one system call for some thousand packets.
 const BUFFER_BYTES: usize = 256 * 1024;
-/// The level of `.zst` outputs: the library's default.
-const ZSTD_LEVEL: i32 = 3;
+/// On captures of IEX, CME and ITCH, level 2 is 2 to 3.6 times as fast as the usual 6, for 5 to 16 % more bytes.
+/// Level 1 would need 26 to 38 % more.
+const GZIP_LEVEL: u32 = 2;
+/// On the same captures, level 1 is 1.1 to 1.7 times as fast as the usual 3, for 4 to 6 % more bytes.
+const ZSTD_LEVEL: i32 = 1;
 
 /// Whether a file's content is an output of an old release, which set no marks.
 pub(crate) type Recognise<'a> = &'a dyn Fn(&Path) -> bool;
@@ -109,7 +112,7 @@ impl<'a> Writer<'a> {
         let buffered = BufWriter::with_capacity(BUFFER_BYTES, file.try_clone().map_err(io)?);
         let body = match packing {
             Packing::None => Body::Plain(buffered),
-            Packing::Gzip => Body::Gzip(GzEncoder::new(buffered, flate2::Compression::default())),
+            Packing::Gzip => Body::Gzip(GzEncoder::new(buffered, flate2::Compression::new(GZIP_LEVEL))),
             Packing::Zstd => Body::Zstd(zstd::Encoder::new(buffered, ZSTD_LEVEL).map_err(io)?),
         };
         Ok(Output { path: path.into(), file, body, partial })
