@@ -13,7 +13,7 @@ use crate::ledger::ranges::Ranges;
 use crate::ledger::transfer::import::{self, ImportError};
 use crate::ledger::transfer::listing::{self, Listing};
 use crate::ledger::transfer::names::{self, Names};
-use crate::ledger::transfer::verify::{Holder, NotChecked, Verified};
+use crate::ledger::transfer::verify::{Holder, NotChecked, Verified, Verifier};
 use crate::ledger::transfer::verify_files;
 use crate::units::counted;
 use crate::values;
@@ -123,8 +123,8 @@ fn read(args: &Args, range: (u32, u32)) -> Result<Found, Failure> {
 /// The ledgers of a data directory. With `verifies`, all in the range are read. A damaged one counts as missing.
 fn of_data_directory(directory: &Path, (first, last): (u32, u32), verifies: bool) -> Result<Found, Failure> {
     let mut reader = Reader::open(directory).map_err(|error| Failure::host(error.to_string()))?;
-    let unreadable = reader.unreadable().iter().map(|bad| (bad.path.display().to_string(), bad.what.clone()));
-    let mut verified = Verified { faults: unreadable.collect(), ..Verified::default() };
+    let mut verifier = Verifier::new(Holder::Store(directory));
+    reader.unreadable().iter().for_each(|bad| verifier.fault(bad.path.display().to_string(), bad.what.clone()));
     let stored = reader.ranges().clone();
     let mut damaged = reader.damaged().clone();
     let wanted = if verifies { stored.clone() } else { stored.minus(&stored.minus(&damaged)) }.within(first, last);
@@ -135,7 +135,7 @@ fn of_data_directory(directory: &Path, (first, last): (u32, u32), verifies: bool
             Ok(ledger) => {
                 let link = Link::of(sequence, ledger.bytes);
                 if verifies && link.is_some() {
-                    verified.check(&key, Holder::Store(directory), sequence, ledger.bytes);
+                    verifier.check(&key, sequence, ledger.bytes.to_vec());
                 }
 
                 let pair = link.zip(std::mem::replace(&mut before, link));
@@ -149,9 +149,12 @@ fn of_data_directory(directory: &Path, (first, last): (u32, u32), verifies: bool
                 Some(error.to_string())
             }
         };
-        verified.faults.extend(fault.map(|fault| (key, fault)));
+        if let Some(fault) = fault {
+            verifier.fault(key, fault);
+        }
         bar.inc(1);
     }
+    let verified = verifier.finish();
     bar.finish_and_clear();
     let held = stored.minus(&damaged);
     Ok(Found { damaged, ..Found::of(held, verified) })

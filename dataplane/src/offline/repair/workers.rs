@@ -19,8 +19,8 @@ use crate::offline::finding::Finding;
 use crate::store::read::catalog::Catalog;
 use crate::store::repair::difference::runs::count;
 use crate::store::repair::import::target::shares::{RepairedChannel, Share, SharedStore};
-use crate::store::threads::map_in_order;
 use crate::store::{parse_key, parts};
+use crate::sys::process::threads::map_in_order;
 
 /// With more, a thread's share of the temporary files would be too small to pay for a batch.
 const THREADS_MAX: usize = 32;

@@ -34,7 +34,6 @@ pub mod retention;
 pub mod salvage;
 pub mod segments;
 pub mod streams;
-pub mod threads;
 #[cfg(feature = "capture")]
 mod worker;
 mod write;

@@ -24,5 +24,7 @@ pub mod signal;
 pub mod spawn;
 #[cfg(feature = "runtime")]
 pub mod stop;
+#[cfg(any(feature = "store", feature = "ledger"))]
+pub mod threads;
 #[cfg(feature = "runtime")]
 pub mod usage;

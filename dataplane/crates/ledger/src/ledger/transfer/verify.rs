@@ -4,6 +4,14 @@ use std::path::Path;
 
 use crate::ledger::meta_stream::contents::{self, Contents};
 use crate::ledger::ranges::Ranges;
+use crate::sys::process::cpu;
+use crate::sys::process::threads::map_in_order;
+
+/// Ledgers are collected up to this size, and then checked side by side. One of the public network has about 1 MB.
+const WAITING_BYTES_MAX: usize = 32 << 20;
+const WAITING_LEDGERS_MAX: usize = 4_096;
+/// Reading takes a sixth of the time on one thread, so more would gain little.
+const THREADS_MAX: usize = 16;
 
 /// The ledgers whose transactions could not be compared with their headers.
 #[derive(Default, Debug)]
@@ -48,11 +56,6 @@ pub struct Verified {
 }
 
 impl Verified {
-    /// Compares a real ledger with its header.
-    pub fn check(&mut self, key: &str, holder: Holder<'_>, sequence: u32, ledger: &[u8]) {
-        self.note(key, holder, sequence, contents::check_stored(sequence, ledger));
-    }
-
     pub(super) fn note(&mut self, key: &str, holder: Holder<'_>, sequence: u32, contents: Contents) {
         let what = match contents {
             Contents::Proved => return,
@@ -71,6 +74,66 @@ impl Verified {
         };
         self.faults.push((key.into(), format!("{what}; {repair}")));
         self.has_wrong = true;
+    }
+}
+
+/// Compares ledgers with their headers on several threads. The faults keep the order in which it is given them.
+pub struct Verifier<'a> {
+    holder: Holder<'a>,
+    verified: Verified,
+    /// Each with its key.
+    waiting: Vec<(String, Waiting)>,
+    waiting_bytes: usize,
+}
+
+enum Waiting {
+    Ledger(u32, Vec<u8>),
+    Fault(String),
+}
+
+impl<'a> Verifier<'a> {
+    pub fn new(holder: Holder<'a>) -> Verifier<'a> {
+        Verifier { holder, verified: Verified::default(), waiting: Vec::new(), waiting_bytes: 0 }
+    }
+
+    /// Takes a real ledger.
+    pub fn check(&mut self, key: &str, sequence: u32, ledger: Vec<u8>) {
+        self.waiting_bytes += ledger.len();
+        self.waiting.push((key.into(), Waiting::Ledger(sequence, ledger)));
+        if self.waiting_bytes >= WAITING_BYTES_MAX || self.waiting.len() >= WAITING_LEDGERS_MAX {
+            self.check_waiting();
+        }
+    }
+
+    /// Takes a fault that the caller has found.
+    pub fn fault(&mut self, key: String, what: String) {
+        self.waiting.push((key, Waiting::Fault(what)));
+    }
+
+    /// A generated ledger has no header.
+    pub(super) fn generated(&mut self, sequence: u32) {
+        self.verified.not_checked.note(sequence, format!("ledger {sequence} is generated"));
+    }
+
+    pub fn finish(mut self) -> Verified {
+        self.check_waiting();
+        self.verified
+    }
+
+    fn check_waiting(&mut self) {
+        let threads = cpu::allowed().len().clamp(1, THREADS_MAX);
+        let results = map_in_order(std::mem::take(&mut self.waiting), threads, |(), (key, waiting)| match waiting {
+            Waiting::Ledger(sequence, ledger) => (key, Ok((sequence, contents::check_stored(sequence, &ledger)))),
+            Waiting::Fault(what) => (key, Err(what)),
+        });
+        self.waiting_bytes = 0;
+
+        for (key, result) in results {
+            match result {
+                Ok((sequence, contents)) => self.verified.note(&key, self.holder, sequence, contents),
+                Err(what) => self.verified.faults.push((key, what)),
+            }
+        }
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::import::{self, ImportError};
-use super::verify::{Holder, Verified};
+use super::verify::{Holder, Verified, Verifier};
 use crate::disk::location::Location;
 use crate::ledger::meta_stream::chain::Link;
 
@@ -16,7 +16,7 @@ pub fn check(
     files: &BTreeMap<u32, String>,
     mut progress: impl FnMut(),
 ) -> Result<Verified, ImportError> {
-    let mut verified = Verified::default();
+    let mut verifier = Verifier::new(Holder::File);
     let mut before: Option<Link> = None;
 
     for (&sequence, key) in files {
@@ -24,7 +24,7 @@ pub fn check(
         let ledger = match import::plain_ledger(place, key) {
             Ok((_, ledger)) => ledger,
             Err(ImportError::Object { what, .. }) => {
-                verified.faults.push((key.clone(), what));
+                verifier.fault(key.clone(), what);
                 continue;
             }
             Err(error) => return Err(error),
@@ -33,19 +33,17 @@ pub fn check(
         let Some(link) = Link::of(sequence, &ledger) else {
             // The generator's ledgers begin with their number.
             if ledger.starts_with(&sequence.to_be_bytes()) && before.is_none() {
-                verified.not_checked.note(sequence, format!("ledger {sequence} is generated"));
+                verifier.generated(sequence);
             } else {
-                verified
-                    .faults
-                    .push((key.clone(), format!("it has no header with the number {sequence} and its hash")));
+                verifier.fault(key.clone(), format!("it has no header with the number {sequence} and its hash"));
             }
             continue;
         };
 
         if let Some(other) = before.replace(link).and_then(|before| link.after(&before).err()) {
-            verified.faults.push((key.clone(), other.to_string()));
+            verifier.fault(key.clone(), other.to_string());
         }
-        verified.check(key, Holder::File, sequence, &ledger);
+        verifier.check(key, sequence, ledger);
     }
-    Ok(verified)
+    Ok(verifier.finish())
 }
