@@ -58,21 +58,14 @@ fn forge(input: &[u8]) -> Vec<u8> {
     block
 }
 
-/// A walk that continues at any position gives the same record.
+/// Both walks find the same number of records.
 fn walk(input: &[u8]) {
-    let mut records = Records::new(input);
-    assert!(records.count() <= input.len());
+    assert!(Records::new(input).count() <= input.len());
     note_datagram("a datagram record", input);
 
     let mut count = 0;
     let counted = for_each_indexed(input, |record| count += record.count).map(|()| count);
     assert_eq!(counted, Records::new(input).try_fold(0, |count, record| record.map(|_| count + 1)));
-
-    for _ in 0..64 {
-        let bookmark = records.bookmark();
-        let record = records.next();
-        assert_eq!(Records::resumed(input, bookmark).next(), record);
-    }
 }
 
 /// The valid records at the start come back unchanged. They are repeated, so that their tables get columns.
@@ -80,7 +73,7 @@ fn pack_and_unpack(input: &[u8]) {
     let mut walk = Records::new(input);
     let mut valid = 0;
     while let Some(Ok(_)) = walk.next() {
-        valid = walk.bookmark().record_at;
+        valid = walk.record_at();
     }
     let records = input[..valid].repeat(if valid < 256 { 33 } else { 1 });
 

@@ -10,8 +10,8 @@ use super::source::{Asked, Decoding, Source};
 use super::{Interrupt, empty, failure, has_sound_files, judge, print_damage};
 use crate::appliance::output;
 use crate::cli::{Exit, Failure, Outcome};
+use crate::store::FoundRecord;
 use crate::store::export::csv;
-use crate::store::{FoundRecord, QueryResult};
 use crate::sys::clock;
 use crate::tables::absent::Reading;
 use crate::tables::formats::output::TableFormat;
@@ -158,34 +158,43 @@ fn print_records(args: &Args, source: &Source, schemas: &Schemas, opened_at: i64
     let begun_at = clock::monotonic_ns();
     let (mut records, mut first_at) = (0, None);
     let is_plain_csv = args.format == Format::Csv && !args.header && !args.fields;
-    let takes_chunks = is_plain_csv && args.limit.is_none() && kept.is_all();
+    let takes_batches = is_plain_csv && kept.is_all();
     let interrupt = Interrupt::watch()?;
     while args.limit.is_none_or(|limit| records < limit) && !interrupt.came() {
         // The rows before an error are written too.
-        let step = answer.step_with_envelope(args.header).map_err(failure);
-        let Some((step, envelope)) = step.inspect_err(|_| drop(out.write_all(&rows)))? else { break };
-        match step {
-            QueryResult::Record(found) if !kept.keeps(&found).map_err(failure)? => has_others = true,
-            QueryResult::Record(found) => {
+        let step = answer.next_batch(args.limit.map_or(usize::MAX, |limit| (limit - records) as usize));
+        match step.inspect_err(|_| drop(out.write_all(&rows))).map_err(failure)? {
+            None => break,
+            Some(Err(found)) => damage.push(source.shown(*found)),
+            Some(Ok(batch)) if takes_batches => {
                 first_at.get_or_insert_with(clock::monotonic_ns);
-                let key = &keys[found.stream];
-                match args.format {
-                    Format::Csv => csv::row(&mut rows, key, &found),
-                    Format::Jsonl => lines.push(&mut rows, key, &found),
-                    Format::Hex => hex_dump(&mut rows, key, &found),
-                }
-                if args.header {
-                    add_header(&mut rows, args.format, envelope.map(|envelope| envelope.head));
-                }
-                if let Some(decoder) = &mut decoder {
-                    add_fields(&mut rows, decoder, &found, args.numbers == Numbers::Text).map_err(refused)?;
-                }
-                records += 1;
+                csv::rows(&mut rows, &keys, &batch);
+                records += batch.records.len() as u64;
             }
-            QueryResult::Damage(found) => damage.push(source.shown(*found)),
-        }
-        if takes_chunks && first_at.is_some() {
-            records += csv::rest_of_chunk(&mut rows, &keys, &mut answer);
+            Some(Ok(mut batch)) => {
+                for record in batch.records {
+                    let found = batch.found(record);
+                    if !kept.keeps(&found).map_err(failure)? {
+                        has_others = true;
+                        continue;
+                    }
+
+                    first_at.get_or_insert_with(clock::monotonic_ns);
+                    let key = &keys[found.stream];
+                    match args.format {
+                        Format::Csv => csv::row(&mut rows, key, &found),
+                        Format::Jsonl => lines.push(&mut rows, key, &found),
+                        Format::Hex => hex_dump(&mut rows, key, &found),
+                    }
+                    if args.header {
+                        add_header(&mut rows, args.format, batch.envelope(record).map(|envelope| envelope.head));
+                    }
+                    if let Some(decoder) = &mut decoder {
+                        add_fields(&mut rows, decoder, &found, args.numbers == Numbers::Text).map_err(refused)?;
+                    }
+                    records += 1;
+                }
+            }
         }
         if rows.len() >= OUTPUT_BYTES && !write(&mut out, &mut rows)? {
             return Ok(judge(&answer, &damage, args.partial, true));

@@ -254,24 +254,6 @@ fn requests_begin_and_end_inside_a_datagram() {
     }
 }
 
-#[test]
-fn a_walk_continues_at_each_of_its_positions() {
-    for name in ["moldudp64", "opra"] {
-        let pair = Pair::generated(name);
-        pair.import(&format!("../day.pcap --protocol {name} --zstd 1 --out s"));
-        let store = pair.folders()[1].join("s");
-        assert!(!inner_sequences(&store).is_empty());
-
-        let (_, bytes) = records(&store);
-        let mut walk = Records::new(&bytes);
-        let resumed = Vec::from_iter(std::iter::from_fn(|| {
-            walk = Records::resumed(&bytes, walk.bookmark());
-            walk.next()
-        }));
-        assert_eq!(resumed, Vec::from_iter(Records::new(&bytes)));
-    }
-}
-
 /// A folder with copies of a store that a release has written, as `s` and `original`. Also returns the folder of that release.
 fn released(commit: &str, store: &str) -> Option<(tempfile::TempDir, PathBuf)> {
     let release = crate::support::data()?.join("released").join(commit);

@@ -12,7 +12,7 @@ use super::layout::Layout;
 use super::schemas::Schemas;
 use crate::store::coverage::FileNotes;
 use crate::store::scan::Damage;
-use crate::store::{Answer, QueryResult, Selection, StoreError};
+use crate::store::{Answer, Selection, StoreError};
 
 /// Most rows of a batch, and about its most bytes.
 const BATCH_ROWS: usize = 128 * 1024;
@@ -205,10 +205,11 @@ impl TableAnswer {
         }
         let (mut checked, last) = (0, self.records + self.step_records);
         while self.records < last && self.rows_left > 0 {
-            let (found, head) = match self.answer.step_with_envelope(!self.layout.header_fields.is_empty())? {
-                Some((QueryResult::Record(found), envelope)) => (found, envelope.map_or(&[][..], |it| it.head)),
-                Some((QueryResult::Damage(damage), _)) if damage.is_of_raw_frames() => continue,
-                Some((QueryResult::Damage(damage), _)) => {
+            let records_max = self.rows_left.min((BATCH_ROWS - self.rows.len()) as u64).min(last - self.records);
+            let mut batch = match self.answer.next_batch(records_max as usize)? {
+                Some(Ok(batch)) => batch,
+                Some(Err(damage)) if damage.is_of_raw_frames() => continue,
+                Some(Err(damage)) => {
                     self.damage = Some(damage);
                     break;
                 }
@@ -217,17 +218,25 @@ impl TableAnswer {
                     break;
                 }
             };
-            self.records += 1;
-            filter.select(
-                &found,
-                #[inline(always)]
-                |stream, part, layout| {
-                    if let Some(left) = self.rows_left.checked_sub(1) {
-                        self.rows_left = left;
-                        stream.append(&found.header, head, part, layout, &mut self.rows);
-                    }
-                },
-            )?;
+            self.records += batch.records.len() as u64;
+            for record in batch.records {
+                let found = batch.found(record);
+                let head = if self.layout.header_fields.is_empty() { None } else { batch.envelope(record) };
+                let head = head.map_or(&[][..], |it| it.head);
+                filter.select(
+                    &found,
+                    #[inline(always)]
+                    |stream, part, layout| {
+                        if let Some(left) = self.rows_left.checked_sub(1) {
+                            self.rows_left = left;
+                            stream.append(&found.header, head, part, layout, &mut self.rows);
+                        }
+                    },
+                )?;
+            }
+            if self.rows.len() >= BATCH_ROWS {
+                break;
+            }
             if self.rows.len() >= checked + CHECKED_ROWS {
                 checked = self.rows.len();
                 if checked >= BATCH_ROWS || self.rows.bytes() >= BATCH_BYTES {

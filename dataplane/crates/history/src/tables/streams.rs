@@ -10,9 +10,7 @@ use super::message::Unread;
 use super::schemas::BuiltIn;
 use super::stream::Stream;
 use crate::store::scan::Damage;
-use crate::store::{
-    Answer, FoundRecord, QueryResult, RecordKind, Selection, StoreError, StreamInfo, is_unplaced, parse_key,
-};
+use crate::store::{Answer, FoundRecord, RecordKind, Selection, StoreError, StreamInfo, is_unplaced, parse_key};
 use crate::wire::framing::plan::Plan;
 use crate::wire::framing::segment::Protocol;
 
@@ -42,13 +40,17 @@ impl Lookup {
         };
         answer.select(selection)?;
         let (streams, mut first) = (answer.streams().to_vec(), None);
-        while let Some(result) = answer.step()? {
-            match result {
-                QueryResult::Record(found) if each(&streams, &found)?.is_break() => break,
-                QueryResult::Damage(damage) if damage.records != Some(0) && !damage.is_of_raw_frames() => {
-                    _ = first.get_or_insert(*damage)
+        while let Some(step) = answer.next_batch(usize::MAX)? {
+            match step {
+                Ok(batch) => {
+                    for found in batch.iter() {
+                        if each(&streams, &found)?.is_break() {
+                            return Ok(first);
+                        }
+                    }
                 }
-                _ => {}
+                Err(damage) if damage.records == Some(0) || damage.is_of_raw_frames() => {}
+                Err(damage) => first = first.or(Some(*damage)),
             }
         }
         Ok(first)

@@ -58,6 +58,7 @@ pub use read::answer::{Answer, Selection};
 #[doc(inline)]
 pub use read::export;
 pub use read::numberings::{Numbering, Numberings};
+pub use read::query::batch::{Batch, Located, Step};
 #[doc(inline)]
 pub use read::query::{FoundRecord, QueryCost, QueryResult, Select};
 #[cfg(feature = "ring")]

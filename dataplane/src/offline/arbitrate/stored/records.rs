@@ -8,7 +8,7 @@ use crate::feed::arbiter::Arrival;
 use crate::feed::arbiter::unplaced::{Frame, Unplaced};
 use crate::offline::arbitrate::output::Output;
 use crate::store::export::pcap::message_payload;
-use crate::store::{Answer, FoundRecord, NO_TIME, QueryResult, RecordKind};
+use crate::store::{Answer, FoundRecord, NO_TIME, RecordKind};
 use crate::sys::process::stop;
 use crate::units::CaptureClock;
 use crate::wire::framing::envelope::Envelope;
@@ -82,16 +82,17 @@ impl<'a> Records<'a> {
         let state = &mut self.state;
         state.current = None;
         while state.current.is_none() && !self.has_ended {
-            match self.answer.step_with_envelope(true) {
-                Ok(Some((QueryResult::Record(found), envelope))) => {
+            match self.answer.next_batch(1) {
+                Ok(Some(Ok(mut batch))) => {
+                    let (record, found) = (&batch.records[0], batch.found(&batch.records[0]));
                     self.has_ended = found.arrival.is_multiple_of(RECORDS_PER_CHECK) && stop::asked();
-                    state.add(&found, envelope);
+                    state.add(&found, batch.envelope(record));
                     if found.header.kind == RecordKind::Message {
-                        state.time_ns = self.answer.time_reached().unwrap_or(state.time_ns);
+                        state.time_ns = batch.reached_ns.unwrap_or(state.time_ns);
                     }
                 }
-                Ok(Some((QueryResult::Damage(damage), _))) if damage.is_of_raw_frames() => {}
-                Ok(Some((QueryResult::Damage(damage), _))) => state.note_damage(damage.to_string()),
+                Ok(Some(Err(damage))) if damage.is_of_raw_frames() => {}
+                Ok(Some(Err(damage))) => state.note_damage(damage.to_string()),
                 Ok(None) => self.has_ended = true,
                 Err(error) => {
                     state.note_damage(error.to_string());

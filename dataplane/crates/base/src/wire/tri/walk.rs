@@ -7,24 +7,18 @@ use super::{BlockError, RECORD_HEADER_BYTES, RecordHeader};
 #[derive(Clone, Copy, Debug)]
 pub struct Records<'a> {
     bytes: &'a [u8],
-    bookmark: Bookmark,
+    record_at: usize,
+    /// The stored record at `record_at`, if the walk has given some of its messages.
+    open: Option<OpenDatagram<'a>>,
 }
 
-/// Where a walk continues.
-#[derive(Clone, Copy, Default, Debug)]
-pub struct Bookmark {
-    /// The first byte of the stored record.
-    pub record_at: usize,
-    /// The messages of a datagram record that the walk has given. If there are any: the byte of the next one in the datagram.
+#[derive(Clone, Copy, Debug)]
+struct OpenDatagram<'a> {
+    first: RecordHeader,
+    datagram: Datagram<'a>,
     given: u8,
-    message_at: u32,
-}
-
-impl Bookmark {
-    #[inline(always)]
-    pub fn at_record(record_at: usize) -> Bookmark {
-        Bookmark { record_at, given: 0, message_at: 0 }
-    }
+    /// The byte of the next message in the datagram.
+    message_at: usize,
 }
 
 /// The bytes of the stored record at the start of `bytes`, of any kind. `None` if it does not fit.
@@ -37,45 +31,42 @@ pub fn record_bytes(bytes: &[u8]) -> Option<usize> {
 impl<'a> Records<'a> {
     /// A walk over `bytes`, which begin with a record.
     pub fn new(bytes: &'a [u8]) -> Records<'a> {
-        Records::resumed(bytes, Bookmark::default())
+        Records { bytes, record_at: 0, open: None }
     }
 
-    /// A walk that continues at an earlier [bookmark](Records::bookmark).
+    /// The first byte of the stored record that has the next record.
     #[inline(always)]
-    pub fn resumed(bytes: &'a [u8], bookmark: Bookmark) -> Records<'a> {
-        Records { bytes, bookmark }
-    }
-
-    #[inline(always)]
-    pub fn bookmark(&self) -> Bookmark {
-        self.bookmark
+    pub fn record_at(&self) -> usize {
+        self.record_at
     }
 
     /// `rest` begins with the current record.
     #[inline(always)]
     fn next_of(&mut self, rest: &'a [u8]) -> Option<(RecordHeader, &'a [u8])> {
-        let (head, later) = rest.split_first_chunk::<RECORD_HEADER_BYTES>()?;
-        let Some(header) = RecordHeader::parse(head) else { return self.next_of_datagram(rest) };
+        if self.open.is_none() {
+            let (head, later) = rest.split_first_chunk::<RECORD_HEADER_BYTES>()?;
+            if let Some(header) = RecordHeader::parse(head) {
+                let body = later.get(..header.body_bytes as usize)?;
+                self.record_at += RECORD_HEADER_BYTES + body.len();
+                return Some((header, body));
+            }
+            let (first, datagram) = Datagram::parse(rest)?;
+            self.open = Some(OpenDatagram { first, datagram, given: 0, message_at: datagram.start()? });
+        }
 
-        let body = later.get(..header.body_bytes as usize)?;
-        self.bookmark.record_at += RECORD_HEADER_BYTES + body.len();
-        Some((header, body))
-    }
-
-    #[inline(always)]
-    fn next_of_datagram(&mut self, rest: &'a [u8]) -> Option<(RecordHeader, &'a [u8])> {
-        let Bookmark { record_at, given, message_at } = self.bookmark;
-        let (first, datagram) = Datagram::parse(rest)?;
-        let (body, next_at) = datagram.message(if given == 0 { datagram.start()? } else { message_at as usize })?;
-
-        self.bookmark = match given + 1 {
-            given if given < datagram.count => Bookmark { record_at, given, message_at: next_at as u32 },
-            _ => Bookmark::at_record(record_at + RECORD_HEADER_BYTES + first.body_bytes as usize),
-        };
-
-        let sequence = first.sequence.wrapping_add(given.into());
+        let open = self.open.as_mut()?;
+        let (body, next_at) = open.datagram.message(open.message_at)?;
+        let sequence = open.first.sequence.wrapping_add(open.given.into());
         let body_bytes = body.len() as u32;
-        Some((RecordHeader { sequence, body_bytes, wire_bytes: body_bytes, ..first }, body))
+        let header = RecordHeader { sequence, body_bytes, wire_bytes: body_bytes, ..open.first };
+
+        open.given += 1;
+        open.message_at = next_at;
+        if open.given == open.datagram.count {
+            self.record_at += RECORD_HEADER_BYTES + open.first.body_bytes as usize;
+            self.open = None;
+        }
+        Some((header, body))
     }
 }
 
@@ -84,10 +75,10 @@ impl<'a> Iterator for Records<'a> {
 
     #[inline(always)]
     fn next(&mut self) -> Option<Self::Item> {
-        let at = self.bookmark.record_at;
+        let at = self.record_at;
         let rest = self.bytes.get(at..).filter(|rest| !rest.is_empty())?;
         let Some(record) = self.next_of(rest) else {
-            self.bookmark = Bookmark::at_record(self.bytes.len());
+            self.record_at = self.bytes.len();
             return Some(Err(BlockError::Record(at as u32)));
         };
         Some(Ok(record))

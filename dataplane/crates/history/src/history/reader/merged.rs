@@ -189,7 +189,7 @@ impl<H: Host> Reader<H> {
         let place_ns = reached_ns.filter(|_| record.kind != FeedRecord::Message);
         let placed = Extent { capture_ns: record.capture_ns.min(place_ns.unwrap_or(i64::MAX)), ..record };
         if self.leaves_out(&placed) || self.is_unasked(&placed) {
-            self.merged.as_mut()?.merge.take(false);
+            self.merged.as_mut()?.merge.take();
             return None;
         }
         Some((head, record))
@@ -204,10 +204,10 @@ impl<H: Host> Reader<H> {
         let Merged { merge, keys, .. } = &mut **self.merged.as_mut().expect("it has chosen the record");
         match offer {
             Offer::GapFirst => return true,
-            Offer::Given => _ = merge.take(false),
+            Offer::Given => _ = merge.take(),
             Offer::Known | Offer::Hole => {
                 let stream = merge.chosen().stream;
-                merge.take(false);
+                merge.take();
                 merge.continue_at(stream, self.streams.progress_for_merge(&keys[stream]));
                 return false;
             }

@@ -8,7 +8,7 @@ use std::thread::JoinHandle;
 #[cfg(feature = "cli")]
 use crate::store::RecordMeta;
 use crate::store::scan::Damage;
-use crate::store::{Answer, QueryResult, RecordKind, Selection, StoreError};
+use crate::store::{Answer, RecordKind, Selection, StoreError};
 use crate::sync::prefetch::prefetch_after;
 use crate::sys::process::signal;
 use crate::tables::layout::Layout;
@@ -200,12 +200,13 @@ impl ReadAhead {
 
 fn read_store(answer: &mut Answer, batch: &mut Batch) {
     while batch.has_room() {
-        match answer.step_with_envelope(false) {
-            Ok(Some((QueryResult::Record(found), _))) if found.header.kind == RecordKind::Message => {
-                batch.push(found.header.sequence, found.header.capture_ns, found.body);
+        match answer.next_batch(BATCH_MESSAGES - batch.heads.len()) {
+            Ok(Some(Ok(read))) => {
+                for record in read.records.iter().filter(|record| record.header.kind == RecordKind::Message) {
+                    batch.push(record.header.sequence, record.header.capture_ns, read.body(record));
+                }
             }
-            Ok(Some((QueryResult::Record(_), _))) => {}
-            Ok(Some((QueryResult::Damage(damage), _))) => batch.last = Some(Ok(Item::Damage(damage))),
+            Ok(Some(Err(damage))) => batch.last = Some(Ok(Item::Damage(damage))),
             Ok(None) => batch.last = Some(Ok(Item::End)),
             Err(error) => batch.last = Some(Err(error)),
         }

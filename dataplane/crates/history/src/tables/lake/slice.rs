@@ -11,7 +11,7 @@ use foldhash::HashMap;
 
 use crate::store::coverage::Cause;
 use crate::store::scan::{Damage, ScanMode};
-use crate::store::{FLAG_LAPPED, FoundRecord, QueryResult, Reader, RecordKind, Select, StoreError, StreamInfo};
+use crate::store::{FLAG_LAPPED, FoundRecord, Reader, RecordKind, Select, StoreError, StreamInfo};
 use crate::tables::cells::Rows;
 use crate::tables::columns::Table;
 use crate::tables::formats::parquet::{Group, OpenGroup};
@@ -207,18 +207,18 @@ impl SliceReader {
     ) -> Result<bool, StoreError> {
         let (mut query, open) = (self.reader.query(Select::Arrival { first, last }), &mut self.open);
         let has_header_fields = !open.streams.layout.header_fields.is_empty();
-        while let Some((result, envelope)) = query.step_with_envelope(has_header_fields)? {
-            match result {
-                QueryResult::Record(found) if has_header_fields => {
-                    open.add(&found, envelope.map_or(&[], |it| it.head))?
-                }
-                QueryResult::Record(found) => {
-                    open.add(&found, &[])?;
-                    query.rest_of_chunk(|found| open.add(found, &[]))?;
+        while let Some(step) = query.next_batch(usize::MAX)? {
+            match step {
+                Ok(mut batch) => {
+                    for record in batch.records {
+                        let found = batch.found(record);
+                        let envelope = if has_header_fields { batch.envelope(record) } else { None };
+                        open.add(&found, envelope.map_or(&[], |it| it.head))?;
+                    }
                 }
                 // The answer of the store has this loss, unless another segment has filled it.
-                QueryResult::Damage(damage) if Cause::LostOnThisHost.explains(&damage) => {}
-                QueryResult::Damage(damage) => open.portion.damage.push(*damage),
+                Err(damage) if Cause::LostOnThisHost.explains(&damage) => {}
+                Err(damage) => open.portion.damage.push(*damage),
             }
             if (open.bytes >= PORTION_BYTES || open.pieces.len() >= PORTION_PIECES) && !send(open.close()?) {
                 return Ok(false);

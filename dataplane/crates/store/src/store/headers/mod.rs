@@ -25,7 +25,7 @@ pub fn count_envelopes(chunk: &[u8]) -> usize {
     let mut records = Records::new(chunk);
 
     let mut count = 0;
-    while let (record_at, Some(Ok((header, body)))) = (records.bookmark().record_at, records.next()) {
+    while let (record_at, Some(Ok((header, body)))) = (records.record_at(), records.next()) {
         let place = read::BodyPlace { record_at, body: range_in(chunk, body) };
         envelopes.seek(chunk, &place, &keys);
         count += usize::from(envelopes.envelope(chunk, &place, header.sequence).is_some());

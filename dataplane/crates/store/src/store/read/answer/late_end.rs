@@ -10,11 +10,11 @@ use std::collections::HashMap;
 use super::{Answer, Part};
 use crate::store::coverage::ranges::{around, meet};
 use crate::store::coverage::verdict::store_facts::marks_with_lags;
-use crate::store::read::query::{Next, Search};
+use crate::store::read::query::Search;
 use crate::store::read::stream_groups;
 use crate::store::streams::groups::{SideGroups, read_file};
 use crate::store::streams::keys::{can_recover, is_of_feed};
-use crate::store::{FoundRecord, QueryResult, Reader, Segment, Select, StoreError, StreamInfo};
+use crate::store::{Batch, FoundRecord, Reader, Segment, Select, StoreError, StreamInfo};
 use crate::units::Side;
 use crate::values::day::{DAY_NS, Day};
 use crate::wire::framing::lags::{LAG_NS_MAX, SLOW_NS, lag_ns};
@@ -217,24 +217,24 @@ fn follow(reader: &mut Reader, borders: &mut [Option<Border>], lags: &[&[Lag]]) 
         while let Some(block) = next_block(reader, segment, from, borders)? {
             let mut search = Search::of_block(&[Select::All], reader, segment, block);
             // The query itself reports the damage that concerns it.
-            while let Some(next) = search.next(reader)? {
-                let Next::Record(record) = &next else { continue };
-                let Some(border) = &mut borders[record.stream] else { continue };
-                let QueryResult::Record(found) = search.result(next) else { continue };
+            while let Some(step) = search.next(reader)? {
+                for found in step.iter().flat_map(Batch::iter) {
+                    let Some(border) = &mut borders[found.stream] else { continue };
 
-                let RecordHeader { kind, sequence, capture_ns, .. } = found.header;
-                border.is_new |=
-                    kind == RecordKind::StreamBegin && sequence <= border.lowest && capture_ns > border.to_ns;
-                if kind == RecordKind::Message && border.follows(is_fill(&found), (sequence, sequence)) {
-                    let may_be_late = border.next.is_none() && capture_ns > border.to_ns;
-                    let is_in_reach = may_be_late && capture_ns <= border.reach_ns();
-                    let lags = lags[found.stream];
-                    let earliest_ns = || capture_ns.saturating_sub(lag_ns(lags, sequence, capture_ns));
-                    // A stream can begin before its slow side has sent. A lag then shows that side B is not that of `recover`.
-                    let is_second_side = found.header.side == Side::B && !lags.is_empty();
-                    let mut is_recovered = || !is_second_side && sides.is_recovered(reader, &found);
-                    let is_late = is_in_reach && (earliest_ns() <= border.to_ns || is_recovered());
-                    border.pass(Message { sequence, capture_ns }, is_late);
+                    let RecordHeader { kind, sequence, capture_ns, .. } = found.header;
+                    border.is_new |=
+                        kind == RecordKind::StreamBegin && sequence <= border.lowest && capture_ns > border.to_ns;
+                    if kind == RecordKind::Message && border.follows(is_fill(&found), (sequence, sequence)) {
+                        let may_be_late = border.next.is_none() && capture_ns > border.to_ns;
+                        let is_in_reach = may_be_late && capture_ns <= border.reach_ns();
+                        let lags = lags[found.stream];
+                        let earliest_ns = || capture_ns.saturating_sub(lag_ns(lags, sequence, capture_ns));
+                        // A stream can begin before its slow side has sent. A lag then shows that side B is not that of `recover`.
+                        let is_second_side = found.header.side == Side::B && !lags.is_empty();
+                        let mut is_recovered = || !is_second_side && sides.is_recovered(reader, &found);
+                        let is_late = is_in_reach && (earliest_ns() <= border.to_ns || is_recovered());
+                        border.pass(Message { sequence, capture_ns }, is_late);
+                    }
                 }
             }
             from = block + 1;

@@ -2,7 +2,6 @@
 
 use super::tournament::Tournament;
 use super::{Answer, Part};
-use crate::store::read::query::Next;
 use crate::store::{RecordKind, StoreError};
 
 /// The parts by the times of their next results.
@@ -20,19 +19,13 @@ impl Merge {
 }
 
 impl Answer {
-    /// The next result, and the index of its part.
-    #[inline(always)]
-    pub(super) fn take_next(&mut self) -> Result<Option<(usize, Next)>, StoreError> {
-        // The only part needs no comparison, so its record is not written to memory and read again.
-        while !self.filters_frames()
-            && let [Part { next: None, search: Some(search), reader, .. }] = &mut self.parts[..]
-        {
-            match search.next(reader)? {
-                Some(Next::Damage(damage)) if damage.records == Some(0) => self.harmless.push(*damage),
-                next => return Ok(next.map(|next| (0, next))),
-            }
+    /// The records of the earliest part come before those of all others, until this capture time.
+    pub(super) fn alone_until_ns(&self, part: usize) -> i64 {
+        match self.merge.times.second() {
+            _ if self.filters_frames() || self.merge.times.winner() != Some(part) => i64::MIN,
+            Some((other, time_ns)) => (time_ns as i64).saturating_add(i64::from(part < other)),
+            None => i64::MAX,
         }
-        Ok(self.earliest()?.and_then(|part| Some((part, self.parts[part].next.take()?))))
     }
 
     /// Whether [`Answer::earliest`] must choose the raw frames of a channel.
@@ -48,24 +41,23 @@ impl Answer {
         let frames = self.stream_times.as_ref().and_then(|times| times.frames.as_ref());
         while let Some(&index) = self.merge.changed.last() {
             let part = &mut self.parts[index];
-            while let (None, Some(search)) = (&part.next, &mut part.search) {
-                match search.next(&mut part.reader)? {
-                    Some(Next::Damage(damage)) if damage.records == Some(0) => self.harmless.push(*damage),
-                    Some(Next::Record(record))
-                        if frames.is_some_and(|frames| {
-                            record.header.kind != RecordKind::Raw || !frames.has(search.body(&record))
-                        }) => {}
-                    None => break,
-                    next => part.next = next,
+            while let Some(search) = &mut part.search
+                && search.fill(&mut part.reader)?
+            {
+                let is_left_out = match search.records().first() {
+                    Some(record) => frames.is_some_and(|frames| {
+                        record.header.kind != RecordKind::Raw || !frames.has(search.body(record))
+                    }),
+                    None if search.next_damage().is_some_and(|damage| damage.records == Some(0)) => true,
+                    None => return Ok(Some(index)),
+                };
+                if !is_left_out {
+                    break;
                 }
+                self.harmless.extend(search.take(1).err().map(|damage| *damage));
             }
 
-            let time_ns = match &part.next {
-                Some(Next::Record(record)) => Some(record.header.capture_ns),
-                Some(Next::Damage(_)) => return Ok(Some(index)),
-                None => None,
-            };
-            self.merge.times.set(index, time_ns.map(i128::from));
+            self.merge.times.set(index, part.next_ns().map(i128::from));
             self.merge.changed.pop();
         }
 
@@ -86,10 +78,15 @@ impl Answer {
 }
 
 impl Part {
+    /// The capture time of its next record, if that is in memory.
+    #[inline]
+    pub(super) fn next_ns(&self) -> Option<i64> {
+        Some(self.search.as_ref()?.records().first()?.header.capture_ns)
+    }
+
     /// The segment and the capture time of its next record.
     fn position(&self) -> Option<(usize, i64)> {
-        let (Some(search), Some(Next::Record(record))) = (&self.search, &self.next) else { return None };
-        Some((search.segment, record.header.capture_ns))
+        Some((self.search.as_ref()?.segment, self.next_ns()?))
     }
 
     /// Whether another part still has messages that come before its next record.

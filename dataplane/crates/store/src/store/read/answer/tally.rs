@@ -52,20 +52,15 @@ impl Tally {
     /// The reader gives this record.
     #[inline(always)]
     pub fn note(&mut self, stream: usize, header: &RecordHeader) {
-        if header.kind == RecordKind::Message {
-            self.note_messages(stream, header.sequence, header.sequence);
+        if header.kind != RecordKind::Message {
+            return;
         }
-    }
-
-    /// The reader gives the messages from `first` to `last`, one after the other.
-    #[inline(always)]
-    pub(super) fn note_messages(&mut self, stream: usize, first: u64, last: u64) {
         let count = &mut self.streams[stream];
-        if first <= count.last && count.given > 0 {
-            count.misplaced.get_or_insert(first);
+        if header.sequence <= count.last && count.given > 0 {
+            count.misplaced.get_or_insert(header.sequence);
         }
-        count.last = last;
-        count.given += last - first + 1;
+        count.last = header.sequence;
+        count.given += 1;
     }
 
     /// At the end of the answer: the first stream for which the promise does not hold.

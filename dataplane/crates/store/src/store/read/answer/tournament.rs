@@ -45,6 +45,15 @@ impl Tournament {
         self.winner().map(|source| self.keys[source])
     }
 
+    /// The source that wins without the winner, and its key.
+    #[inline]
+    pub fn second(&self) -> Option<(usize, i128)> {
+        let path = std::iter::successors(Some(self.keys.len() + self.winner()?), |node| Some(node / 2));
+        let beaten = path.take_while(|node| *node > 1).map(|node| self.winners[node ^ 1] as usize);
+        let (key, source) = beaten.map(|source| (self.keys[source], source)).min()?;
+        (key != ABSENT).then_some((source, key))
+    }
+
     /// The first source with the least key.
     #[inline]
     pub fn winner(&self) -> Option<usize> {
@@ -69,7 +78,9 @@ mod tests {
                 tournament.set(source, keys[source]);
 
                 let present = (0..sources).filter(|&source| keys[source].is_some());
-                assert_eq!(tournament.winner(), present.min_by_key(|&source| keys[source]));
+                assert_eq!(tournament.winner(), present.clone().min_by_key(|&source| keys[source]));
+                let others = present.filter(|&source| Some(source) != tournament.winner());
+                assert_eq!(tournament.second().unzip().0, others.min_by_key(|&source| keys[source]));
             }
         }
     }

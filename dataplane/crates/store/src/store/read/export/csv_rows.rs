@@ -90,20 +90,15 @@ fn push_row(out: &mut Vec<u8>, stream_cell: &str, found: &FoundRecord<'_>) {
     out.push(b'\n');
 }
 
-/// Appends the [`row`] of each next record that the answer has in memory, and returns their number. `keys` are those of its streams.
+/// Appends the [`row`] of each record. `keys` are those of the answer's streams.
 #[cfg(feature = "cli")]
-pub fn rest_of_chunk(out: &mut Vec<u8>, keys: &[String], answer: &mut crate::store::Answer) -> u64 {
-    let mut rows = 0;
-    // A key is checked for commas once for the records that follow each other.
-    let mut last: Option<(usize, Cow<'_, str>)> = None;
-    let Ok(()) = answer.rest_of_chunk::<std::convert::Infallible>(|found| {
-        last.take_if(|(stream, _)| *stream != found.stream);
-        let (_, cell) = last.get_or_insert_with(|| (found.stream, cell_of(&keys[found.stream])));
-        push_row(out, cell, found);
-        rows += 1;
-        Ok(())
-    });
-    rows
+pub fn rows(out: &mut Vec<u8>, keys: &[String], batch: &crate::store::Batch<'_>) {
+    for of_stream in batch.records.chunk_by(|a, b| a.stream == b.stream) {
+        let cell = cell_of(&keys[of_stream[0].stream as usize]);
+        for record in of_stream {
+            push_row(out, &cell, &batch.found(record));
+        }
+    }
 }
 
 /// Appends bytes in lower-case hexadecimal.

@@ -45,6 +45,12 @@ impl EndPackets {
         EndPackets { ends: answer.streams().iter().map(end).collect(), waiting: BTreeMap::new() }
     }
 
+    /// Whether one of so many messages from `first` on must come to [`EndPackets::note`].
+    #[cfg(feature = "cli")]
+    pub fn awaits(&self, stream: usize, first: u64, messages: u8) -> bool {
+        matches!(self.ends.get(stream), Some(Some(end)) if end.last.wrapping_sub(first) < messages.into())
+    }
+
     /// Notes an exported record. `head` is the header of its packet. Returns false if an end packet is due, but its protocol is unknown.
     pub fn note(&mut self, found: &FoundRecord<'_>, head: &[u8]) -> bool {
         let is_last = |end: &mut End| found.header.kind == RecordKind::Message && found.header.sequence == end.last;

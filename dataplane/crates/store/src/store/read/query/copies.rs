@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use super::{Next, Search, Select};
+use super::{Search, Select};
 use crate::store::read::reader::Reader;
 use crate::store::segments::scan::{Damage, DamageKind, whole_file};
 use crate::store::{QueryResult, StoreError};
@@ -54,17 +54,18 @@ pub(super) fn compare(
     let mut search = Search { shows_copies: true, ..Search::of_any(reader, select, selects) };
     let mut unreadable = None;
     reader.at_all_times(|reader| {
-        while let Some(next) = search.next(reader)? {
-            match next {
-                Next::Record(record) if record.header.kind == RecordKind::Message => {
-                    let same_number = suspects.get_mut(&(record.stream, record.header.sequence)).into_iter().flatten();
-                    for later in same_number.filter(|later| later.arrival > record.arrival) {
-                        later.is_equal = later.is_equal.max(Some(later.body == search.body(&record)));
+        while let Some(step) = search.next(reader)? {
+            match step {
+                Ok(batch) => {
+                    for record in batch.iter().filter(|record| record.header.kind == RecordKind::Message) {
+                        let same_number = suspects.get_mut(&(record.stream, record.header.sequence));
+                        for later in same_number.into_iter().flatten().filter(|later| later.arrival > record.arrival) {
+                            later.is_equal = later.is_equal.max(Some(later.body == record.body));
+                        }
                     }
                 }
-                Next::Record(_) => {}
                 // The caller may have got the first copy before retention took it.
-                Next::Damage(damage) => unreadable = unreadable.take().or((!damage.file.exists()).then_some(*damage)),
+                Err(damage) => unreadable = unreadable.take().or((!damage.file.exists()).then_some(*damage)),
             }
         }
         Ok::<(), StoreError>(())

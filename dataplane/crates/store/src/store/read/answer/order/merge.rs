@@ -13,10 +13,10 @@ use super::marks::{Mark, Marks};
 use super::runs::{Place, Runs};
 use super::scope::{Parts, Progress, Scope};
 use crate::store::read::answer::tournament::Tournament;
-use crate::store::read::query::envelopes::Enveloped;
 use crate::store::segments::scan::Damage;
-use crate::store::{FoundRecord, QueryResult, Select, StoreError};
+use crate::store::{FoundRecord, Select, StoreError};
 use crate::units::NANOS_PER_MILLI;
+use crate::wire::framing::envelope::Envelope;
 use crate::wire::tri::{FLAG_LATE_FILL, RecordHeader, RecordKind};
 
 /// A late message waits so long for the usual messages before it, because the clock of a repair's source can be behind.
@@ -364,9 +364,9 @@ impl Merge {
 
     /// Passes the chosen record, and returns it.
     #[inline]
-    pub fn take(&mut self, with_envelope: bool) -> Enveloped<'_> {
+    pub fn take(&mut self) -> (FoundRecord<'_>, Option<Envelope<'_>>) {
         if !self.marks.is_empty() {
-            return (QueryResult::Record(self.marks.take()), None);
+            return (self.marks.take(), None);
         }
 
         let session = self.chosen.expect("a record is chosen");
@@ -382,7 +382,7 @@ impl Merge {
         }
 
         let (_, slice) = self.late.ready(session);
-        (QueryResult::Record(slice.record(index)), if with_envelope { slice.envelope(index) } else { None })
+        (slice.record(index), slice.envelope(index))
     }
 
     /// The caller has got messages of a stream from elsewhere.
