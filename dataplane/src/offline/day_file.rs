@@ -1,18 +1,22 @@
-//! Reads a day file of Nasdaq's ITCH for a store or a book. The position of a message is its sequence, and the file's name has the date.
+//! Reads a day file of Nasdaq's ITCH for a store or an answer. The position of a message is its sequence, and the file's name has the date.
 
-use std::path::Path;
+use std::io;
+use std::path::{Path, PathBuf};
 
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
 
+use super::capture_file::has_cpus;
 use super::shown::failure;
-use super::{Exit, Failure, Outcome, listen_for_stop, styled_bar};
+use super::{Exit, Failure, listen_for_stop, styled_bar};
 use crate::capture::source::day_file::DayFile;
+use crate::capture::source::file::SourceError;
+use crate::store::scan::Damage;
 use crate::store::{
-    Answer, Codec, QueryResult, RecordKind, RecordMeta, Selection, SyncPolicy, SyncSettings, SyncStore,
+    Answer, Codec, FileBatch, FileMessages, MessageFile, QueryResult, RecordKind, RecordMeta, Selection, StoreError,
+    SyncPolicy, SyncSettings, SyncStore, whole_file,
 };
 use crate::sys::process::stop;
-use crate::tables::DayMessages;
 use crate::units::{NANOS_PER_SECOND, Side, StreamId};
 use crate::wire::framing::marks::{Marks, Point};
 
@@ -88,16 +92,28 @@ impl Day {
         self.bar = styled_bar(0, "{wide_bar} {bytes}/{total_bytes} {eta}");
     }
 
+    fn update_progress(&self) {
+        let (read, all) = self.file.progress();
+        self.bar.set_length(all.unwrap_or(read));
+        self.bar.set_position(read);
+    }
+
+    /// As [`Day::next`], for a store.
     #[inline(always)]
     fn message(&mut self) -> Result<Option<(RecordMeta, &[u8])>, Failure> {
         if self.sequence.is_multiple_of(CHECKED) {
-            let (read, all) = self.file.progress();
-            self.bar.set_length(all.unwrap_or(read));
-            self.bar.set_position(read);
+            self.update_progress();
             if stop::asked() {
                 return Err(Failure { message: "interrupted".into(), exit: Exit::Damage });
             }
         }
+        let sequence = self.sequence + 1;
+        Ok(self.next()?.map(|(time_ns, body)| (RecordMeta::message(StreamId(0), Side::A, sequence, time_ns), body)))
+    }
+
+    /// The next message, with its time.
+    #[inline(always)]
+    fn next(&mut self) -> Result<Option<(i64, &[u8])>, SourceError> {
         let Some(message) = self.file.message()? else { return Ok(None) };
         // They are of another day, whose date is unknown.
         if self.has_end {
@@ -109,7 +125,7 @@ impl Day {
         self.time_ns = own.filter(|own| *own < DAY_NS).map_or(self.time_ns, |own| self.midnight_ns + own);
         self.sequence += 1;
         self.has_end = message.len() == 12 && (message[0], message[11]) == (b'S', b'C');
-        Ok(Some((RecordMeta::message(StreamId(0), Side::A, self.sequence, self.time_ns), message)))
+        Ok(Some((self.time_ns, message)))
     }
 
     /// Reads the messages that the store has already. They must be the beginning of the file, or begin with all of it.
@@ -162,55 +178,81 @@ impl Day {
         Ok(self.sequence - known)
     }
 
-    /// After the last message: reports why the day is not complete.
-    fn judge(&self, path: &Path) -> Exit {
+    /// After the last message: why the day is not complete.
+    fn fault(&self) -> Option<String> {
         let more = self.has_more.then(|| "more messages follow the event \"end of messages\"".into());
         let no_end = || (!self.has_end).then(|| "it ends before the event \"end of messages\"".into());
-        let Some(what): Option<String> = more.or_else(|| self.file.damage()).or_else(no_end) else { return Exit::Done };
-        eprintln!("sluice: {}: the reading ends after message {}: {what}", path.display(), self.sequence);
-        Exit::Damage
+        let what: String = more.or_else(|| self.file.damage()).or_else(no_end)?;
+        Some(format!("the reading ends after message {}: {what}", self.sequence))
     }
 }
 
-/// A day file that the table `book` reads, without a store.
-pub(crate) struct Unstored {
+/// A day file in place of a store.
+#[derive(Clone, Debug)]
+pub(crate) struct DaySource {
+    path: PathBuf,
+    key: String,
+    midnight_ns: i64,
+    shows_progress: bool,
+}
+
+impl DaySource {
+    pub fn new(path: &Path, shows_progress: bool) -> Result<DaySource, Failure> {
+        let Day { key, midnight_ns, .. } = Day::open(path)?;
+        Ok(DaySource { path: path.into(), key, midnight_ns, shows_progress })
+    }
+}
+
+impl MessageFile for DaySource {
+    fn key(&self) -> &str {
+        &self.key
+    }
+
+    fn times(&self) -> (i64, i64) {
+        (self.midnight_ns, self.midnight_ns + DAY_NS)
+    }
+
+    fn open(&self) -> Result<Box<dyn FileMessages>, StoreError> {
+        let day = Day::open(&self.path).map_err(|failure| StoreError::Unsupported(failure.message))?;
+        Ok(Box::new(Reading { day, source: self.clone(), has_ended: false }))
+    }
+}
+
+struct Reading {
     day: Day,
-    failure: Option<Failure>,
+    source: DaySource,
+    has_ended: bool,
 }
 
-impl Unstored {
-    pub fn open(path: &Path) -> Result<Unstored, Failure> {
-        Ok(Unstored { day: Day::open(path)?, failure: None })
-    }
-
-    pub fn show_progress(&mut self) {
-        self.day.show_progress();
-    }
-
-    pub fn key(&self) -> String {
-        self.day.key.clone()
-    }
-
-    /// Reads what the table has left, because only a file's end has its checksum. [`Exit::Damage`] if the day lacks its end.
-    pub fn finish(&mut self, path: &Path) -> Outcome {
-        if self.day.bar.is_hidden() {
-            self.show_progress();
+impl FileMessages for Reading {
+    fn read(&mut self, messages: usize, batch: &mut FileBatch) -> Result<(), StoreError> {
+        let before = self.day.sequence / CHECKED;
+        for _ in 0..if self.has_ended { 0 } else { messages } {
+            let read =
+                self.day.next().map_err(|error| StoreError::io("read", &self.source.path, io::Error::other(error)));
+            let Some((time_ns, body)) = read? else {
+                self.has_ended = true;
+                self.day.bar.finish_and_clear();
+                return Ok(());
+            };
+            batch.push(time_ns, body);
         }
-        while self.next_message().is_some() {}
-        self.day.bar.finish_and_clear();
-        self.failure.take().map_or_else(|| Ok(self.day.judge(path)), Err)
-    }
-}
 
-impl DayMessages for Unstored {
-    fn next_message(&mut self) -> Option<(RecordMeta, &[u8])> {
-        if self.failure.is_some() {
-            return None;
+        // A look at the first messages needs no thread, and no bar.
+        if self.day.sequence / CHECKED > before {
+            if before == 0 && has_cpus(2) {
+                self.day.file.read_ahead();
+            }
+            if before == 0 && self.source.shows_progress {
+                self.day.show_progress();
+            }
+            self.day.update_progress();
         }
-        self.day.message().unwrap_or_else(|failure| {
-            self.failure = Some(failure);
-            None
-        })
+        Ok(())
+    }
+
+    fn damage(&self) -> Option<Damage> {
+        self.day.fault().map(|what| whole_file(&self.source.path, 0, what))
     }
 }
 
@@ -243,7 +285,7 @@ pub(crate) fn store(path: &Path, out: &Path, zstd: i32) -> Result<Stored, Failur
         settings.segment_bytes = bytes.saturating_mul(8).clamp(SEGMENT_BYTES_MIN, settings.segment_bytes);
     }
     let mut store = SyncStore::create(out, settings).map_err(failure)?;
-    if std::thread::available_parallelism().is_ok_and(|cpus| cpus.get() >= 2) {
+    if has_cpus(2) {
         day.file.read_ahead();
         store.pack_on_thread();
     }
@@ -252,7 +294,9 @@ pub(crate) fn store(path: &Path, out: &Path, zstd: i32) -> Result<Stored, Failur
     let closed = store.close().map_err(failure);
     let appended = appended?;
     closed?;
-    Ok(Stored { read: day.sequence, appended, exit: day.judge(path) })
+
+    let fault = day.fault().inspect(|what| eprintln!("sluice: {}: {what}", path.display()));
+    Ok(Stored { read: day.sequence, appended, exit: if fault.is_some() { Exit::Damage } else { Exit::Done } })
 }
 
 #[cfg(test)]

@@ -23,6 +23,8 @@ pub struct CaptureList {
     files: Vec<String>,
     /// For each file, the index of its path in `given`.
     origins: Vec<usize>,
+    /// Each reading ends after about so many packets.
+    pub packets_max: Option<u64>,
 }
 
 impl Deref for CaptureList {
@@ -48,7 +50,7 @@ impl CaptureList {
             }
             origins.resize(files.len(), index);
         }
-        Ok(CaptureList { given: paths.to_vec(), files, origins })
+        Ok(CaptureList { given: paths.to_vec(), files, origins, packets_max: None })
     }
 
     pub fn of_path(path: &str) -> Result<CaptureList, Failure> {

@@ -48,6 +48,8 @@ pub struct Inputs {
     pub unread: Vec<Unread>,
     /// Whether a signal has ended the reading.
     pub interrupted: bool,
+    /// Whether [`CaptureList::packets_max`] has ended the reading.
+    is_cut: bool,
     /// Files that were given twice. They were read once.
     pub doubled: Vec<String>,
     /// Files with frames that have no usable time of the device. These frames have the time of the file.
@@ -75,6 +77,10 @@ impl Inputs {
     /// Whether the complete input was read.
     pub fn complete(&self) -> bool {
         self.damage.is_empty() && self.unread.is_empty() && !self.interrupted && !self.has_waited
+    }
+
+    fn has_stopped(&self) -> bool {
+        self.interrupted || self.is_cut
     }
 
     /// Reports on standard error what is missing. Returns the exit code.
@@ -190,6 +196,7 @@ pub fn open_without_signals(files: &CaptureList, trailer: Option<Trailer>) -> Re
         inputs,
         bar,
         read: 0,
+        packets_left: files.packets_max.unwrap_or(u64::MAX),
     })
 }
 
@@ -356,6 +363,8 @@ pub struct Merge {
     bar: indicatif::ProgressBar,
     /// Compressed bytes of files that have ended.
     read: u64,
+    /// Without those of the open files.
+    packets_left: u64,
 }
 
 impl Merge {
@@ -386,7 +395,7 @@ impl Merge {
             top.0.now_ns = self.open[top.0.at].now_ns;
         }
 
-        while !self.inputs.interrupted {
+        while !self.inputs.has_stopped() {
             let next_ns = self.waiting.as_slice().first().map(|file| file.first_ns.unwrap_or(i64::MIN));
             let earliest = self.order.peek().map(|top| top.0.at);
             match (earliest, next_ns) {
@@ -438,7 +447,7 @@ impl Merge {
 
     /// A cursor at the current packet, while no other file covers the same time.
     pub fn cursor(&self) -> Option<Cursor<'_>> {
-        let ([open], false) = (&self.open[..], self.inputs.interrupted) else { return None };
+        let ([open], false) = (&self.open[..], self.inputs.has_stopped()) else { return None };
         if open.clock.is_some() && open.file.source.packets() < CLOCK_FRAMES {
             return None;
         }
@@ -459,7 +468,7 @@ impl Merge {
         open.advance();
         if open.file.source.packets() / PROGRESS_PACKETS > before / PROGRESS_PACKETS {
             self.show_progress(0);
-            self.is_alone &= !self.inputs.interrupted;
+            self.is_alone &= !self.inputs.has_stopped();
         }
     }
 
@@ -556,7 +565,7 @@ impl Merge {
         if alone || open.file.source.packets().is_multiple_of(PROGRESS_PACKETS) {
             self.show_progress(at);
         }
-        self.open[at].file.head().is_some() && !self.inputs.interrupted
+        self.open[at].file.head().is_some() && !self.inputs.has_stopped()
     }
 
     /// Updates the progress bar, and checks for a signal.
@@ -564,6 +573,7 @@ impl Merge {
         let CaptureFile { source, pipe, .. } = &self.open[at].file;
         self.bar.set_position(self.read + source.progress().0);
         self.inputs.interrupted |= !pipe && stop::asked();
+        self.inputs.is_cut |= source.packets() >= self.packets_left;
     }
 
     /// Removes an open file that has ended.
@@ -580,10 +590,11 @@ impl Merge {
         self.inputs.times.join(times);
         self.inputs.interrupted |= stop::asked();
         self.read += file.source.progress().0;
+        self.packets_left = self.packets_left.saturating_sub(file.source.packets());
         let faults = file.source.trailer_faults();
         if faults.frames() > 0 {
             self.inputs.faults.push((file.source.name().to_string(), faults));
         }
-        self.inputs.damage.extend(file.damage(self.inputs.interrupted));
+        self.inputs.damage.extend(file.damage(self.inputs.has_stopped()));
     }
 }

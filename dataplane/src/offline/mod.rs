@@ -26,7 +26,7 @@ pub mod sides;
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-use crate::appliance::exit::{Exit, Failure, Outcome};
+use crate::appliance::exit::{Exit, Failure};
 
 /// From now on SIGINT and SIGTERM end the input of the command, which then reports what it has read.
 pub fn listen_for_stop() -> Result<(), Failure> {

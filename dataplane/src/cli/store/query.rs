@@ -84,16 +84,16 @@ pub fn run(args: Args) -> Outcome {
         records: &args.records,
         schemas: &schemas,
         limit: args.limit,
+        has_rows: args.format != Format::Hex,
         prints_rows: true,
     };
-    let rows = (args.format != Format::Hex).then_some(&asked);
-    super::trades::refuse_with_commands(&args.path, &args.decoding, rows)?;
-    let source = match Source::open(&args.path, &args.decoding, rows)? {
+    super::trades::refuse_with_commands(&args.path, &args.decoding, &asked)?;
+    let source = match Source::open(&args.path, &args.decoding, &asked)? {
         Ok(source) => source,
         Err(exit) => return Ok(exit),
     };
     let opened_at = clock::monotonic_ns();
-    let table = rows.map_or(Ok(None), |asked| source.open_table(asked))?;
+    let table = source.table(&asked).map_err(refused)?;
     let outcome = match table {
         Some(table) => print_table(&args, &source, table, opened_at),
         None => print_records(&args, &source, &schemas, opened_at),
@@ -119,7 +119,9 @@ fn print_table(args: &Args, source: &Source, mut table: TableAnswer, opened_at: 
         Err(Stopped::Output(error)) => output::written(Err(error)).map(|_| None)?,
         Err(Stopped::Caller(())) => return Err(Failure { message: "interrupted".into(), exit: Exit::Damage }),
     };
-    source.finish_table()?;
+    if rows.is_none() && damage.is_empty() {
+        damage.extend(source.unread_damage()?);
+    }
     if args.stats {
         let (micros, cost) = ((clock::monotonic_ns() - opened_at) as f64 / 1000.0, table.source().cost());
         let (rows, records) = (counted(rows.unwrap_or(0), "row"), counted(table.records(), "record"));
@@ -140,8 +142,8 @@ fn print_table(args: &Args, source: &Source, mut table: TableAnswer, opened_at: 
 
 fn print_records(args: &Args, source: &Source, schemas: &Schemas, opened_at: i64) -> Outcome {
     let mut answer = args.records.open(&source.path, &source.notes).map_err(refused)?;
-    let mut kept = args.messages.filter(&source.path, &answer, schemas).map_err(refused)?;
-    let mut decoder = args.fields.then(|| StoreDecoder::new(&source.path, answer.streams(), schemas));
+    let mut kept = args.messages.filter(&answer, schemas).map_err(refused)?;
+    let mut decoder = args.fields.then(|| StoreDecoder::new(&answer, schemas));
     let mut has_others = false;
     answer.readers().for_each(super::say_left_out);
     let mut damage = Vec::new();
@@ -197,6 +199,7 @@ fn print_records(args: &Args, source: &Source, schemas: &Schemas, opened_at: i64
             }
         }
         if rows.len() >= OUTPUT_BYTES && !write(&mut out, &mut rows)? {
+            damage.extend(source.unread_damage()?);
             return Ok(judge(&answer, &damage, args.partial, true));
         }
     }

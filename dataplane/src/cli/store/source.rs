@@ -1,31 +1,35 @@
-//! The store of a command. Captures or a day file in its place go into a temporary store first.
-//! Only the whole book of a day file needs none.
+//! The records of a command. A day file needs no store, unless the command selects by time or by number.
+//! Captures go into a temporary store first; for a query with a limit, only their beginning.
 
-use std::cell::Cell;
 use std::fs::{self, File};
 use std::io::{self, IsTerminal};
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use super::messages::Messages;
-use super::select::{Records, refused};
+use super::select::Records;
 use crate::cli::feed::arbitrate::ending;
 use crate::cli::{Exit, Failure, Outcome};
 use crate::offline::arbitrate::settings::Settings;
-use crate::offline::day_file::Unstored;
+use crate::offline::day_file::DaySource;
 use crate::offline::folder::CaptureList;
+use crate::offline::inputs::is_pipe;
 use crate::offline::path_kind::Kind;
 use crate::offline::protocol::{self, Transport};
 use crate::offline::{arbitrate, day_file};
-use crate::store::StoreError;
 use crate::store::coverage::FileNotes;
 use crate::store::scan::Damage;
+use crate::store::{Answer, QueryResult, Selection, StoreError};
 use crate::sys::process::stop;
 use crate::tables::{Schemas, TableAnswer};
 use crate::values::path_argument;
+
+/// A query with a limit first tries so many packets of its captures. Each further try has so many times more.
+const FIRST_PACKETS: u64 = 1 << 14;
+const GROWTH: u64 = 16;
 
 /// How messages are decoded.
 #[derive(clap::Args, Debug)]
@@ -61,15 +65,9 @@ struct Capture {
     path: PathBuf,
     /// The path itself, or the captures of a folder.
     files: CaptureList,
-    content: Content,
-    is_whole: Cell<bool>,
-}
-
-enum Content {
     /// The temporary store. It has no name, so it ends with the process.
-    Store { _file: File },
-    /// The table's thread reads it.
-    Day(Arc<Mutex<Unstored>>),
+    _store: Option<File>,
+    is_whole: bool,
 }
 
 /// The table that a command asks for.
@@ -78,88 +76,156 @@ pub(super) struct Asked<'a> {
     pub records: &'a Records,
     pub schemas: &'a Schemas,
     pub limit: Option<u64>,
+    /// The output has the columns of a table, if one is named. Otherwise it has records.
+    pub has_rows: bool,
     /// The rows go to standard output. On a terminal, a progress bar would stand between them.
     pub prints_rows: bool,
 }
 
 impl Source {
-    /// `rows` is `None` for an output that has only records. `Err` inside: the capture has no feed, and this is reported.
-    pub fn open(path: &Path, decoding: &Decoding, rows: Option<&Asked<'_>>) -> Result<Result<Source, Exit>, Failure> {
-        let needs_no_store = |asked: &Asked<'_>| {
-            let table = asked.messages.table.as_deref();
-            table.is_some_and(|table| TableAnswer::reads_day_file(table, &asked.records.selection(), asked.schemas))
-        };
-        if !rows.is_some_and(needs_no_store) || Kind::of(path) != Some(Kind::DayFile) {
-            return Source::open_in(path, decoding, None);
+    /// `Err` inside: the capture has no feed, and this is reported.
+    pub fn open(path: &Path, decoding: &Decoding, asked: &Asked<'_>) -> Result<Result<Source, Exit>, Failure> {
+        let kind = Kind::of(path);
+        let is_all = asked.records.selection() == Selection::default();
+        if kind == Some(Kind::DayFile) && is_all {
+            return Source::of_day_file(path, !(asked.prints_rows && io::stdout().is_terminal())).map(Ok);
         }
-        let mut sample = Unstored::open(path)?;
-        if !TableAnswer::fits_day_file(&sample.key(), &mut sample) {
-            return Source::open_in(path, decoding, None);
-        }
-        let content = Content::Day(Arc::new(Mutex::new(Unstored::open(path)?)));
-        let files = CaptureList::of_path(&path.to_string_lossy())?;
-        let capture = Capture { path: path.into(), files, content, is_whole: true.into() };
-        Ok(Ok(Source { path: path.into(), notes: FileNotes::default(), capture: Some(capture) }))
+
+        // The book of CME takes its symbols from later packets too.
+        let needs_all =
+            asked.messages.table.as_deref().is_some_and(TableAnswer::is_book) && !decoding.schema.is_empty();
+        let is_limited = asked.limit.is_some() && is_all && !needs_all && !is_pipe(&path.to_string_lossy());
+        Source::stored(kind, path, decoding, None, is_limited.then_some(asked))
     }
 
-    /// The temporary store is in `beside`, or else in `TMPDIR`.
-    pub fn open_in(path: &Path, decoding: &Decoding, beside: Option<&Path>) -> Result<Result<Source, Exit>, Failure> {
-        let kind = Kind::of(path);
+    /// All records. A temporary store is in `beside`, or else in `TMPDIR`.
+    #[cfg(feature = "parquet")]
+    pub fn whole(path: &Path, decoding: &Decoding, beside: Option<&Path>) -> Result<Result<Source, Exit>, Failure> {
+        match Kind::of(path) {
+            Some(Kind::DayFile) => Source::of_day_file(path, true).map(Ok),
+            kind => Source::stored(kind, path, decoding, beside, None),
+        }
+    }
+
+    fn of_day_file(path: &Path, shows_progress: bool) -> Result<Source, Failure> {
+        let notes = FileNotes::of_messages(Arc::new(DaySource::new(path, shows_progress)?));
+        let files = CaptureList::of_path(&path.to_string_lossy())?;
+        let capture = Capture { path: path.into(), files, _store: None, is_whole: true };
+        Ok(Source { path: path.into(), notes, capture: Some(capture) })
+    }
+
+    /// For a `limited` query, it stores longer and longer beginnings of the captures, until one has enough.
+    fn stored(
+        kind: Option<Kind>,
+        path: &Path,
+        decoding: &Decoding,
+        beside: Option<&Path>,
+        limited: Option<&Asked<'_>>,
+    ) -> Result<Result<Source, Exit>, Failure> {
         if !matches!(kind, Some(Kind::Capture | Kind::DayFile)) {
             return Ok(Ok(Source { path: path.into(), notes: FileNotes::default(), capture: None }));
         }
         let files = CaptureList::of_path(&path.to_string_lossy())?;
         let folder = beside.filter(|folder| folder.is_dir()).map_or_else(std::env::temp_dir, Path::to_path_buf);
         let named = folder.join(format!(".sluice-{}.tri", uuid::Uuid::new_v4().simple()));
-        let merged = match kind {
+        let source = |store: io::Result<File>, notes: FileNotes, is_whole| {
+            let store = store.map_err(|source| super::failure(StoreError::io("open", &named, source)))?;
+            let own = PathBuf::from(format!("/proc/self/fd/{}", store.as_raw_fd()));
+            let capture = Capture { path: path.into(), files: files.clone(), _store: Some(store), is_whole };
+            Ok::<_, Failure>(Source { path: own, notes: notes.with_capture(path), capture: Some(capture) })
+        };
+        if kind == Some(Kind::DayFile) {
             // A whole day would take 25 GB without compression.
-            Some(Kind::DayFile) => day_file::store(path, &named, 1).map(|stored| (stored.exit, FileNotes::default())),
-            _ => store_captures(files.clone(), &named, decoding.protocol),
-        };
-        let store = File::open(&named);
-        for left in [named.with_extension("tri.partial"), named.clone()] {
-            let _ = fs::remove_file(left);
+            let (stored, store) = (day_file::store(path, &named, 1), unlinked(&named));
+            return source(store, FileNotes::default(), stored?.exit == Exit::Done).map(Ok);
         }
-        let (exit, notes) = merged?;
-        let is_whole = match exit {
-            Exit::Done => true,
-            Exit::Damage => false,
-            exit => return Ok(Err(exit)),
-        };
-        let store = store.map_err(|source| super::failure(StoreError::io("open", &named, source)))?;
-        let own = PathBuf::from(format!("/proc/self/fd/{}", store.as_raw_fd()));
-        let capture =
-            Capture { path: path.into(), files, content: Content::Store { _file: store }, is_whole: is_whole.into() };
-        Ok(Ok(Source { path: own, notes: notes.with_capture(path), capture: Some(capture) }))
+
+        let mut settings = Settings { out: Some(named.clone()), ..Settings::of(files.clone(), decoding.protocol) };
+        let mut packets_max = limited.map(|_| FIRST_PACKETS);
+        loop {
+            settings.paths[0].packets_max = packets_max;
+            let (merged, store) = (arbitrate::run(&settings), unlinked(&named));
+            if stop::asked() {
+                return Err(Failure { message: "interrupted".into(), exit: Exit::Damage });
+            }
+            let merged = match merged {
+                Ok(merged) => merged,
+                Err(_) if packets_max.take().is_some() => continue,
+                Err(error) => return ending::of_error(error).map(Err),
+            };
+
+            let mut source = source(store, merged.file_notes.clone(), merged.is_whole());
+            if let Some((asked, cut)) = limited.zip(packets_max).filter(|(_, cut)| merged.report.frames[0].read >= *cut)
+            {
+                let has_enough = |source: &mut Source| source.keep_first_half(asked).unwrap_or(false);
+                if !(merged.is_whole() && source.as_mut().is_ok_and(has_enough)) {
+                    packets_max = cut.checked_mul(GROWTH).filter(|_| merged.is_whole());
+                    continue;
+                }
+            }
+            return ending::of_merge(&merged, &settings, false).and(source).map(Ok);
+        }
     }
 
-    /// The rows of the table, if one is named.
-    pub fn open_table(&self, asked: &Asked<'_>) -> Result<Option<TableAnswer>, Failure> {
-        let Asked { messages, records, schemas, prints_rows, .. } = asked;
-        let Some(Capture { path, content: Content::Day(day), .. }) = &self.capture else {
-            return messages.open_table(&self.path, &self.notes, records, schemas).map_err(refused);
-        };
-        let mut unstored = day.lock().expect("no reader has panicked");
-        if !(*prints_rows && io::stdout().is_terminal()) {
-            unstored.show_progress();
+    /// Whether the first half of the store reaches the limit. The arbiter has waited there as long as with all packets, so only
+    /// the losses of that half count from now on.
+    fn keep_first_half(&mut self, asked: &Asked<'_>) -> Result<bool, StoreError> {
+        let mut answer = asked.records.open(&self.path, &self.notes)?;
+        let half = answer.readers().flat_map(|reader| reader.segments()).map(|it| it.summary.records).sum::<u64>() / 2;
+        let (mut left, mut records) = (asked.limit.unwrap_or(u64::MAX), 0);
+        let mut doubts = Vec::new();
+        if let Some(mut table) = self.table(asked)? {
+            table.limit(asked.limit);
+            while let Some(step) = table.step()? {
+                match step {
+                    Ok(rows) => left -= rows as u64,
+                    Err(damage) => doubts.push(*damage),
+                }
+            }
+            records = table.records();
+        } else {
+            let mut kept = asked.messages.filter(&answer, asked.schemas)?;
+            while let Some(result) = answer.step()?.filter(|_| left > 0) {
+                if let QueryResult::Record(found) = result {
+                    left -= u64::from(kept.keeps(&found)?);
+                    records += 1;
+                }
+            }
+            doubts.extend(kept.doubts());
         }
-        let key = unstored.key();
-        drop(unstored);
-        let levels = messages.levels.map(usize::from);
-        TableAnswer::of_day_file(path, &key, day.clone(), &messages.symbol, levels).map(Some).map_err(refused)
+
+        let mut middle = Selection::default();
+        middle.arrival = Some((half, u64::MAX));
+        let mut answer = Answer::as_stored(&self.path, &self.notes)?;
+        answer.select(&middle)?;
+        let Some(QueryResult::Record(middle)) = answer.step()? else { return Ok(false) };
+        self.notes = self.notes.clone().judged_until(middle.header.capture_ns);
+        Ok(left == 0 && records <= half && doubts.iter().all(Damage::is_of_verdict))
+    }
+
+    /// The rows of the table, if one is named and the output has rows.
+    pub fn table(&self, asked: &Asked<'_>) -> Result<Option<TableAnswer>, StoreError> {
+        let Asked { messages, records, schemas, has_rows, .. } = asked;
+        if *has_rows { messages.open_table(&self.path, &self.notes, records, schemas) } else { Ok(None) }
+    }
+
+    /// After a closed pipe: the damage of a day file without a store. Only the end of a compressed file has its checksum.
+    pub fn unread_damage(&self) -> Result<Option<Damage>, Failure> {
+        let read = || {
+            let mut answer = Answer::as_stored(&self.path, &self.notes)?;
+            loop {
+                match answer.next_batch(usize::MAX)? {
+                    Some(Ok(_)) if !stop::asked() => {}
+                    step => return Ok(step.and_then(Result::err).map(|damage| *damage)),
+                }
+            }
+        };
+        if self.is_unstored() { read().map_err(super::failure) } else { Ok(None) }
     }
 
     /// Whether it is a day file without a store, which has its own progress bar.
     pub fn is_unstored(&self) -> bool {
-        matches!(&self.capture, Some(Capture { content: Content::Day(_), .. }))
-    }
-
-    /// After the last row of a table: finds whether a day file without a store is complete.
-    pub fn finish_table(&self) -> Result<(), Failure> {
-        if let Some(Capture { path, content: Content::Day(day), is_whole, .. }) = &self.capture {
-            is_whole.set(day.lock().expect("no reader has panicked").finish(path)? == Exit::Done);
-        }
-        Ok(())
+        self.notes.message_file().is_some()
     }
 
     /// The name for the files of a capture, with a hash of its bytes; `None` for a store.
@@ -191,7 +257,7 @@ impl Source {
 
     /// The result of the command, if a part of the capture could not be read.
     pub fn judge(&self, outcome: Outcome, partial: bool) -> Outcome {
-        let is_incomplete = !partial && self.capture.as_ref().is_some_and(|capture| !capture.is_whole.get());
+        let is_incomplete = !partial && self.capture.as_ref().is_some_and(|capture| !capture.is_whole);
         match outcome {
             Ok(Exit::Done) if is_incomplete => {
                 eprintln!(
@@ -223,12 +289,11 @@ fn hash_of(path: &Path) -> Result<u64, Failure> {
     Ok(hash.digest())
 }
 
-/// Stores the messages of captures in the file `out`. It reports only on standard error.
-fn store_captures(files: CaptureList, out: &Path, protocol: Transport) -> Result<(Exit, FileNotes), Failure> {
-    let settings = Settings { out: Some(out.into()), ..Settings::of(files, protocol) };
-    let stored = match arbitrate::run(&settings) {
-        Ok(merged) => ending::of_merge(&merged, &settings, false).map(|exit| (exit, merged.file_notes)),
-        Err(error) => ending::of_error(error).map(|exit| (exit, FileNotes::default())),
-    };
-    if stop::asked() { Err(Failure { message: "interrupted".into(), exit: Exit::Damage }) } else { stored }
+/// Opens a temporary store, and removes its name.
+fn unlinked(store: &Path) -> io::Result<File> {
+    let file = File::open(store);
+    for left in [&store.with_extension("tri.partial"), store] {
+        let _ = fs::remove_file(left);
+    }
+    file
 }

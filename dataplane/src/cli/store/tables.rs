@@ -154,7 +154,7 @@ mod converting {
         listen_for_stop()?;
         let directory = place.directory().map(Path::to_path_buf);
         let lake = Lake::new(place, &args.feed);
-        let source = match Source::open_in(&args.path, &args.decoding, directory.as_deref())? {
+        let source = match Source::whole(&args.path, &args.decoding, directory.as_deref())? {
             Ok(source) => source,
             Err(exit) => return Ok(exit),
         };
@@ -165,7 +165,7 @@ mod converting {
         };
         let mut answer = answer.map_err(|error| failure(error.into()))?;
         answer.readers().for_each(say_left_out);
-        let bar = progress_bar(false);
+        let bar = if source.is_unstored() { indicatif::ProgressBar::hidden() } else { progress_bar(false) };
         // One segment does not show where its streams begin and end.
         let losses = match args.path.parent().filter(|_| args.sealed).zip(answer.times()) {
             Some((store, times)) => {

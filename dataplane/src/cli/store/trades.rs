@@ -21,9 +21,8 @@ const CME_SCHEMA: &str = "templates_FixBinary.xml";
 const DUCKDB: &str = "python3 -c 'import duckdb, sys; duckdb.execute(sys.stdin.read() + sys.argv[1])'";
 
 /// Fails with the commands if the user asks for the trades of a feed that has this view. It reads only the first packets of captures.
-pub(super) fn refuse_with_commands(path: &Path, decoding: &Decoding, rows: Option<&Asked<'_>>) -> Result<(), Failure> {
-    let Some(asked) = rows else { return Ok(()) };
-    if !asked.messages.table.as_deref().is_some_and(|table| asked.schemas.names_trades_view(table)) {
+pub(super) fn refuse_with_commands(path: &Path, decoding: &Decoding, asked: &Asked<'_>) -> Result<(), Failure> {
+    if !asked.has_rows || !asked.messages.table.as_deref().is_some_and(|table| asked.schemas.names_trades_view(table)) {
         return Ok(());
     }
     let Some(feed) = protocols(path, decoding)?.into_iter().find_map(feed_name) else { return Ok(()) };

@@ -319,13 +319,21 @@ fn a_day_file_needs_no_temporary_store_and_gives_the_answer_of_one() {
     packed[checksum] ^= 1;
     for (bytes, exit) in [(&whole[..], 0), (&whole[..100_001], 3), (&whole.repeat(2)[..], 3), (&packed[..], 3)] {
         fs::write(folder.join("2024-03-15.itch"), bytes).expect("written");
-        for flags in ["--levels 2", "--symbol S1 --limit 1"] {
-            let words = format!("store query 2024-03-15.itch --table book {flags}");
-            let stored = run(folder, exit, &format!("{words} --sequence 1.."));
+        let without_store = |words: &str| {
             let mut command = support::command::command_in(folder, &Vec::from_iter(words.split(' ')));
             let ended = Process::run(command.env("TMPDIR", "absent"));
-            assert_eq!((ended.status.code(), text(&ended.stderr)), (Some(exit), stored.1), "{flags}");
-            assert!(text(&ended.stdout) == stored.0, "{flags}");
+            (ended.status.code(), text(&ended.stdout), text(&ended.stderr))
+        };
+        for flags in ["--table book --levels 2", "--table add_order", "--symbol S1 --json --fields", "--format hex"] {
+            let words = format!("store query 2024-03-15.itch {flags}");
+            let (stored, _) = run(folder, exit, &format!("{words} --sequence 1.."));
+            let (code, out, told) = without_store(&words);
+            assert!(code == Some(exit) && out == stored, "{flags}: {told}");
+            assert_eq!(told.contains("the reading ends after message"), exit == 3, "{flags}: {told}");
+
+            // The damage lies behind the last row.
+            let (code, first, told) = without_store(&format!("{words} --limit 2"));
+            assert!(code == Some(0) && first.lines().count() >= 2 && stored.starts_with(&first), "{flags}: {told}");
         }
     }
     // A closed pipe does not hide the wrong checksum.

@@ -4,6 +4,7 @@ mod book;
 mod built_in;
 #[cfg(feature = "parquet")]
 mod cases;
+mod first_rows;
 #[cfg(feature = "parquet")]
 pub mod lake;
 mod layouts;

@@ -4,7 +4,6 @@
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
-use std::path::Path;
 use std::sync::Arc;
 
 use super::layout::Layout;
@@ -92,7 +91,7 @@ pub fn spelling_hint(symbols: &[String]) -> String {
 
 /// The `symbols` that no message of a store names. They must be in order. It stops reading when it has found all.
 pub(super) fn unknown_in(
-    store: &Path,
+    mut lookup: Lookup,
     infos: &[StreamInfo],
     layout: &Arc<Layout>,
     selected_from_ns: i64,
@@ -102,12 +101,11 @@ pub(super) fn unknown_in(
     let unnumbered = infos.iter().filter(|info| is_unnumbered(&info.key)).map(|info| Selection::of_stream(&info.key));
     let by_time = [Selection::between(near_ns, i64::MAX), Selection::between(i64::MIN, near_ns - 1)];
 
-    let mut lookup = Lookup::new(store);
     for selection in unnumbered.chain(by_time) {
         if symbols.is_empty() {
             break;
         }
-        let mut streams = Streams::new(store, layout.clone());
+        let mut streams = Streams::new(lookup.again(), layout.clone());
         lookup.scan(&selection, |infos, found| {
             let (stream, layout) = streams.get(found.stream, infos)?;
             stream.parts(layout, found.header.kind, found.body, |part| {

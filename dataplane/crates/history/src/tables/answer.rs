@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::absent::{AbsentSymbols, Reading};
 use super::book::BookAnswer;
 use super::cells::{Fields, Rows};
+use super::collector::Collector;
 use super::columns::{BOOK, Table};
 use super::filter::Filter;
 use super::layout::Layout;
@@ -18,7 +19,7 @@ use crate::store::{Answer, Selection, StoreError};
 const BATCH_ROWS: usize = 128 * 1024;
 const BATCH_BYTES: usize = 32 << 20;
 /// Rows between two checks of the bytes.
-const CHECKED_ROWS: usize = 64;
+const CHECKED_ROWS: usize = 256;
 /// Records after which a step returns, also without a row. So the caller sees a signal, or a closed connection.
 const STEP_RECORDS: u64 = 1 << 20;
 /// The same while it only looks for the first row of each symbol: well under a millisecond.
@@ -71,7 +72,7 @@ pub struct TableAnswer {
 
 enum Content {
     /// With the index of their table in the layout.
-    Messages(Box<Filter>, usize),
+    Messages(Box<(Filter, Collector)>, usize),
     /// It reads the store itself, because it needs the messages before the selection.
     Book(Box<BookAnswer>),
 }
@@ -86,7 +87,7 @@ impl Content {
 
     fn has_each_symbol(&self) -> bool {
         match self {
-            Content::Messages(filter, _) => filter.has_each_symbol(),
+            Content::Messages(messages, _) => messages.0.has_each_symbol(),
             Content::Book(book) => book.has_each_symbol(),
         }
     }
@@ -127,24 +128,22 @@ impl TableAnswer {
         let of_book = table.eq_ignore_ascii_case(BOOK).then(|| Arc::new(Layout::of_streams(schemas, answer.streams())));
         let (layout, content) = match of_book.filter(|layout| layout.find(table).is_err()) {
             Some(layout) => {
-                let book = BookAnswer::open(store, &selection, &answer, layout.clone(), symbols, levels.unwrap_or(1))?;
+                let book = BookAnswer::open(&selection, &answer, layout.clone(), symbols, levels.unwrap_or(1))?;
                 (layout, Content::Book(Box::new(book)))
             }
             None if levels.is_some() => {
                 return Err(StoreError::Unsupported("only sluice's own table book has levels: leave them out".into()));
             }
             None => {
-                let filter = Filter::new((store, &answer), schemas, Some(table), symbols)?;
+                let filter = Filter::new(&answer, schemas, Some(table), symbols)?;
                 let table = filter.table().expect("a table is named");
-                (filter.layout().clone(), Content::Messages(Box::new(filter), table))
+                let collector = Collector::new(&filter.layout().tables[table]);
+                (filter.layout().clone(), Content::Messages(Box::new((filter, collector)), table))
             }
         };
-        Ok(TableAnswer::new(answer, layout, content))
-    }
 
-    fn new(answer: Answer, layout: Arc<Layout>, content: Content) -> TableAnswer {
         let rows = Rows::new(content.table(&layout));
-        TableAnswer {
+        Ok(TableAnswer {
             answer,
             content,
             layout,
@@ -157,7 +156,7 @@ impl TableAnswer {
             has_damage: false,
             judges_symbols: false,
             symbol_warning: None,
-        }
+        })
     }
 
     /// Reads the next rows, which can be none. Or returns selected records that the store cannot give. `None` at the end.
@@ -184,8 +183,8 @@ impl TableAnswer {
         if let Some(damage) = self.damage.take() {
             return Ok(Some(Err(damage)));
         }
-        let filter = match &mut self.content {
-            Content::Messages(filter, _) => filter,
+        let (filter, collector) = match &mut self.content {
+            Content::Messages(messages, _) => &mut **messages,
             Content::Book(book) if book.is_at_end() || self.rows_left == 0 => {
                 let doubt = book.doubt().map(Box::new);
                 let reached_ns = if self.rows_left == 0 { book.reached_ns() } else { i64::MAX };
@@ -203,13 +202,17 @@ impl TableAnswer {
         if self.is_at_end || self.rows_left == 0 {
             return Ok(filter.doubt().map(|doubt| Err(Box::new(doubt))));
         }
+        let has_header_fields = !self.layout.header_fields.is_empty();
         let (mut checked, last) = (0, self.records + self.step_records);
         while self.records < last && self.rows_left > 0 {
-            let records_max = self.rows_left.min((BATCH_ROWS - self.rows.len()) as u64).min(last - self.records);
+            let records_max = self.rows_left.min((BATCH_ROWS - collector.len()) as u64).min(last - self.records);
             let mut batch = match self.answer.next_batch(records_max as usize)? {
                 Some(Ok(batch)) => batch,
                 Some(Err(damage)) if damage.is_of_raw_frames() => continue,
                 Some(Err(damage)) => {
+                    if !damage.is_of_verdict() {
+                        filter.note_damage();
+                    }
                     self.damage = Some(damage);
                     break;
                 }
@@ -220,30 +223,34 @@ impl TableAnswer {
             };
             self.records += batch.records.len() as u64;
             for record in batch.records {
-                let found = batch.found(record);
-                let head = if self.layout.header_fields.is_empty() { None } else { batch.envelope(record) };
-                let head = head.map_or(&[][..], |it| it.head);
+                let (place, header, body) = (record.stream as usize, &record.header, batch.body(record));
+                if filter.skips(place, header.kind, body)? {
+                    continue;
+                }
+                let envelope = if has_header_fields { batch.envelope(record) } else { None };
+                let head = envelope.map_or(&[][..], |it| it.head);
                 filter.select(
-                    &found,
+                    place,
+                    header,
+                    body,
                     #[inline(always)]
-                    |stream, part, layout| {
+                    |stream, part| {
                         if let Some(left) = self.rows_left.checked_sub(1) {
                             self.rows_left = left;
-                            stream.append(&found.header, head, part, layout, &mut self.rows);
+                            collector.push(stream, header, head, part);
                         }
                     },
                 )?;
             }
-            if self.rows.len() >= BATCH_ROWS {
-                break;
-            }
-            if self.rows.len() >= checked + CHECKED_ROWS {
-                checked = self.rows.len();
-                if checked >= BATCH_ROWS || self.rows.bytes() >= BATCH_BYTES {
+
+            if collector.len() >= BATCH_ROWS.min(checked + CHECKED_ROWS) {
+                checked = collector.len();
+                if checked >= BATCH_ROWS || collector.bytes() >= BATCH_BYTES {
                     break;
                 }
             }
         }
+        collector.swap(&mut self.rows);
         Ok(Some(Ok(self.rows.len())))
     }
 
@@ -266,7 +273,7 @@ impl TableAnswer {
     #[doc(hidden)]
     pub fn schema_warnings(&self, of_older: bool) -> Vec<String> {
         match &self.content {
-            Content::Messages(filter, _) => filter.warnings(of_older),
+            Content::Messages(messages, _) => messages.0.warnings(of_older),
             Content::Book(book) => book.warnings(of_older),
         }
     }
@@ -275,7 +282,7 @@ impl TableAnswer {
     #[doc(hidden)]
     pub fn absent_symbols(&self) -> Result<AbsentSymbols, StoreError> {
         match &self.content {
-            Content::Messages(filter, _) => filter.absent_symbols(Reading::of(self.is_at_end, self.has_damage)),
+            Content::Messages(messages, _) => messages.0.absent_symbols(Reading::of(self.is_at_end, self.has_damage)),
             Content::Book(book) => book.absent_symbols(Reading::of(book.is_at_end(), self.has_damage)),
         }
     }
@@ -326,43 +333,17 @@ impl TableAnswer {
     }
 
     pub(super) fn take_rows(&mut self) -> Rows {
-        let empty = Rows::new(self.table());
+        let empty = Rows::with_room(self.table(), self.rows.len());
         std::mem::replace(&mut self.rows, empty)
     }
 }
 
 #[cfg(feature = "cli")]
 impl TableAnswer {
-    /// Whether this table of a day file needs no store. A selection needs the store's index, and a schema its samples.
+    /// Whether a name can mean the table `book`.
     #[doc(hidden)]
-    pub fn reads_day_file(table: &str, selection: &Selection, schemas: &Schemas) -> bool {
-        table.eq_ignore_ascii_case(BOOK) && *selection == Selection::default() && schemas.each().next().is_none()
-    }
-
-    /// Whether the first messages of a day file are ITCH 5.0, by the rule for a stored stream.
-    #[doc(hidden)]
-    pub fn fits_day_file(key: &str, day: &mut dyn super::DayMessages) -> bool {
-        let next = || day.next_message().map(|(_, body)| (crate::store::RecordKind::Message, body.to_vec()));
-        let records: Vec<_> = std::iter::from_fn(next).take(super::streams::SAMPLED).collect();
-        super::streams::fits(&TableAnswer::itch_layout(), 0, &super::stream::Stream::new(key), &records)
-    }
-
-    fn itch_layout() -> Layout {
-        Layout::of(Vec::new(), &[super::schemas::BuiltIn::Itch], &Default::default())
-    }
-
-    /// The table `book` of a day file. Its stream has this `key`, and [`TableAnswer::source`] has no records.
-    #[doc(hidden)]
-    pub fn of_day_file(
-        file: &Path,
-        key: &str,
-        day: Arc<std::sync::Mutex<dyn super::DayMessages>>,
-        symbols: &[String],
-        levels: Option<usize>,
-    ) -> Result<TableAnswer, StoreError> {
-        let layout = Arc::new(TableAnswer::itch_layout());
-        let book = BookAnswer::of_day(file, key, day, layout.clone(), symbols, levels.unwrap_or(1))?;
-        Ok(TableAnswer::new(Answer::without_records(file), layout, Content::Book(Box::new(book))))
+    pub fn is_book(table: &str) -> bool {
+        table.eq_ignore_ascii_case(BOOK)
     }
 
     /// Ends the answer after this many rows.

@@ -100,24 +100,9 @@ impl Cells {
 
     #[inline(always)]
     pub fn push_null(&mut self) {
-        let Values::Short(values) = &mut self.values else { return self.push_other_null() };
+        let Values::Short(values) = &mut self.values else { return self.push_nulls(1) };
         self.nulls.push(values.len() as u32);
         values.push(0);
-    }
-
-    fn push_other_null(&mut self) {
-        self.nulls.push(self.len() as u32);
-        match &mut self.values {
-            Values::Short(values) => values.push(0),
-            Values::Wide(values) => values.push(0),
-            Values::Floats(values) => values.push(0.0),
-            Values::Bytes { ends, .. } | Values::List { ends, .. } => ends.push(ends[ends.len() - 1]),
-            Values::Runs { .. } => self.push_label(&[]),
-            Values::Struct { rows, members } => {
-                *rows += 1;
-                members.iter_mut().for_each(Cells::push_null);
-            }
-        }
     }
 
     /// The column's type holds the number.
@@ -145,13 +130,58 @@ impl Cells {
         ends.push(bytes.len() as i32);
     }
 
+    /// Adds to a column of 64-bit numbers.
     #[inline(always)]
-    pub fn push_label(&mut self, label: &[u8]) {
+    pub fn extend(&mut self, numbers: impl Iterator<Item = i64>) {
+        let Values::Short(values) = &mut self.values else { unreachable!("a column of 64-bit numbers") };
+        values.extend(numbers);
+    }
+
+    /// Adds to a column of numbers. Each comes with whether its row has a value. No branch depends on that.
+    #[inline(always)]
+    pub fn extend_where(&mut self, numbers: impl ExactSizeIterator<Item = (i64, bool)>) {
+        let Cells { nulls, values: Values::Short(values) } = self else {
+            return numbers.for_each(|(number, has_value)| self.push_option(has_value.then_some(number)));
+        };
+        let (first, known) = (values.len(), nulls.len());
+        nulls.resize(known + numbers.len(), 0);
+        values.resize(first + numbers.len(), 0);
+
+        let (free, mut count) = (&mut nulls[known..], 0);
+        for ((value, row), (number, has_value)) in values[first..].iter_mut().zip(first as u32..).zip(numbers) {
+            *value = number & -i64::from(has_value);
+            free[count] = row;
+            count += usize::from(!has_value);
+        }
+        nulls.truncate(known + count);
+    }
+
+    /// Adds so many nulls.
+    pub fn push_nulls(&mut self, rows: usize) {
+        let first = self.len() as u32;
+        self.nulls.extend(first..first + rows as u32);
+        match &mut self.values {
+            Values::Short(values) => values.resize(values.len() + rows, 0),
+            Values::Wide(values) => values.resize(values.len() + rows, 0),
+            Values::Floats(values) => values.resize(values.len() + rows, 0.0),
+            Values::Bytes { ends, .. } | Values::List { ends, .. } => {
+                ends.resize(ends.len() + rows, ends[ends.len() - 1])
+            }
+            Values::Runs { .. } => self.push_label(&[], rows),
+            Values::Struct { rows: all, members } => {
+                *all += rows;
+                members.iter_mut().for_each(|member| member.push_nulls(rows));
+            }
+        }
+    }
+
+    /// Adds so many rows with one label.
+    pub fn push_label(&mut self, label: &[u8], rows: usize) {
         let Values::Runs { runs, bytes } = &mut self.values else { unreachable!("a column of labels") };
         match runs.last_mut() {
-            Some((end, last)) if bytes[last.clone()] == *label => *end += 1,
+            Some((end, last)) if bytes[last.clone()] == *label => *end += rows as u32,
             last => {
-                let end = last.map_or(0, |(end, _)| *end) + 1;
+                let end = last.map_or(0, |(end, _)| *end) + rows as u32;
                 runs.push((end, bytes.len()..bytes.len() + label.len()));
                 bytes.extend_from_slice(label);
             }

@@ -1,20 +1,21 @@
 //! The fields of single records, such as those of a live feed.
 
-use std::collections::HashMap;
-#[cfg(feature = "cli")]
-use std::path::Path;
 use std::sync::Arc;
+
+use foldhash::HashMap;
 
 use super::cells::{Fields, Rows};
 use super::columns::OWN;
+use super::fields::{self, Extent};
 use super::layout::{Layout, Pinned, Source};
+use super::message::Message;
 use super::schemas::{BuiltIn, Owner, Schemas};
 use super::stream::Stream;
 #[cfg(feature = "cli")]
-use super::streams::Streams;
+use super::streams::{Lookup, Streams};
 use crate::store::RecordKind;
 #[cfg(feature = "cli")]
-use crate::store::{FoundRecord, StoreError, StreamInfo};
+use crate::store::{Answer, FoundRecord, StoreError, StreamInfo};
 
 /// Most streams that it remembers. Then it begins again.
 const STREAMS_MAX: usize = 4_096;
@@ -52,17 +53,17 @@ pub struct Decoder {
 impl Decoder {
     /// A decoder for these schemas, and for IEX and ITCH 5.0.
     pub fn new(schemas: Schemas) -> Decoder {
-        Decoder { schemas, prepared: Vec::new(), streams: HashMap::new() }
+        Decoder { schemas, prepared: Vec::new(), streams: HashMap::default() }
     }
 
     /// Calls `each` with the table and the fields of each message in the body of a record. `key` is that of its stream.
     ///
     /// Bytes that it cannot decode have the table `other`, and the fields `reason` and `body`.
     pub fn decode(&mut self, key: &str, body: &[u8], each: impl FnMut(&str, Fields<'_>)) {
-        if !self.streams.contains_key(key) {
+        let Some((stream, place)) = self.streams.get(key) else {
             self.prepare(key);
-        }
-        let (stream, place) = &self.streams[key];
+            return self.decode(key, body, each);
+        };
         let Prepared { layout, rows, .. } = &mut self.prepared[*place];
         each_message(stream, layout, rows, body, each);
     }
@@ -98,13 +99,14 @@ pub struct StoreDecoder {
 
 #[cfg(feature = "cli")]
 impl StoreDecoder {
-    /// `infos` are the streams of the answer that has the records.
-    pub fn new(store: &Path, infos: &[StreamInfo], schemas: &Schemas) -> StoreDecoder {
+    /// For the records of this answer.
+    pub fn new(answer: &Answer, schemas: &Schemas) -> StoreDecoder {
+        let infos = answer.streams();
         let schemas = schemas.for_input(&super::schemas::protocols(infos));
         let built_in = schemas.built_in(infos.iter().map(|stream| stream.key.as_str()));
         let layout = Layout::new(&schemas, &built_in, &Pinned::new());
         let rows = layout.tables.iter().map(|_| None).collect();
-        StoreDecoder { infos: infos.to_vec(), streams: Streams::new(store, layout.into()), rows }
+        StoreDecoder { infos: infos.to_vec(), streams: Streams::new(Lookup::of(answer), layout.into()), rows }
     }
 
     /// As [`Decoder::decode`].
@@ -128,7 +130,13 @@ fn each_message(
         let table = &layout.tables[place];
         let rows = rows[place].get_or_insert_with(|| Rows::new(table));
         rows.clear();
-        stream.append_fields(body.len() as u32, &part, rows);
+        match part.message {
+            Ok(Message { template, bytes, block_length, version }) => {
+                let extent = Extent { at: 0, length: block_length as u32, version };
+                fields::append(&template.block, bytes, &mut [extent], &mut rows.cells);
+            }
+            Err(unread) => stream.append_unread(unread, part.bytes, body.len() as u32, rows),
+        }
         each(&table.name, rows.fields(table, 0, OWN));
     });
 }

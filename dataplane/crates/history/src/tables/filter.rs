@@ -1,21 +1,21 @@
 //! Selects messages by their table and their symbol, and counts those that it cannot judge.
 
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::absent::{AbsentSymbols, Reading};
-use super::columns::{Column, Table, Type};
+use super::columns::{Column, SYMBOLS, Table, Type};
 use super::layout::{Layout, Source, TRADES_VIEW};
 use super::message::Unread;
 use super::schemas::{BuiltIn, Schemas};
 use super::stream::{Part, Stream, send_time};
-use super::streams::Streams;
+use super::streams::{Lookup, Streams};
 use super::symbols::{Symbols, Verdict, trimmed};
 use super::tally::Tally;
 use crate::store::scan::Damage;
 use crate::store::{Answer, FoundRecord, RecordKind, StoreError, StreamInfo, parse_key, whole_file};
 use crate::units::counted;
 use crate::wire::framing::iextp;
+use crate::wire::tri::RecordHeader;
 
 /// The tables that a store with these streams can have.
 #[cfg(feature = "cli")]
@@ -24,7 +24,6 @@ pub fn table_names(schemas: &Schemas, streams: &[StreamInfo]) -> Vec<String> {
 }
 
 pub struct Filter {
-    store: PathBuf,
     infos: Vec<StreamInfo>,
     streams: Streams,
     table: Option<usize>,
@@ -39,9 +38,9 @@ pub struct Filter {
 }
 
 impl Filter {
-    /// A filter for the records of `answer`, which reads `store`.
+    /// A filter for the records of an answer.
     pub fn new(
-        (store, answer): (&Path, &Answer),
+        answer: &Answer,
         schemas: &Schemas,
         table: Option<&str>,
         symbols: &[String],
@@ -61,17 +60,20 @@ impl Filter {
             }
             _ => {}
         }
-        let symbols = (!symbols.is_empty())
-            .then(|| Symbols::new(store, answer, answer.selected_times(), layout.clone(), symbols));
+        let mut symbols = (!symbols.is_empty()).then(|| Symbols::new(answer, layout.clone(), symbols));
+        // Its rows have their own symbols.
+        if table.is_some_and(|table| layout.tables[table].has_definitions()) {
+            symbols.iter_mut().for_each(Symbols::ignore_answer);
+        }
         let infos = answer.streams().to_vec();
-        let mut streams = Streams::new(store, layout.clone());
+        let mut streams = Streams::new(Lookup::of(answer), layout.clone());
         let mut known = schemas.without_streams(&infos);
         if let Some(table) = table {
             known.extend(hidden_trades_warning(table, &mut streams, answer)?);
             known.extend(entries_warning(&layout.tables[table]).filter(|_| symbols.is_some()));
         }
-        let (store, (unread, undefined, anonymous, tally)) = (store.into(), Default::default());
-        Ok(Filter { store, infos, streams, table, symbols, unread, undefined, anonymous, tally, known })
+        let (unread, undefined, anonymous, tally) = Default::default();
+        Ok(Filter { infos, streams, table, symbols, unread, undefined, anonymous, tally, known })
     }
 
     pub(super) fn layout(&self) -> &Arc<Layout> {
@@ -82,20 +84,37 @@ impl Filter {
         self.table
     }
 
+    /// Whether the type of a record shows that it changes nothing. Most records of a table's query end here.
+    #[inline(always)]
+    pub(super) fn skips(&mut self, place: usize, kind: RecordKind, body: &[u8]) -> Result<bool, StoreError> {
+        let Some(table) = self.table.filter(|table| *table > SYMBOLS && kind == RecordKind::Message) else {
+            return Ok(false);
+        };
+        let (stream, layout) = self.streams.get(place, &self.infos)?;
+        let Some((template, block)) = stream.by_type(layout, body) else { return Ok(false) };
+        Ok(template.table != table && !self.symbols.as_ref().is_some_and(|all| all.may_change(place, template, block)))
+    }
+
+    /// The answer has met damage.
+    pub(super) fn note_damage(&mut self) {
+        self.symbols.iter_mut().for_each(Symbols::ignore_answer);
+    }
+
     /// Calls `each` with the selected messages of a record.
     #[inline(always)]
     pub(super) fn select(
         &mut self,
-        found: &FoundRecord<'_>,
-        mut each: impl FnMut(&Stream, &Part<'_>, &Layout),
+        place: usize,
+        header: &RecordHeader,
+        body: &[u8],
+        mut each: impl FnMut(&Arc<Stream>, &Part<'_>),
     ) -> Result<(), StoreError> {
-        let header = &found.header;
-        let (stream, layout) = self.streams.get(found.stream, &self.infos)?;
+        let (stream, layout) = self.streams.get(place, &self.infos)?;
         let mut result = Ok(());
         stream.parts(
             layout,
             header.kind,
-            found.body,
+            body,
             #[inline(always)]
             |part| {
                 let is_of_table = self.table.is_none_or(|table| table == stream.table(&part));
@@ -103,12 +122,22 @@ impl Filter {
                 if is_of_table == part.message.is_ok() || self.table.is_none() {
                     self.tally.note(&part);
                 }
+                match (&part.message, &mut self.symbols) {
+                    (Ok(message), Some(symbols)) if symbols.may_change(place, message.template, message.bytes) => {
+                        symbols.pass(place, message)
+                    }
+                    (Err(Unread::Bad(Some(table))), Some(symbols)) if layout.tables[*table].has_definitions() => {
+                        symbols.ignore_answer()
+                    }
+                    _ => {}
+                }
+
                 let verdict = match (&part.message, &mut self.symbols) {
                     (_, None) if is_of_table => Verdict::Yes,
                     (Ok(message), Some(symbols)) if is_of_table => {
                         let (mut verdict, ns) = (Verdict::No, send_time(header).unwrap_or(header.capture_ns));
                         self.anonymous += u64::from(message.template.is_anonymous);
-                        message.instruments(|instrument| match symbols.verdict(stream, &instrument, ns) {
+                        message.instruments(|instrument| match symbols.verdict((place, stream), &instrument, ns) {
                             Ok(own) => verdict = verdict.max(own),
                             Err(error) => result = Err(error),
                         });
@@ -122,7 +151,7 @@ impl Filter {
                     }
                 };
                 match verdict {
-                    Verdict::Yes => each(stream, &part, layout),
+                    Verdict::Yes => each(stream, &part),
                     Verdict::Unknown => self.undefined += 1,
                     Verdict::No => {}
                 }
@@ -135,13 +164,15 @@ impl Filter {
     #[cfg(feature = "cli")]
     pub fn keeps(&mut self, found: &FoundRecord<'_>) -> Result<bool, StoreError> {
         let mut is_kept = matches!(found.header.kind, RecordKind::Gap | RecordKind::Lost);
-        self.select(found, |_, _, _| is_kept = true)?;
+        if !self.skips(found.stream, found.header.kind, found.body)? {
+            self.select(found.stream, &found.header, found.body, |_, _| is_kept = true)?;
+        }
         Ok(is_kept)
     }
 
     /// The messages so far that it could not judge. Each is returned once.
     pub fn doubt(&mut self) -> Option<Damage> {
-        let damage = |what| Some(whole_file(&self.store, 0, what));
+        let damage = |what| Some(whole_file(&self.streams.lookup.path, 0, what));
         if let packets @ 1.. = std::mem::take(&mut self.tally.hiding) {
             return damage(Tally::hidden(packets));
         }

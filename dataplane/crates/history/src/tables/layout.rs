@@ -1,6 +1,7 @@
 //! The tables of several schemas, and the choice of the template for a message.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
 
 use super::columns::{ALL, BOOK, CONTENT, Column, OTHER, OWN, Role, SYMBOLS, Table, Type};
 use super::schema::{Block, Content, Encoding, Field, Header, Schema, Template, Word};
@@ -31,7 +32,7 @@ pub(super) struct Family {
     pub header: Header,
     pub source: Source,
     /// By the template's id, oldest version first.
-    templates: Vec<Vec<Template>>,
+    templates: Vec<Vec<Arc<Template>>>,
 }
 
 impl Family {
@@ -41,12 +42,12 @@ impl Family {
     }
 
     pub fn templates(&self) -> impl Iterator<Item = &Template> {
-        self.templates.iter().flatten()
+        self.templates.iter().flatten().map(Arc::as_ref)
     }
 
     /// The template of this version; else that of the next newer one; else the newest. Venues delete templates, and move fields.
     #[inline(always)]
-    pub fn template(&self, id: i64, version: Option<i64>) -> Option<&Template> {
+    pub fn template(&self, id: i64, version: Option<i64>) -> Option<&Arc<Template>> {
         let versions = self.templates.get(id as usize)?;
         version.and_then(|version| versions.iter().find(|template| template.version >= version)).or(versions.last())
     }
@@ -58,8 +59,6 @@ pub(crate) struct Layout {
     pub(super) families: Vec<Family>,
     /// The named fields of the packets' headers. They are the last columns of each table of messages.
     pub(super) header_fields: BTreeSet<String>,
-    /// The column before those has the hash of each message.
-    pub(super) has_content: bool,
     /// Those of the store's streams, if they are known.
     protocols: BTreeSet<&'static str>,
 }
@@ -101,10 +100,10 @@ impl Layout {
             for mut template in templates {
                 finish_block(&mut template.block, &tables[template.table].columns, OWN);
                 by_id.resize_with(by_id.len().max(template.id + 1), Vec::new);
-                by_id[template.id].push(template);
+                by_id[template.id].push(Arc::new(template));
             }
         }
-        Layout { tables, families, header_fields: BTreeSet::new(), has_content: false, protocols: BTreeSet::new() }
+        Layout { tables, families, header_fields: BTreeSet::new(), protocols: BTreeSet::new() }
     }
 
     /// The layout for the streams of a store.
@@ -144,7 +143,7 @@ impl Layout {
         for place in [OTHER].into_iter().chain(SYMBOLS + 1..self.tables.len()) {
             self.tables[place].columns.extend(content.clone().into_iter().chain(header_fields.iter().map(column)));
         }
-        Layout { header_fields, has_content, ..self }
+        Layout { header_fields, ..self }
     }
 
     /// The places of the schemas that a stream has. A fixed layout of the user replaces the built-in ones.

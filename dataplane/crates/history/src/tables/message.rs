@@ -1,8 +1,9 @@
-//! One message: checks its lengths, finds its instruments, and adds its fields to columns.
+//! One message: checks its lengths, and finds its instruments.
 //!
 //! Counts and lengths come from the network. [`Message::read`] checks them all, so that adding a row cannot fail.
 
-use super::cells::{Cells, Values};
+use std::sync::Arc;
+
 use super::columns::Role;
 use super::layout::Family;
 use super::schema::{Block, Content, Counts, Encoding, Field, Outline, Tail, Template};
@@ -36,11 +37,11 @@ impl Unread {
 /// A message whose lengths are checked.
 #[derive(Clone, Copy)]
 pub(super) struct Message<'a> {
-    pub template: &'a Template,
+    pub template: &'a Arc<Template>,
     /// From the end of the header on.
-    bytes: &'a [u8],
-    block_length: usize,
-    version: i64,
+    pub bytes: &'a [u8],
+    pub block_length: usize,
+    pub version: i64,
 }
 
 /// The instrument of a message, or of one entry.
@@ -131,77 +132,48 @@ impl<'a> Message<'a> {
         }
         // Entries without bytes would otherwise take time without a limit.
         let mut entries_left = self.bytes.len();
-        self.walk_tail(block, self.block_length, &mut entries_left, &mut visit)
+        walk_tail(block, (self.bytes, self.version), self.block_length, &mut entries_left, &mut visit)
     }
+}
 
-    fn walk_tail(
-        &self,
-        block: &Block,
-        mut at: usize,
-        entries_left: &mut usize,
-        visit: &mut dyn FnMut(&Block, &'a [u8]) -> bool,
-    ) -> Option<usize> {
-        for tail in block.tail.iter().filter(|tail| tail.since <= self.version) {
-            let (count, length) = self.counts(tail, at)?;
-            at += tail.header;
-            let Content::Entries { block, .. } = &tail.content else {
-                at = at.checked_add(count).filter(|end| *end <= self.bytes.len())?;
-                continue;
-            };
-            *entries_left = entries_left.checked_sub(count)?;
-            for _ in 0..count {
-                visit(block, self.bytes.get(at..)?.get(..length)?).then_some(())?;
-                at = self.walk_tail(block, at + length, entries_left, visit)?;
+/// As [`Message::walk`], for the groups and the data of a block, which begin at the byte `at` of a message with this version.
+pub(super) fn walk_tail<'a>(
+    block: &Block,
+    (bytes, version): (&'a [u8], i64),
+    mut at: usize,
+    entries_left: &mut usize,
+    visit: &mut impl FnMut(&Block, &'a [u8]) -> bool,
+) -> Option<usize> {
+    for tail in block.tail.iter().filter(|tail| tail.since <= version) {
+        let (count, length) = tail.counts(bytes.get(at..)?)?;
+        at += tail.header;
+        let Content::Entries { block, .. } = &tail.content else {
+            at = at.checked_add(count).filter(|end| *end <= bytes.len())?;
+            continue;
+        };
+        *entries_left = entries_left.checked_sub(count)?;
+        for _ in 0..count {
+            visit(block, bytes.get(at..)?.get(..length)?).then_some(())?;
+            at += length;
+            if !block.tail.is_empty() {
+                at = walk_tail(block, (bytes, version), at, entries_left, visit)?;
             }
         }
-        Some(at)
     }
+    Some(at)
+}
 
-    /// The count in the header of a group or of data, and the length of each entry.
-    fn counts(&self, tail: &Tail, at: usize) -> Option<(usize, usize)> {
-        let head = self.bytes.get(at..)?.get(..tail.header)?;
-        let length = match &tail.content {
+impl Tail {
+    /// The count in the header at the start of `bytes`, and the length of each entry.
+    #[inline(always)]
+    pub(super) fn counts(&self, bytes: &[u8]) -> Option<(usize, usize)> {
+        let head = bytes.get(..self.header)?;
+        let length = match &self.content {
             Content::Entries { block_length: Some(length), .. } => length.read(head)? as usize,
             Content::Entries { block, .. } => block.bytes,
             Content::Text | Content::Bytes => 0,
         };
-        Some((tail.count.read(head)? as usize, length))
-    }
-
-    /// Adds its fields to the columns of its table.
-    #[inline(always)]
-    pub fn append(&self, cells: &mut [Cells]) {
-        let block = &self.template.block;
-        append_block(block, &self.bytes[..self.block_length], self.version, cells);
-        if !block.tail.is_empty() {
-            self.append_tail(block, self.block_length, cells);
-        }
-    }
-
-    fn append_tail(&self, block: &Block, mut at: usize, cells: &mut [Cells]) -> usize {
-        for tail in &block.tail {
-            let cells = &mut cells[tail.column];
-            if tail.since > self.version {
-                cells.push_null();
-                continue;
-            }
-            let (count, length) = self.counts(tail, at).expect("the message is checked");
-            at += tail.header;
-            match (&tail.content, &mut cells.values) {
-                (Content::Entries { block, .. }, Values::List { ends, members }) => {
-                    for _ in 0..count {
-                        append_block(block, &self.bytes[at..at + length], self.version, members);
-                        at = self.append_tail(block, at + length, members);
-                    }
-                    ends.push(members[0].len() as i32);
-                    continue;
-                }
-                (Content::Text, _) => cells.push_text(&self.bytes[at..at + count]),
-                _ => cells.push_bytes(&self.bytes[at..at + count]),
-            }
-            at += count;
-        }
-        at
+        Some((self.count.read(head)? as usize, length))
     }
 }
 
@@ -253,78 +225,4 @@ pub(super) fn unpadded(text: &[u8]) -> &[u8] {
         text = before;
     }
     text
-}
-
-/// The length of eight characters without the spaces at their end. `None` unless they are ASCII without a zero, as most symbols are.
-#[inline(always)]
-fn plain_length(word: u64) -> Option<usize> {
-    let each = u64::from_ne_bytes([1; 8]);
-    let is_plain = (word | word.wrapping_sub(each)) & (0x80 * each) == 0;
-    is_plain.then(|| 8 - (word ^ (u64::from(b' ') * each)).leading_zeros() as usize / 8)
-}
-
-#[inline(always)]
-fn append_block(block: &Block, bytes: &[u8], version: i64, cells: &mut [Cells]) {
-    let words = if bytes.len() >= block.bytes { &block.words[..] } else { &[] };
-    for word in words {
-        let eight = bytes[word.at as usize..].first_chunk().expect("a word is in its block");
-        let (little, cells) = (u64::from_le_bytes(*eight), &mut cells[word.column as usize]);
-        let bits =
-            ((if word.is_big { little.swap_bytes() } else { little }) << word.left) as i64 >> word.right & word.mask;
-        match &mut cells.values {
-            Values::Short(values) if Some(bits) != word.null => values.push(bits.wrapping_mul(word.factor)),
-            Values::Short(_) => cells.push_null(),
-            _ => match plain_length(little) {
-                Some(length) => cells.push_word(*eight, length),
-                None => cells.push_text(unpadded(eight)),
-            },
-        }
-    }
-    if words.len() < block.fields.len() || !block.absent.is_empty() {
-        append_fields(&block.fields[words.len()..], &block.absent, bytes, version, cells);
-    }
-}
-
-fn append_fields(fields: &[Field], absent: &[usize], block: &[u8], version: i64, cells: &mut [Cells]) {
-    absent.iter().for_each(|place| cells[*place].push_null());
-    for field in fields {
-        let cells = &mut cells[field.column];
-        let Some(bytes) = block.get(field.at..field.end).filter(|_| field.since <= version) else {
-            cells.push_null();
-            continue;
-        };
-        match &field.encoding {
-            Encoding::Number { number, null, factor, .. } => match number.read(block) {
-                Some(bits) if Some(bits) != *null => cells.push_number(number.value(bits).wrapping_mul(*factor)),
-                _ => cells.push_null(),
-            },
-            Encoding::Text if field.is_optional && bytes.first() == Some(&0) => cells.push_null(),
-            Encoding::Text => cells.push_text(unpadded(bytes)),
-            Encoding::Constant(text) => cells.push_bytes(text.as_bytes()),
-            Encoding::Bytes => cells.push_bytes(bytes),
-            Encoding::Enum { number, null, is_character, names } => {
-                let bits = number.read(block).unwrap_or_default();
-                match names.binary_search_by_key(&bits, |(value, _)| *value) {
-                    _ if Some(bits) == *null => cells.push_null(),
-                    Ok(place) => cells.push_bytes(names[place].1.as_bytes()),
-                    Err(_) if *is_character && bits != 0 => cells.push_text(bytes),
-                    Err(_) => cells.push_bytes(number.value(bits).to_string().as_bytes()),
-                }
-            }
-            Encoding::Float(number, null) => {
-                let bits = number.read(block).unwrap_or_default();
-                let float =
-                    if number.bytes == 4 { f32::from_bits(bits as u32).into() } else { f64::from_bits(bits as u64) };
-                match &mut cells.values {
-                    Values::Floats(values) if !float.is_nan() && Some(float) != *null => values.push(float),
-                    _ => cells.push_null(),
-                }
-            }
-            Encoding::Composite { fields, absent } => {
-                let Values::Struct { rows, members } = &mut cells.values else { unreachable!("a column of structs") };
-                *rows += 1;
-                append_fields(fields, absent, block, version, members);
-            }
-        }
-    }
 }

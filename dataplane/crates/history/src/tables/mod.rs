@@ -8,14 +8,17 @@ mod book;
 #[cfg(feature = "cli")]
 pub mod built_in;
 mod cells;
+mod collector;
 mod columns;
 mod decoder;
+mod fields;
 pub mod filter;
 pub mod formats;
 #[cfg(feature = "cli")]
 pub mod lake;
 mod layout;
 mod message;
+mod repeats;
 mod schema;
 mod schemas;
 mod stream;
@@ -24,8 +27,6 @@ mod symbols;
 mod tally;
 
 pub use answer::TableAnswer;
-#[cfg(feature = "cli")]
-pub use book::DayMessages;
 pub use cells::{Entries, Fields, Value};
 pub use decoder::Decoder;
 #[cfg(feature = "cli")]

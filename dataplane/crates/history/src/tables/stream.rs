@@ -1,14 +1,15 @@
-//! A stream of a store or a ring: cuts its records into messages, and makes their rows.
+//! A stream of a store or a ring: cuts its records into messages.
 
-use super::cells::{Cells, Rows};
+use super::cells::Rows;
 use super::columns::{OTHER, OWN, UNPLACED};
 use super::layout::Layout;
 use super::message::{Message, Unread};
+use super::schema::Template;
 use crate::store::{NO_TIME, RecordKind, is_unplaced, parse_key, split_run};
 use crate::wire::framing::field::Field;
 use crate::wire::framing::plan::Plan;
 use crate::wire::framing::segment::{Framing, Messages, Protocol};
-use crate::wire::tri::{FLAG_REPAIRED, RecordHeader};
+use crate::wire::tri::RecordHeader;
 
 /// What a record of the stream holds.
 #[derive(Clone, Copy, Debug)]
@@ -38,7 +39,7 @@ pub(super) struct Stream {
     /// Bytes of a message before the header of its schema.
     offset: usize,
     /// Its name shows when the numbers begin again.
-    has_session: bool,
+    pub has_session: bool,
     pub is_unplaced: bool,
 }
 
@@ -100,6 +101,19 @@ impl Stream {
     #[inline(always)]
     pub fn is_message(&self, layout: &Layout, body: &[u8]) -> bool {
         matches!(self.holds, Holds::Message) && self.read(layout, body, true).is_ok()
+    }
+
+    /// The template of a record of one message, and the bytes behind its header, if its type alone shows them. Nothing is checked.
+    #[inline(always)]
+    pub fn by_type<'a>(&self, layout: &'a Layout, body: &'a [u8]) -> Option<(&'a Template, &'a [u8])> {
+        let (Holds::Message, &[family]) = (&self.holds, &self.families[..]) else { return None };
+        let family = &layout.families[family];
+        if family.header.schema.is_some() || family.header.version.is_some() {
+            return None;
+        }
+        let message = body.get(self.offset..)?;
+        let template = family.template(family.header.template.read(message)?, None)?;
+        Some((template, message.get(family.header.bytes..)?))
     }
 
     /// Calls `each` with the messages of a record. Each byte of the record is in one of them, except lengths and padding.
@@ -208,47 +222,11 @@ impl Stream {
         }
     }
 
-    /// Adds the row of a part to the rows of its table. `head` is the header of its packet, or empty.
-    #[inline(always)]
-    pub fn append(&self, header: &RecordHeader, head: &[u8], part: &Part<'_>, layout: &Layout, rows: &mut Rows) {
-        let [stream, run, sequence, place, side, capture, send, time, hash]: &mut [Cells; OWN] =
-            rows.cells.first_chunk_mut().expect("the own columns");
-        let send_ns = send_time(header);
-        stream.push_label(self.name.as_bytes());
-        run.push_label(&self.run.to_le_bytes());
-        sequence.push_number(header.sequence.wrapping_add(part.later).into());
-        place.push_label(&part.place.to_le_bytes());
-        if header.flags & FLAG_REPAIRED == 0 {
-            side.push_label(&[header.side.letter() as u8]);
-        } else {
-            side.push_null();
-        }
-        capture.push_number(header.capture_ns.into());
-        send.push_option(send_ns);
-        time.push_number(header.capture_ns.div_euclid(1_000).into());
-        // The views need it for a date that has files of release 0.2.0.
-        let needs_hash = send_ns.is_none() && !self.has_session;
-        hash.push_option(needs_hash.then(|| hash_of(part.bytes).into()));
-        self.append_fields(header.wire_bytes, part, rows);
-        if layout.has_content && !self.is_unplaced {
-            let place = rows.cells.len() - layout.header_fields.len() - 1;
-            rows.cells[place].push_number(hash_of(part.bytes).into());
-        }
-        for (field, cells) in self.header_fields.iter().rev().zip(rows.cells.iter_mut().rev()) {
-            cells.push_option(field.and_then(|field| field.find(head)).map(|value| value as i64));
-        }
-    }
-
-    /// Adds only the columns after the own ones.
-    #[inline(always)]
-    pub fn append_fields(&self, wire_bytes: u32, part: &Part<'_>, rows: &mut Rows) {
-        let unread = match &part.message {
-            Ok(message) => return message.append(&mut rows.cells),
-            Err(unread) => unread,
-        };
+    /// Adds the columns after the own ones, for bytes that could not be read.
+    pub fn append_unread(&self, unread: Unread, bytes: &[u8], wire_bytes: u32, rows: &mut Rows) {
         let reason = self.name.rsplit('/').next().filter(|_| self.is_unplaced);
         rows.cells[OWN].push_bytes(reason.unwrap_or(Unread::LABELS[unread.place()]).as_bytes());
-        rows.cells[OWN + 1].push_bytes(part.bytes);
+        rows.cells[OWN + 1].push_bytes(bytes);
         if self.is_unplaced {
             rows.cells[OWN + 2].push_number(wire_bytes.into());
         }

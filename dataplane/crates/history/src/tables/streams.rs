@@ -9,23 +9,43 @@ use super::layout::{Family, Layout, Source, header_fields};
 use super::message::Unread;
 use super::schemas::BuiltIn;
 use super::stream::Stream;
+use crate::store::coverage::FileNotes;
 use crate::store::scan::Damage;
 use crate::store::{Answer, FoundRecord, RecordKind, Selection, StoreError, StreamInfo, is_unplaced, parse_key};
 use crate::wire::framing::plan::Plan;
 use crate::wire::framing::segment::Protocol;
 
 /// The first records of a stream that show whether a schema fits it.
-pub(super) const SAMPLED: usize = 256;
+const SAMPLED: usize = 256;
 
 /// Reads a store again.
 pub(super) struct Lookup {
     pub path: PathBuf,
+    pub notes: FileNotes,
     answer: Option<Answer>,
 }
 
 impl Lookup {
-    pub fn new(path: &Path) -> Lookup {
-        Lookup { path: path.into(), answer: None }
+    pub fn new(path: &Path, notes: &FileNotes) -> Lookup {
+        Lookup { path: path.into(), notes: notes.clone(), answer: None }
+    }
+
+    /// Reads the store or the file of an answer.
+    pub fn of(answer: &Answer) -> Lookup {
+        Lookup::new(answer.path(), answer.notes())
+    }
+
+    /// Another reader of the same records.
+    pub fn again(&self) -> Lookup {
+        Lookup::new(&self.path, &self.notes)
+    }
+
+    pub fn select(&mut self, selection: &Selection) -> Result<&mut Answer, StoreError> {
+        let answer = match &mut self.answer {
+            Some(answer) => answer,
+            none => none.insert(Answer::as_stored(&self.path, &self.notes)?),
+        };
+        answer.select(selection).map(|()| answer)
     }
 
     /// Calls `each` with the selected records and the keys of their streams. Returns the first damage that hides records.
@@ -34,11 +54,7 @@ impl Lookup {
         selection: &Selection,
         mut each: impl FnMut(&[StreamInfo], &FoundRecord<'_>) -> Result<ControlFlow<()>, StoreError>,
     ) -> Result<Option<Damage>, StoreError> {
-        let answer = match &mut self.answer {
-            Some(answer) => answer,
-            none => none.insert(Answer::as_stored(&self.path, &Default::default())?),
-        };
-        answer.select(selection)?;
+        let answer = self.select(selection)?;
         let (streams, mut first) = (answer.streams().to_vec(), None);
         while let Some(step) = answer.next_batch(usize::MAX)? {
             match step {
@@ -59,15 +75,15 @@ impl Lookup {
 
 pub(super) struct Streams {
     pub layout: Arc<Layout>,
-    known: Vec<Option<Stream>>,
-    lookup: Lookup,
+    known: Vec<Option<Arc<Stream>>>,
+    pub lookup: Lookup,
     /// The streams that have another name in the tables, by their keys.
     pub names: Arc<HashMap<String, String>>,
 }
 
 impl Streams {
-    pub fn new(store: &Path, layout: Arc<Layout>) -> Streams {
-        Streams { layout, known: Vec::new(), lookup: Lookup::new(store), names: Arc::default() }
+    pub fn new(lookup: Lookup, layout: Arc<Layout>) -> Streams {
+        Streams { layout, known: Vec::new(), lookup, names: Arc::default() }
     }
 
     /// Forgets the places of the streams.
@@ -77,7 +93,7 @@ impl Streams {
 
     /// The stream at this place of its reader's list.
     #[inline(always)]
-    pub fn get(&mut self, place: usize, all: &[StreamInfo]) -> Result<(&Stream, &Layout), StoreError> {
+    pub fn get(&mut self, place: usize, all: &[StreamInfo]) -> Result<(&Arc<Stream>, &Layout), StoreError> {
         if self.known.get(place).is_none_or(Option::is_none) {
             self.prepare(place, all)?;
         }
@@ -120,13 +136,13 @@ impl Streams {
         let gives_way = |family: &Family| is_built_in && family.is_own_layout() && has(family).is_none();
         stream.families = layout.families_where(|place, family| !gives_way(family) && applies(place, family));
         self.known.resize(self.known.len().max(place + 1), None);
-        self.known[place] = Some(stream);
+        self.known[place] = Some(Arc::new(stream));
         Ok(())
     }
 }
 
 /// Whether most messages of some records fit the schema at this place of the layout.
-pub(super) fn fits(layout: &Layout, place: usize, stream: &Stream, records: &[(RecordKind, Vec<u8>)]) -> bool {
+fn fits(layout: &Layout, place: usize, stream: &Stream, records: &[(RecordKind, Vec<u8>)]) -> bool {
     let family = &layout.families[place];
     let tried = stream.with_families(vec![place]);
     let mut balance = 0;

@@ -2,15 +2,18 @@
 //!
 //! A definition is a message with both. The last one before a message counts, or else the first one after it.
 //! The times are those of the views: send times, or else capture times.
+//!
+//! If the answer has a stream's messages in their order, it brings these definitions itself. Otherwise a second reader searches them.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ops::ControlFlow;
-use std::path::Path;
 use std::sync::Arc;
 
 use super::absent::{place_of, unknown_in};
 use super::layout::Layout;
-use super::message::{Instrument, Unread};
+use super::message::{Instrument, Message, Unread};
+use super::repeats::Repeats;
+use super::schema::Template;
 use super::stream::{Stream, name_and_run, send_time};
 use super::streams::{Lookup, Streams, is_unnumbered};
 use crate::store::scan::Damage;
@@ -111,6 +114,9 @@ pub(super) struct Symbols {
     keys: Vec<String>,
     /// By the name of their stream. The empty name has those of all streams.
     definitions: HashMap<String, Definitions>,
+    /// For each stream that the answer has in order: the last definition of each number so far.
+    passed: Vec<Option<foldhash::HashMap<i128, Meaning>>>,
+    repeats: Repeats,
     lookup: Lookup,
     streams: Streams,
     /// The first place where a definition may be hidden. A number would then keep its earlier symbol.
@@ -118,14 +124,11 @@ pub(super) struct Symbols {
 }
 
 impl Symbols {
-    pub fn new(
-        store: &Path,
-        answer: &Answer,
-        time: Option<(i64, i64)>,
-        layout: Arc<Layout>,
-        wanted: &[String],
-    ) -> Symbols {
-        let held = answer.times().unwrap_or_default();
+    pub fn new(answer: &Answer, layout: Arc<Layout>, wanted: &[String]) -> Symbols {
+        let (held, time) = (answer.times().unwrap_or_default(), answer.selected_times());
+        let mut runs = HashMap::<&str, usize>::new();
+        answer.streams().iter().for_each(|stream| *runs.entry(name_and_run(&stream.key).0).or_default() += 1);
+        let is_in_order = |stream: &StreamInfo| stream.late_fills == 0 && runs[name_and_run(&stream.key).0] == 1;
         let wanted: Vec<String> = wanted.iter().cloned().collect::<BTreeSet<String>>().into_iter().collect();
         Symbols {
             has_row: vec![false; wanted.len()],
@@ -134,8 +137,10 @@ impl Symbols {
             selected: time.map_or(held, |(first, last)| (first.max(held.0), last.min(held.1))),
             keys: answer.streams().iter().map(|stream| stream.key.clone()).collect(),
             definitions: HashMap::new(),
-            lookup: Lookup::new(store),
-            streams: Streams::new(store, layout),
+            passed: answer.streams().iter().map(|stream| is_in_order(stream).then(Default::default)).collect(),
+            repeats: Repeats::default(),
+            lookup: Lookup::of(answer),
+            streams: Streams::new(Lookup::of(answer), layout),
             hidden: None,
         }
     }
@@ -154,16 +159,49 @@ impl Symbols {
         let is_defined = |place: usize| self.definitions.values().any(|all| all.found[place].is_some());
         let places = (0..self.wanted.len()).filter(|&place| !self.has_row[place] && !is_defined(place));
         let unseen = places.map(|place| self.wanted[place].clone()).collect();
-        unknown_in(&self.lookup.path, infos, &self.streams.layout, self.selected.0, unseen)
+        unknown_in(self.lookup.again(), infos, &self.streams.layout, self.selected.0, unseen)
     }
 
+    /// Whether a message of this template can change the symbol of a number. `block` begins behind its header.
     #[inline(always)]
-    pub fn verdict(&mut self, stream: &Stream, instrument: &Instrument<'_>, ns: i64) -> Result<Verdict, StoreError> {
+    pub fn may_change(&self, stream: usize, template: &Template, block: &[u8]) -> bool {
+        template.defines && self.passed[stream].is_some() && !self.repeats.has(stream, template, block)
+    }
+
+    /// The answer has come to a message that [`Symbols::may_change`] them.
+    pub fn pass(&mut self, stream: usize, message: &Message<'_>) {
+        let Some(passed) = &mut self.passed[stream] else { return };
+        message.instruments(|instrument| {
+            if let (Some(symbol), Some((number, true))) = (instrument.symbol, instrument.number) {
+                passed.insert(number, Meaning::of(place_of(&self.wanted, symbol)));
+            }
+        });
+        self.repeats.note(stream, message.template, message.bytes);
+        if passed.len() > NUMBERS_MAX {
+            self.passed[stream] = None;
+        }
+    }
+
+    /// From now on, only the search gives definitions. It also reports those that the answer may have lacked.
+    pub fn ignore_answer(&mut self) {
+        self.passed.fill(None);
+    }
+
+    /// `place` is that of the stream in the answer.
+    #[inline(always)]
+    pub fn verdict(
+        &mut self,
+        (place, stream): (usize, &Stream),
+        instrument: &Instrument<'_>,
+        ns: i64,
+    ) -> Result<Verdict, StoreError> {
         let meaning = match (instrument.symbol, instrument.number) {
             (Some(symbol), _) => Meaning::of(place_of(&self.wanted, symbol)),
-            (None, Some((number, by_stream))) => {
-                self.of_number(if by_stream { &stream.name } else { "" }, number, ns)?
-            }
+            (None, Some((number, true))) => match self.passed[place].as_ref().and_then(|all| all.get(&number)) {
+                Some(meaning) => *meaning,
+                None => self.of_number(&stream.name, number, ns)?,
+            },
+            (None, Some((number, false))) => self.of_number("", number, ns)?,
             _ => Meaning::Other,
         };
         Ok(match meaning {
@@ -236,16 +274,22 @@ impl Symbols {
         all: &mut Definitions,
     ) -> Result<(), StoreError> {
         let (mut changes, wanted) = (HashMap::<i128, Vec<(i64, Meaning)>>::new(), &self.wanted);
-        let mut bad = 0;
+        let (mut bad, mut repeats) = (0, Repeats::default());
         self.streams.clear();
         let damage = self.lookup.scan(selection, |streams, found| {
             let (stream, layout) = self.streams.get(found.stream, streams)?;
+            let (place, by_type) = (found.stream, stream.by_type(layout, found.body));
+            if by_type.is_some_and(|(template, block)| !template.defines || repeats.has(place, template, block)) {
+                return Ok(ControlFlow::Continue(()));
+            }
+
             let ns = send_time(&found.header).unwrap_or(found.header.capture_ns);
             stream.parts(layout, found.header.kind, found.body, |part| {
                 if let Err(Unread::Bad(Some(table))) = part.message {
                     bad += u64::from(layout.tables[table].has_definitions());
                 }
-                let Ok(message) = part.message else { return };
+                let Some(message) = part.message.ok().filter(|message| message.template.defines) else { return };
+                repeats.note(place, message.template, message.bytes);
                 message.instruments(|instrument| {
                     let (Some(symbol), Some((number, own))) = (instrument.symbol, instrument.number) else { return };
                     if own != by_stream {

@@ -57,6 +57,7 @@ pub use read::answer::{Answer, Selection};
 #[cfg(feature = "capture")]
 #[doc(inline)]
 pub use read::export;
+pub use read::message_file::{FileBatch, FileMessages, MessageFile};
 pub use read::numberings::{Numbering, Numberings};
 pub use read::query::batch::{Batch, Located, Step};
 #[doc(inline)]

@@ -98,7 +98,7 @@ impl Selected {
         if format.is_none() {
             answer.select_whole_packets()?;
         }
-        let kept = asked.messages.filter(store, &answer, schemas)?;
+        let kept = asked.messages.filter(&answer, schemas)?;
         Ok(Selected::Records(Box::new(answer), kept))
     }
 
@@ -223,7 +223,7 @@ impl Served {
             let visible = note.chars().map(|c| if c.is_ascii_graphic() || c == ' ' { c } else { '?' });
             fields += &format!("Sluice-Note: {}\r\n", visible.take(NOTE_CHARACTERS_MAX).collect::<String>());
         }
-        let decoder = asked.fields.then(|| StoreDecoder::new(&self.store, selected.answer().streams(), &self.schemas));
+        let decoder = asked.fields.then(|| StoreDecoder::new(selected.answer(), &self.schemas));
         Ok(Opened { _permit: permit, store: &self.store, asked, selected, decoder, fields, records: 0, damage: 0 })
     }
 

@@ -5,14 +5,13 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
-#[cfg(feature = "cli")]
-use crate::store::RecordMeta;
 use crate::store::scan::Damage;
 use crate::store::{Answer, RecordKind, Selection, StoreError};
 use crate::sync::prefetch::prefetch_after;
 use crate::sys::process::signal;
 use crate::tables::layout::Layout;
 use crate::tables::stream::Stream;
+use crate::wire::tri::RecordHeader;
 
 /// A batch ends at this many messages, or bytes. Few small batches leave the CPU's cache to the books.
 const BATCH_MESSAGES: usize = 2_048;
@@ -20,13 +19,6 @@ const BATCH_BYTES: usize = 64 << 10;
 const BATCHES_AHEAD: usize = 4;
 /// A batch is in the cache of the other thread's CPU. This is about 40 messages.
 const PREFETCH_BYTES: usize = 1_280;
-
-/// The messages of ITCH in a file that is no store, in the order of their numbers.
-#[cfg(feature = "cli")]
-pub trait DayMessages: Send {
-    /// `None` at the end, and after an error. The owner of the file reports why it ended.
-    fn next_message(&mut self) -> Option<(RecordMeta, &[u8])>;
-}
 
 #[derive(Clone, Copy)]
 pub(super) struct Head {
@@ -58,11 +50,16 @@ impl Batch {
         self.last.is_none() && self.heads.len() < BATCH_MESSAGES && self.bodies.len() < BATCH_BYTES
     }
 
-    #[inline(always)]
-    fn push(&mut self, sequence: u64, capture_ns: i64, body: &[u8]) {
-        let start = self.bodies.len() as u32;
-        self.bodies.extend_from_slice(body);
-        self.heads.push(Head { sequence, capture_ns, is_checked: false, start, end: self.bodies.len() as u32 });
+    /// Adds the messages. One copy takes all their bodies, and the bytes between them.
+    fn push(&mut self, read: &crate::store::Batch<'_>) {
+        let [first, last] = [0, read.records.len() - 1].map(|index| read.records[index].body());
+        let at = |byte: usize| (self.bodies.len() + byte - first.start) as u32;
+        let messages = read.records.iter().filter(|record| record.header.kind == RecordKind::Message);
+        self.heads.extend(messages.map(|record| {
+            let (RecordHeader { sequence, capture_ns, .. }, body) = (record.header, record.body());
+            Head { sequence, capture_ns, is_checked: false, start: at(body.start), end: at(body.end) }
+        }));
+        self.bodies.extend_from_slice(&read.bytes[first.start..last.end]);
     }
 
     #[inline(always)]
@@ -93,7 +90,7 @@ pub(super) struct ReadAhead {
     batch: Batch,
     /// The index of the next message in `batch`.
     next: usize,
-    /// Only for a store. It is dropped after `batches`, whose end stops the thread.
+    /// It is dropped after `batches`, whose end stops the thread.
     _thread: Joined,
 }
 
@@ -109,7 +106,7 @@ impl Drop for Joined {
 
 impl ReadAhead {
     /// Selects the stream with this key in `reader`, in the order of its numbers.
-    pub fn of_store(
+    pub fn start(
         store: &Path,
         reader: Arc<Mutex<Answer>>,
         key: &str,
@@ -119,41 +116,13 @@ impl ReadAhead {
         answer.select(&Selection::of_stream(key))?;
         answer.order_by_numbers()?;
         drop(answer);
-        ReadAhead::start(store, check, true, move |batch| {
-            read_store(&mut reader.lock().expect("no reader has panicked"), batch)
-        })
-    }
 
-    #[cfg(feature = "cli")]
-    pub fn of_day(
-        file: &Path,
-        day: Arc<Mutex<dyn DayMessages>>,
-        check: Option<Check>,
-    ) -> Result<ReadAhead, StoreError> {
-        // Its input can be a pipe that never ends.
-        ReadAhead::start(file, check, false, move |batch| {
-            let mut day = day.lock().expect("no reader has panicked");
-            while batch.has_room() {
-                match day.next_message() {
-                    Some((meta, body)) => batch.push(meta.sequence, meta.capture_ns, body),
-                    None => batch.last = Some(Ok(Item::End)),
-                }
-            }
-        })
-    }
-
-    fn start(
-        input: &Path,
-        check: Option<Check>,
-        is_joined: bool,
-        mut fill: impl FnMut(&mut Batch) + Send + 'static,
-    ) -> Result<ReadAhead, StoreError> {
         let (sender, batches) = sync_channel(BATCHES_AHEAD);
         let read = move || {
             loop {
                 let heads = Vec::with_capacity(BATCH_MESSAGES);
                 let mut batch = Batch { heads, bodies: Vec::with_capacity(2 * BATCH_BYTES), last: None };
-                fill(&mut batch);
+                read_store(&mut reader.lock().expect("no reader has panicked"), &mut batch);
                 if let Some(check) = &check {
                     check.mark(&mut batch);
                 }
@@ -164,13 +133,8 @@ impl ReadAhead {
             }
         };
         let thread = signal::shielded(|| std::thread::Builder::new().name("sluice-book".into()).spawn(read));
-        let thread = thread.map_err(|source| StoreError::io("start a thread for", input, source))?;
-        Ok(ReadAhead {
-            batches: Mutex::new(batches),
-            batch: Batch::default(),
-            next: 0,
-            _thread: Joined(is_joined.then_some(thread)),
-        })
+        let thread = thread.map_err(|source| StoreError::io("start a thread for", store, source))?;
+        Ok(ReadAhead { batches: Mutex::new(batches), batch: Batch::default(), next: 0, _thread: Joined(Some(thread)) })
     }
 
     /// The message that comes so many steps after the next one, if it is in the same batch.
@@ -201,11 +165,7 @@ impl ReadAhead {
 fn read_store(answer: &mut Answer, batch: &mut Batch) {
     while batch.has_room() {
         match answer.next_batch(BATCH_MESSAGES - batch.heads.len()) {
-            Ok(Some(Ok(read))) => {
-                for record in read.records.iter().filter(|record| record.header.kind == RecordKind::Message) {
-                    batch.push(record.header.sequence, record.header.capture_ns, read.body(record));
-                }
-            }
+            Ok(Some(Ok(read))) => batch.push(&read),
             Ok(Some(Err(damage))) => batch.last = Some(Ok(Item::Damage(damage))),
             Ok(None) => batch.last = Some(Ok(Item::End)),
             Err(error) => batch.last = Some(Err(error)),

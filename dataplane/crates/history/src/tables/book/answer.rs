@@ -1,7 +1,7 @@
 //! Reads the sessions of a selection one after the other. So only one session's orders are in memory.
 
 use std::collections::{HashSet, VecDeque};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use super::ahead::{Check, Item, ReadAhead};
@@ -21,7 +21,7 @@ use crate::tables::layout::Layout;
 use crate::tables::message::Unread;
 use crate::tables::schemas::BuiltIn;
 use crate::tables::stream::{Stream, name_and_run};
-use crate::tables::streams::Streams;
+use crate::tables::streams::{Lookup, Streams};
 use crate::tables::symbols::trimmed;
 use crate::tables::tally::Tally;
 use crate::units::counted;
@@ -44,8 +44,7 @@ pub(crate) struct BookAnswer {
     pub table: Table,
     store: PathBuf,
     /// Where the selected time begins. A symbol that the books have not seen is looked up in the store, first near that time.
-    /// `None` for a day file of ITCH: the books see all of its messages, so no lookup is needed.
-    selected_from_ns: Option<i64>,
+    selected_from_ns: i64,
     /// Selects one run at a time.
     reader: Arc<Mutex<Answer>>,
     infos: Vec<StreamInfo>,
@@ -74,23 +73,36 @@ fn refusal(what: String) -> Result<BookAnswer, StoreError> {
 }
 
 impl BookAnswer {
-    /// An answer without a session.
-    fn new(store: &Path, layout: Arc<Layout>, symbols: &[String], levels: usize) -> Result<BookAnswer, StoreError> {
+    /// `asked` has this `selection`.
+    pub fn open(
+        selection: &Selection,
+        asked: &Answer,
+        layout: Arc<Layout>,
+        symbols: &[String],
+        levels: usize,
+    ) -> Result<BookAnswer, StoreError> {
         if !(1..=LEVELS_MAX).contains(&levels) {
             return refusal(format!("the table book has 1 to {LEVELS_MAX} levels"));
         }
+        let symbols = trimmed(symbols)?;
+        if selection.arrival.is_some() || selection.unplaced {
+            return refusal("select the rows of the table book by time or by sequence number".into());
+        }
+
+        let mut reader = Answer::as_stored(asked.path(), asked.notes())?;
+        let sessions = sessions::selected(&mut reader, asked, selection.sequence)?;
         let has_cme = layout.families.iter().any(is_cme);
         let table = rows::table(levels, has_cme);
-        Ok(BookAnswer {
-            store: store.into(),
-            selected_from_ns: None,
-            reader: Arc::new(Mutex::new(Answer::without_records(store))),
-            infos: Vec::new(),
-            streams: Streams::new(store, layout),
-            losses: Vec::new(),
+        let mut book = BookAnswer {
+            store: asked.path().into(),
+            selected_from_ns: asked.selected_times().unwrap_or(ALL_TIMES).0,
+            infos: reader.streams().to_vec(),
+            losses: reader.losses().to_vec(),
+            reader: Arc::new(Mutex::new(reader)),
+            streams: Streams::new(Lookup::of(asked), layout),
             sessions: VecDeque::new(),
             current: None,
-            books: Books::new(levels, &trimmed(symbols)?, Output::new(&table, has_cme)),
+            books: Books::new(levels, &symbols, Output::new(&table, has_cme)),
             definitions: Arc::default(),
             needs_definitions: has_cme,
             undefined: 0,
@@ -100,48 +112,8 @@ impl BookAnswer {
             damage: VecDeque::new(),
             noted: HashSet::new(),
             table,
-        })
-    }
+        };
 
-    /// All rows of a day file, whose stream has this `key`. `layout` has only ITCH.
-    #[cfg(feature = "cli")]
-    pub fn of_day(
-        file: &Path,
-        key: &str,
-        day: Arc<Mutex<dyn super::DayMessages>>,
-        layout: Arc<Layout>,
-        symbols: &[String],
-        levels: usize,
-    ) -> Result<BookAnswer, StoreError> {
-        let mut book = BookAnswer::new(file, layout.clone(), symbols, levels)?;
-        let stream = Stream::new(key).with_families(vec![0]);
-        let (venue, stream) = Venue::of(key, &stream, &layout, &book.definitions).expect("ITCH has a book");
-        let window = sessions::Window { first: Some(0), last: u64::MAX, times: None, is_before_late: false };
-        let session = Session { runs: Vec::new(), times: ALL_TIMES, window, until_ns: None };
-        let current = book.begin(session, venue, stream);
-        current.run = Some(ReadAhead::of_day(file, day, current.check(&layout))?);
-        Ok(book)
-    }
-
-    /// `asked` has this `selection` of `store`.
-    pub fn open(
-        store: &Path,
-        selection: &Selection,
-        asked: &Answer,
-        layout: Arc<Layout>,
-        symbols: &[String],
-        levels: usize,
-    ) -> Result<BookAnswer, StoreError> {
-        let mut book = BookAnswer::new(store, layout, symbols, levels)?;
-        if selection.arrival.is_some() || selection.unplaced {
-            return refusal("select the rows of the table book by time or by sequence number".into());
-        }
-        let mut reader = Answer::as_stored(store, asked.notes())?;
-        let sessions = sessions::selected(store, &mut reader, asked, selection.sequence)?;
-        book.selected_from_ns = Some(asked.selected_times().unwrap_or(ALL_TIMES).0);
-        book.infos = reader.streams().to_vec();
-        book.losses = reader.losses().to_vec();
-        book.reader = Arc::new(Mutex::new(reader));
         for session in sessions {
             match book.venue_of(&session)? {
                 Some((venue, _)) => {
@@ -189,7 +161,7 @@ impl BookAnswer {
         self.earlier_loss = None;
         self.books.output.begin_batch(rows_max);
         let records = self.read_records(records_max);
-        std::mem::swap(rows, &mut self.books.output.batch);
+        self.books.output.swap(rows);
         records
     }
 
@@ -212,7 +184,8 @@ impl BookAnswer {
                     }
                 }
                 Item::Damage(damage) => {
-                    replay.is_after_damage = true;
+                    // A day file has no holes. Its damage is its end.
+                    replay.is_after_damage = self.streams.lookup.notes.message_file().is_none();
                     self.note(*damage);
                 }
                 Item::End => self.begin_run()?,
@@ -230,7 +203,7 @@ impl BookAnswer {
             return Ok(());
         };
         let check = current.check(&self.streams.layout);
-        current.run = Some(ReadAhead::of_store(&self.store, self.reader.clone(), &run.key, check)?);
+        current.run = Some(ReadAhead::start(&self.store, self.reader.clone(), &run.key, check)?);
         current.stream.run = name_and_run(&run.key).1;
         current.later_runs.next();
         Ok(())
@@ -241,7 +214,9 @@ impl BookAnswer {
             let last_ns = self.sessions.iter().map(|session| session.times.1).fold(i64::MIN, i64::max);
             let times = (self.sessions[0].times.0, last_ns);
             let mut definitions = Definitions::default();
-            if let Some(damage) = definitions.read(&self.store, &self.infos, &self.streams.layout, times)? {
+            if let Some(damage) =
+                definitions.read(self.streams.lookup.again(), &self.infos, &self.streams.layout, times)?
+            {
                 self.note(damage);
             }
             self.definitions = Arc::new(definitions);
@@ -249,14 +224,10 @@ impl BookAnswer {
         }
         let session = self.sessions.pop_front().expect("a session is left");
         let (venue, stream) = self.venue_of(&session)?.expect("a listed session has a book");
-        self.begin(session, venue, stream);
-        Ok(())
-    }
-
-    fn begin(&mut self, session: Session, venue: Venue, stream: Stream) -> &mut Current {
         self.books.output.begin_session(&stream.name, venue.is_cme());
         let replay = Replay::new(venue, &stream.name, &session, &self.losses);
-        self.current.insert(Current { replay, stream, later_runs: session.runs.into_iter(), run: None })
+        self.current = Some(Current { replay, stream, later_runs: session.runs.into_iter(), run: None });
+        Ok(())
     }
 
     fn end_session(&mut self) {
@@ -310,10 +281,7 @@ impl BookAnswer {
 
     fn unknown_symbols(&self) -> Result<Vec<String>, StoreError> {
         let unseen = Vec::from_iter(self.books.without_row.intersection(&self.books.unseen).cloned());
-        match self.selected_from_ns {
-            Some(from_ns) => unknown_in(&self.store, &self.infos, &self.streams.layout, from_ns, unseen),
-            None => Ok(unseen),
-        }
+        unknown_in(self.streams.lookup.again(), &self.infos, &self.streams.layout, self.selected_from_ns, unseen)
     }
 
     pub fn warnings(&self, of_older: bool) -> Vec<String> {

@@ -3,7 +3,6 @@
 //! The last definition before a message counts, or else the first one after it.
 
 use std::ops::ControlFlow;
-use std::path::Path;
 use std::sync::Arc;
 
 use foldhash::HashMap;
@@ -58,12 +57,11 @@ impl Definitions {
     /// Adds those within a week of some capture times. Returns the first damage that can hide one.
     pub fn read(
         &mut self,
-        store: &Path,
+        mut lookup: Lookup,
         infos: &[StreamInfo],
         layout: &Arc<Layout>,
         times: (i64, i64),
     ) -> Result<Option<Damage>, StoreError> {
-        let mut lookup = Lookup::new(store);
         let mut selection = Selection::between(times.0.saturating_sub(WEEK_NS), times.1.saturating_add(WEEK_NS));
         let mut tags = Tags::default();
         let mut count = 0;
@@ -71,7 +69,7 @@ impl Definitions {
         let unnumbered = infos.iter().filter(|info| is_unnumbered(&info.key)).map(|info| Some(info.key.clone()));
         for key in unnumbered.chain([None]) {
             selection.stream = key;
-            let mut streams = Streams::new(store, layout.clone());
+            let mut streams = Streams::new(lookup.again(), layout.clone());
             let damage = lookup.scan(&selection, |infos, found| {
                 let (stream, layout) = streams.get(found.stream, infos)?;
                 stream.parts(layout, found.header.kind, found.body, |part| {

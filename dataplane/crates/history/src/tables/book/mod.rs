@@ -17,6 +17,4 @@ mod sessions;
 mod tags;
 mod venue;
 
-#[cfg(feature = "cli")]
-pub use ahead::DayMessages;
 pub(super) use answer::BookAnswer;

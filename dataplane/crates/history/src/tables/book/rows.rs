@@ -10,8 +10,13 @@ pub(super) const LEVELS_MAX: usize = 50;
 /// The digits after the point in the prices of ITCH and IEX, and in those of CME.
 pub(super) const STOCK_SCALE: u8 = 4;
 pub(super) const CME_SCALE: u8 = 9;
+/// The columns before those of the levels, and the place of the symbol among them.
+const BEFORE_LEVELS: usize = 8;
+const SYMBOL: usize = 6;
 /// Most values of a batch. Each takes 8 to 20 bytes.
 const BATCH_VALUES: usize = 1 << 20;
+/// Most levels that wait for their columns. They stay in the CPU's first cache while each column reads them.
+const SHOWN_MAX: usize = 1_024;
 
 /// With size 0, a level is empty or unknown.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
@@ -85,9 +90,22 @@ pub(super) fn table(levels: usize, has_cme: bool) -> Table {
     Table { name: BOOK.into(), columns }
 }
 
-/// Collects rows into batches.
+/// A row without its symbol and its levels.
+struct Head {
+    moment: Moment,
+    instrument: Option<i64>,
+    display_factor: Option<i64>,
+    state: &'static str,
+}
+
+/// Collects rows into batches, and fills the columns one at a time.
 pub(super) struct Output {
-    pub batch: Rows,
+    batch: Rows,
+    /// The last rows of the batch. Only their symbols are in its columns.
+    heads: Vec<Head>,
+    /// For each of them so many levels: the bids, and then the asks.
+    shown: Vec<Level>,
+    row_levels: usize,
     /// The rows that the batch still takes.
     room: usize,
     /// Rows for the next batches: one loss gives a row for each instrument.
@@ -95,7 +113,7 @@ pub(super) struct Output {
     has_cme: bool,
     stream: String,
     /// Gives the session's prices the scale of the columns.
-    price_factor: i128,
+    price_factor: i64,
     pub stale_rows: u64,
     pub first_cause: Option<Arc<str>>,
 }
@@ -104,6 +122,9 @@ impl Output {
     pub fn new(table: &Table, has_cme: bool) -> Output {
         Output {
             batch: Rows::new(table),
+            heads: Vec::new(),
+            shown: Vec::new(),
+            row_levels: (table.columns.len() - BEFORE_LEVELS) / 3,
             room: 0,
             waiting: VecDeque::new(),
             has_cme,
@@ -116,8 +137,9 @@ impl Output {
 
     pub fn begin_session(&mut self, stream: &str, is_cme: bool) {
         assert!(self.waiting.is_empty(), "a waiting row belongs to the session before");
+        self.fill();
         self.stream = stream.into();
-        self.price_factor = if self.has_cme && !is_cme { 10i128.pow((CME_SCALE - STOCK_SCALE).into()) } else { 1 };
+        self.price_factor = if self.has_cme && !is_cme { 10i64.pow((CME_SCALE - STOCK_SCALE).into()) } else { 1 };
     }
 
     pub fn begin_batch(&mut self, rows_max: u64) {
@@ -147,31 +169,65 @@ impl Output {
             self.stale_rows += 1;
             self.first_cause.get_or_insert_with(|| cause.clone());
         }
-        let ([stream, run, sequence, capture, time, instrument, symbol, state], rest) =
-            self.batch.cells.split_first_chunk_mut().expect("the columns before the levels");
-        stream.push_label(self.stream.as_bytes());
-        run.push_label(&row.moment.run.to_le_bytes());
-        sequence.push_number(row.moment.sequence.into());
-        capture.push_number(row.moment.capture_ns.into());
-        time.push_number(row.moment.time_ns.into());
-        instrument.push_option(row.instrument);
+
         match &row.symbol {
-            Some(text) => symbol.push_bytes(text.as_bytes()),
-            None => symbol.push_null(),
+            Some(text) => self.batch.cells[SYMBOL].push_bytes(text.as_bytes()),
+            None => self.batch.cells[SYMBOL].push_null(),
         }
-        state.push_label(row.state.name().as_bytes());
+        let Row { moment, instrument, display_factor, .. } = *row;
+        self.heads.push(Head { moment, instrument, display_factor, state: row.state.name() });
+        for side in &row.sides {
+            let end = self.shown.len() + self.row_levels / 2;
+            self.shown.extend_from_slice(side);
+            self.shown.resize(end, Level::default());
+        }
+        if self.shown.len() >= SHOWN_MAX {
+            self.fill();
+        }
+    }
+
+    /// Exchanges the batch for `empty` rows.
+    pub fn swap(&mut self, empty: &mut Rows) {
+        self.fill();
+        std::mem::swap(&mut self.batch, empty);
+    }
+
+    #[inline(never)]
+    fn fill(&mut self) {
+        let ([stream, run, sequence, capture, time, instrument, _, state], rest): (&mut [_; BEFORE_LEVELS], _) =
+            self.batch.cells.split_first_chunk_mut().expect("the columns before the levels");
+        let heads = &self.heads;
+        for alike in heads.chunk_by(|a, b| a.moment.run == b.moment.run && std::ptr::eq(a.state, b.state)) {
+            stream.push_label(self.stream.as_bytes(), alike.len());
+            run.push_label(&alike[0].moment.run.to_le_bytes(), alike.len());
+            state.push_label(alike[0].state.as_bytes(), alike.len());
+        }
+        sequence.extend(heads.iter().map(|head| head.moment.sequence as i64));
+        capture.extend(heads.iter().map(|head| head.moment.capture_ns));
+        time.extend(heads.iter().map(|head| head.moment.time_ns));
+        instrument.extend_where(heads.iter().map(|head| (head.instrument.unwrap_or(0), head.instrument.is_some())));
+
         let (levels, display_factor) = rest.as_chunks_mut();
         for (nth, [price, size, orders]) in levels.iter_mut().enumerate() {
-            let level = row.sides[nth % 2].get(nth / 2).filter(|level| level.size > 0);
-            match level {
-                Some(level) => price.push_number(i128::from(level.price) * self.price_factor),
-                None => price.push_null(),
+            let levels =
+                self.shown.chunks_exact(self.row_levels).map(|row| &row[nth % 2 * self.row_levels / 2 + nth / 2]);
+            match self.price_factor {
+                1 => price.extend_where(levels.clone().map(|level| (level.price, level.size > 0))),
+                factor => levels.clone().for_each(|level| match level.size {
+                    1.. => price.push_number(i128::from(level.price) * i128::from(factor)),
+                    _ => price.push_null(),
+                }),
             }
-            size.push_option(level.map(|level| level.size));
-            orders.push_option(level.and_then(|level| level.orders).map(i64::from));
+            size.extend_where(levels.clone().map(|level| (level.size, level.size > 0)));
+            orders.extend_where(
+                levels.map(|level| (level.orders.unwrap_or(0).into(), (level.size > 0) & level.orders.is_some())),
+            );
         }
         if let [cells] = display_factor {
-            cells.push_option(row.display_factor);
+            heads.iter().for_each(|head| cells.push_option(head.display_factor));
         }
+
+        self.heads.clear();
+        self.shown.clear();
     }
 }

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::ControlFlow;
-use std::path::Path;
 
 use crate::store::coverage::{ALL_TIMES, Span};
 use crate::store::{Answer, Selection, StoreError, StreamInfo, is_unplaced};
@@ -70,13 +69,19 @@ pub(super) struct Window {
 
 /// The sessions that meet the selection of `asked`, the earliest first. `all` has the whole store.
 pub(super) fn selected(
-    store: &Path,
     all: &mut Answer,
     asked: &Answer,
     sequences: Option<(u64, u64)>,
 ) -> Result<Vec<Session>, StoreError> {
     let (from_ns, to_ns) = asked.selected_times().unwrap_or(ALL_TIMES);
-    let lookup = &mut Lookup::new(store);
+    if let Some(file) = asked.notes().message_file() {
+        let (key, times) = (file.key().into(), file.times());
+        let run = Run { key, stream: 0, is_before_restart: false, sequences: (1, u64::MAX), times, outer_times: times };
+        let window = Window { first: Some(0), last: u64::MAX, times: None, is_before_late: false };
+        return Ok(vec![Session { runs: vec![run], times, window, until_ns: None }]);
+    }
+
+    let lookup = &mut Lookup::of(asked);
     let marks = all.marks()?;
     let mut channels = channels_between(&segment_times(all), &marks, from_ns, to_ns);
     let named = all.streams().iter().filter(|info| asked.has_selected(&info.key));

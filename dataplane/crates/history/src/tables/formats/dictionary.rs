@@ -13,15 +13,20 @@ use parquet::file::statistics::{Statistics, ValueStatistics};
 use parquet::file::writer::{SerializedPageWriter, TrackedWrite};
 use parquet::schema::types::ColumnDescPtr;
 
-use super::hybrid::{push_run, push_values};
+use super::hybrid::{push_bits, push_run, push_values};
+use super::places::Places;
 use crate::tables::cells::{Cells, Values, label_number};
+
+/// So many numbers are loaded from the dictionary's table at the same time.
+const LOADED: usize = 64;
 
 /// One top-level column of one row group: text, or numbers of 32 or 64 bits.
 pub(super) struct DictionaryColumn {
     column: ColumnDescPtr,
     dictionary: Dictionary,
     rows: u32,
-    nulls: Vec<u32>,
+    /// A bit for each row up to the last null. It is set for a null.
+    nulls: Vec<u8>,
     /// The place in the dictionary for each value. A column of labels has `runs` instead: a place, and its rows.
     places: Vec<u32>,
     runs: Vec<(u32, u32)>,
@@ -30,7 +35,7 @@ pub(super) struct DictionaryColumn {
 #[derive(Default)]
 struct Dictionary {
     /// A number; or up to seven bytes of text, with their length in the eighth.
-    short: HashMap<u64, u32>,
+    short: Places,
     long: HashMap<Box<[u8]>, u32>,
     /// The values in the encoding PLAIN, in the order of their first rows.
     page: Vec<u8>,
@@ -44,8 +49,8 @@ impl Dictionary {
     /// `width` is 4 or 8 bytes.
     #[inline(always)]
     fn number(&mut self, number: i64, width: usize) -> u32 {
-        match self.short.get(&(number as u64)) {
-            Some(place) => *place,
+        match self.short.get(number as u64) {
+            Some(place) => place,
             None => self.add_short(number as u64, &[&number.to_le_bytes()[..width]]),
         }
     }
@@ -60,8 +65,8 @@ impl Dictionary {
         let word =
             bytes.first_chunk().copied().unwrap_or_else(|| std::array::from_fn(|at| *text.get(at).unwrap_or(&0)));
         let key = u64::from_le_bytes(word) & ((1 << (8 * length)) - 1) | (length as u64) << 56;
-        match self.short.get(&key) {
-            Some(place) => *place,
+        match self.short.get(key) {
+            Some(place) => place,
             None => self.add_short(key, &[&(length as u32).to_le_bytes(), text]),
         }
     }
@@ -108,46 +113,66 @@ impl DictionaryColumn {
             }
         }
 
-        let mut begin = 0;
-        // The rows between two nulls.
-        for end in cells.nulls.iter().map(|row| *row as usize).chain([cells.len()]) {
-            match &cells.values {
-                Values::Short(values) => {
-                    self.places.extend(values[begin..end].iter().map(|number| dictionary.number(*number, width)));
-                }
-                Values::Bytes { ends, bytes } => {
-                    let place =
-                        |ends: &[i32]| dictionary.text(&bytes[ends[0] as usize..], (ends[1] - ends[0]) as usize);
-                    self.places.extend(ends[begin..=end].windows(2).map(place));
-                }
-                _ => {}
-            }
-            begin = end + 1;
-        }
-        self.nulls.extend(cells.nulls.iter().map(|row| self.rows + row));
+        let first = self.rows as usize;
         self.rows += cells.len() as u32;
+        if !cells.nulls.is_empty() {
+            self.nulls.resize(self.rows.div_ceil(8) as usize, 0);
+            cells.nulls.iter().map(|row| first + *row as usize).for_each(|row| self.nulls[row / 8] |= 1 << (row % 8));
+        }
+        let is_null =
+            |row: usize| self.nulls.get((first + row) / 8).is_some_and(|bits| bits >> ((first + row) % 8) & 1 > 0);
+
+        match &cells.values {
+            _ if cells.nulls.len() == cells.len() => {}
+            Values::Short(values) => {
+                for (begin, values) in (0..).step_by(LOADED).zip(values.chunks(LOADED)) {
+                    // Nulls come at random in a book, so they are left out without a branch.
+                    let (mut kept, mut count) = ([0; LOADED], 0);
+                    for (row, number) in (begin..).zip(values).filter(|_| !cells.nulls.is_empty()) {
+                        kept[count % LOADED] = *number;
+                        count += usize::from(!is_null(row));
+                    }
+                    let values = if cells.nulls.is_empty() { values } else { &kept[..count] };
+                    dictionary.short.prefetch(values);
+                    self.places.extend(values.iter().map(|number| dictionary.number(*number, width)));
+                }
+            }
+            Values::Bytes { ends, bytes } => {
+                let kept = ends.windows(2).enumerate().filter(|(row, _)| !is_null(*row));
+                self.places.extend(
+                    kept.map(|(_, ends)| dictionary.text(&bytes[ends[0] as usize..], (ends[1] - ends[0]) as usize)),
+                );
+            }
+            _ => {}
+        }
+    }
+
+    fn null_count(&self) -> u32 {
+        self.nulls.iter().map(|bits| bits.count_ones()).sum()
     }
 
     /// The definition levels: 1 for a value, 0 for a null.
     fn levels(&self) -> Vec<u8> {
         let mut out = Vec::new();
-        if self.nulls.is_empty() {
-            push_run(&mut out, 1, self.rows, 1);
-        } else {
-            let mut levels = vec![1; self.rows as usize];
-            self.nulls.iter().for_each(|row| levels[*row as usize] = 0);
-            push_values(&mut out, &levels, 1);
+        match self.null_count() {
+            0 => push_run(&mut out, 1, self.rows, 1),
+            nulls if nulls == self.rows => push_run(&mut out, 0, self.rows, 1),
+            _ => {
+                let mut levels = Vec::from_iter(self.nulls.iter().map(|bits| !bits));
+                levels.resize(self.rows.div_ceil(8) as usize, u8::MAX);
+                push_bits(&mut out, &levels);
+            }
         }
         out
     }
 
     /// Text has none: each row group has nearly all values, so their limits would exclude no group.
     fn statistics(&self) -> Option<Statistics> {
-        fn of<T>(least: Option<T>, most: Option<T>, nulls: usize) -> ValueStatistics<T> {
-            ValueStatistics::new(least, most, None, Some(nulls as u64), false).with_backwards_compatible_min_max(true)
+        fn of<T>(least: Option<T>, most: Option<T>, nulls: u32) -> ValueStatistics<T> {
+            ValueStatistics::new(least, most, None, Some(nulls.into()), false).with_backwards_compatible_min_max(true)
         }
-        let numbers = || self.dictionary.short.keys().map(|key| *key as i64);
-        let (least, most, nulls) = (numbers().min(), numbers().max(), self.nulls.len());
+        let numbers = || self.dictionary.short.keys().map(|key| key as i64);
+        let (least, most, nulls) = (numbers().min(), numbers().max(), self.null_count());
         match self.column.physical_type() {
             Type::INT32 => Some(Statistics::Int32(of(least.map(|it| it as i32), most.map(|it| it as i32), nulls))),
             Type::INT64 => Some(Statistics::Int64(of(least, most, nulls))),

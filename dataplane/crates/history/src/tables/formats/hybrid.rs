@@ -35,21 +35,32 @@ pub(super) fn push_values(out: &mut Vec<u8>, mut values: &[u32], bits: u32) {
     }
 }
 
+/// Values of one bit that are packed already.
+pub(super) fn push_bits(out: &mut Vec<u8>, bytes: &[u8]) {
+    for groups in bytes.chunks(PACKED_MAX / 8) {
+        out.push((groups.len() as u8) << 1 | 1);
+        out.extend_from_slice(groups);
+    }
+}
+
 /// Each value begins at the lowest free bit. Zeros fill the last group.
 fn push_packed(out: &mut Vec<u8>, values: &[u32], bits: u32) {
     let groups = values.len().div_ceil(8);
     out.push((groups as u8) << 1 | 1);
-    let (end, mut word, mut filled) = (out.len() + groups * bits as usize, 0_u64, 0);
+
+    // Each value writes the whole word, so no branch depends on the bits.
+    let (mut at, end) = (out.len(), out.len() + groups * bits as usize);
+    out.resize(end + 8, 0);
+    let (mut word, mut filled) = (0_u64, 0);
     for value in values {
         word |= u64::from(*value) << filled;
         filled += bits;
-        if filled >= 32 {
-            out.extend_from_slice(&(word as u32).to_le_bytes());
-            (word, filled) = (word >> 32, filled - 32);
-        }
+        out[at..at + 8].copy_from_slice(&word.to_le_bytes());
+        at += filled as usize / 8;
+        word >>= filled & !7;
+        filled %= 8;
     }
-    out.extend_from_slice(&word.to_le_bytes());
-    out.resize(end, 0);
+    out.truncate(end);
 }
 
 #[cfg(test)]

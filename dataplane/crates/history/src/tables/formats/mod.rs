@@ -14,5 +14,7 @@ mod lines;
 pub mod output;
 #[cfg(all(feature = "cli", feature = "parquet"))]
 pub(super) mod parquet;
+#[cfg(all(feature = "cli", feature = "parquet"))]
+mod places;
 #[cfg(feature = "cli")]
 pub mod text;

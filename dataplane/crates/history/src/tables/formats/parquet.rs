@@ -220,7 +220,7 @@ mod tests {
                 }
                 let (text, number) = (format!("{:\0<1$}", kind / 11, kind as usize % 11), i64::from(kind) - 40);
                 let [label, short, long, price, texts] = &mut rows.cells[..] else { unreachable!("five columns") };
-                label.push_label(text.as_bytes());
+                label.push_label(text.as_bytes(), 1);
                 for (cells, number) in [(short, number), (long, number << 40), (price, number * 25)] {
                     cells.push_option((kind > 0).then_some(number));
                 }

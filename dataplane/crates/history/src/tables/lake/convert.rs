@@ -3,24 +3,24 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::mpsc::{Receiver, SendError, SyncSender, sync_channel};
 
 use serde::Serialize;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::catalog::Declared;
-use super::channels::{Naming, is_of_day_file};
+use super::channels::{Messages, Naming, SampledFile, is_of_day_file};
 use super::done::{Done, Notes, Written};
 use super::edges::Edges;
 use super::files::{FORMAT, Files, Finished};
-use super::slice::{Names, Portion, SliceReader, slices};
+use super::slice::{Fed, Names, Portion, RECORDS, SliceReader, slices};
 use super::spool::{Spool, Spooled};
 use super::{Lake, LakeError};
 use crate::config::capture::protocols::to_toml;
-use crate::store::coverage::Span;
-use crate::store::scan::Damage;
+use crate::store::coverage::{FileNotes, Span};
+use crate::store::scan::{Damage, ScanMode};
 use crate::store::segments::file_list::segment_name;
-use crate::store::{Answer, Segment, StoreError, parse_key, whole_file};
+use crate::store::{Answer, Reader, Segment, StoreError, parse_key, whole_file};
 use crate::sys::process::signal;
 use crate::tables::columns::{OTHER, SYMBOLS};
 use crate::tables::formats::parquet::ParquetFile;
@@ -79,6 +79,10 @@ struct Job {
     earlier: Option<Done>,
 }
 
+/// A thread can hold the records of a whole slice of a file, about 25 MiB. The file's one reader keeps no more threads busy.
+const FED_THREADS_MAX: usize = 8;
+const FED_RECORDS: u64 = 1_024;
+
 type Sent = Result<Portion, StoreError>;
 
 impl Conversion<'_> {
@@ -92,46 +96,59 @@ impl Conversion<'_> {
         let mut notes = Notes::new(self.lake, self.box_name);
         let mut result = Converted { damage: answer.known_damage(), warnings, ..Converted::default() };
         result.damage.retain(|damage| !damage.is_of_raw_frames());
-        let (mut jobs, mut records) = (Vec::new(), 0);
-        for (reader, segment) in
-            answer.readers().flat_map(|reader| reader.segments().iter().map(move |segment| (reader, segment)))
-        {
-            if segment.summary.records == 0 {
-                continue;
-            }
-            // A run that is slow could replace the files of the complete segment.
-            if !segment.sealed && reader.is_live() {
-                result.being_written += 1;
-                continue;
-            }
-            self.check_stop()?;
-            let mut job = self.job(segment, of_schemas.clone());
-            job.earlier = notes.read(&job.name)?;
-            match job.earlier.as_ref().filter(|_| !self.force) {
-                Some(earlier) if earlier.segment != job.done.segment => {
-                    let what = format!("{} has another segment with the name {}", self.lake.name(), job.name);
-                    return Err(StoreError::Unsupported(format!("{what}: give this store another --box")).into());
-                }
-                Some(earlier) if is_current(earlier, &job.done, segment) && notes.has_files(&job.name, earlier)? => {
-                    result.complete_before += 1;
-                }
-                _ => {
-                    match naming.names(&job.path, &job.name, job.earlier.as_ref()) {
-                        Ok(names) => {
-                            job.done.is_damaged = !names.faults.is_empty();
-                            result.damage.extend(names.faults.into_iter().map(|fault| of_segment(&job, fault)));
-                            job.names = names.by_key.into();
-                        }
-                        // The conversion reports it.
-                        Err(LakeError::Store(error)) if is_of_one_segment(&error) => {}
-                        Err(error) => return Err(error),
-                    }
-                    records += segment.summary.records;
-                    jobs.push(job);
+        let mut inputs = Vec::new();
+        for reader in answer.readers() {
+            for segment in reader.segments().iter().filter(|segment| segment.summary.records > 0) {
+                // A run that is slow could replace the files of the complete segment.
+                match !segment.sealed && reader.is_live() {
+                    true => result.being_written += 1,
+                    false => inputs.push(Some(segment)),
                 }
             }
         }
-        self.convert_all(&jobs, &layout, &Edges::new(self.losses, answer.streams()), records, &mut notes, &mut result)?;
+        inputs.extend(answer.notes().message_file().map(|_| None));
+
+        let (mut jobs, mut records) = (Vec::new(), 0);
+        for segment in inputs {
+            self.check_stop()?;
+            let mut job = self.job(answer, segment, of_schemas.clone());
+            let mut own_records = segment.map_or(0, |segment| segment.summary.records);
+            job.earlier = notes.read(&job.name)?;
+            if let Some(earlier) = job.earlier.as_ref().filter(|_| !self.force) {
+                if earlier.segment != job.done.segment {
+                    let what = format!("{} has another segment with the name {}", self.lake.name(), job.name);
+                    return Err(StoreError::Unsupported(format!("{what}: give this store another --box")).into());
+                }
+                if is_current(earlier, &job.done, own_records) && notes.has_files(&job.name, earlier)? {
+                    result.complete_before += 1;
+                    continue;
+                }
+            }
+
+            let messages = match segment {
+                Some(_) => Reader::open_part(&job.path, ScanMode::Index, None).map(|it| Messages::Segment(it.into())),
+                None => {
+                    let file = SampledFile::read(answer, self.is_over)?;
+                    own_records = file.messages();
+                    job.arrivals = (0, own_records.saturating_sub(1));
+                    Ok(Messages::File(file))
+                }
+            };
+            match messages.map_err(LakeError::from).and_then(|it| naming.names(it, &job.name, job.earlier.as_ref())) {
+                Ok(names) => {
+                    job.done.is_damaged = !names.faults.is_empty();
+                    result.damage.extend(names.faults.into_iter().map(|fault| of_segment(&job, fault)));
+                    job.names = names.by_key.into();
+                }
+                // The conversion reports it.
+                Err(LakeError::Store(error)) if is_of_one_segment(&error) => {}
+                Err(error) => return Err(error),
+            }
+            records += own_records;
+            jobs.push(job);
+        }
+
+        self.convert_all(&jobs, &layout, answer, records, &mut notes, &mut result)?;
         let reasons = Unread::LABELS.into_iter().zip(result.tally.unread);
         result.other = reasons.filter(|(_, rows)| *rows > 0).collect();
         result.warnings.extend(result.tally.warnings(&layout, true));
@@ -145,8 +162,13 @@ impl Conversion<'_> {
         if (self.is_over)() { Err(LakeError::Interrupted) } else { Ok(()) }
     }
 
-    fn job(&self, segment: &Segment, mut decoder: Xxh3) -> Job {
-        let protocols = segment.summary.streams.iter().filter_map(|stream| Some(parse_key(&stream.key)?.0.protocol));
+    /// Without a segment, the job is the file of the answer.
+    fn job(&self, answer: &Answer, segment: Option<&Segment>, mut decoder: Xxh3) -> Job {
+        let keys: Vec<&str> = match segment {
+            Some(segment) => segment.summary.streams.iter().map(|stream| &*stream.key).collect(),
+            None => answer.streams().iter().map(|stream| &*stream.key).collect(),
+        };
+        let protocols = keys.iter().filter_map(|key| Some(parse_key(key)?.0.protocol));
         let plans: BTreeSet<Protocol> = protocols.collect();
         let form = |protocol| {
             let Protocol::Described(plan) = protocol else { return None };
@@ -160,17 +182,20 @@ impl Conversion<'_> {
             .iter()
             .for_each(|form| decoder.update(form.as_bytes()));
         // The same bytes give other rows after a day file is renamed.
-        for stream in segment.summary.streams.iter().filter(|stream| is_of_day_file(&stream.key)) {
-            decoder.update(stream.key.as_bytes());
-        }
-        let own = segment_name(segment.info.number, &segment.info.uuid).trim_end_matches(".tri").to_string();
-        let uuid = uuid::Uuid::from_bytes(segment.info.uuid).to_string();
-        let (name, id) = self.name.clone().map_or((own, uuid), |name| (name.clone(), name));
+        keys.iter().filter(|key| is_of_day_file(key)).for_each(|key| decoder.update(key.as_bytes()));
+
+        let (name, id) = match segment.filter(|_| self.name.is_none()) {
+            Some(Segment { info, .. }) => {
+                let name = segment_name(info.number, &info.uuid).trim_end_matches(".tri").to_string();
+                (name, uuid::Uuid::from_bytes(info.uuid).to_string())
+            }
+            None => self.name.clone().zip(self.name.clone()).expect("a file has a name"),
+        };
         let done = Done { segment: id, decoder: format!("{:016x}", decoder.digest()), ..Done::default() };
         Job {
-            path: segment.path.clone(),
+            path: segment.map_or(answer.path(), |segment| &segment.path).into(),
             name,
-            arrivals: segment.summary.arrivals,
+            arrivals: segment.map_or((0, 0), |segment| segment.summary.arrivals),
             names: Names::default(),
             done,
             earlier: None,
@@ -182,24 +207,35 @@ impl Conversion<'_> {
         &self,
         jobs: &[Job],
         layout: &Arc<Layout>,
-        edges: &Edges<'_>,
+        answer: &mut Answer,
         records: u64,
         notes: &mut Notes<'_>,
         result: &mut Converted,
     ) -> Result<(), LakeError> {
         let all = jobs.iter().flat_map(|job| slices(job.arrivals).map(move |slice| (job, slice)));
-        let threads = all.clone().take(self.threads).count();
+        let (edges, file_notes) = (&Edges::new(self.losses, answer.streams()), &answer.notes().clone());
+        let is_fed = file_notes.message_file().is_some();
+        let threads = all.clone().take(if is_fed { self.threads.min(FED_THREADS_MAX) } else { self.threads }).count();
         std::thread::scope(|scope| {
-            let mut receivers: Vec<Receiver<Sent>> = Vec::new();
+            let start = |work: Box<dyn FnOnce() + Send>| {
+                let thread = std::thread::Builder::new().name("sluice-tables".into());
+                let started = signal::shielded(|| thread.spawn_scoped(scope, work));
+                started.map_err(|source| StoreError::io("start a thread for", Path::new("the tables"), source))
+            };
+            let (mut receivers, mut feeds) = (Vec::<Receiver<Sent>>::new(), Vec::new());
             for thread in 0..threads {
                 let ((sender, receiver), own) = (sync_channel(1), all.clone().skip(thread).step_by(threads));
-                let work = move || read_slices(own, layout, &sender);
-                let started = signal::shielded(|| {
-                    std::thread::Builder::new().name("sluice-tables".into()).spawn_scoped(scope, work)
-                });
-                started.map_err(|source| StoreError::io("start a thread for", Path::new("the tables"), source))?;
+                // One thread has no other to wait for, so its records stay in the CPU's cache.
+                let (feed, fed) = sync_channel(if threads == 1 { 16 } else { (RECORDS / FED_RECORDS) as usize });
+                start(Box::new(move || read_slices(own, (layout, file_notes), &fed, &sender)))?;
                 receivers.push(receiver);
+                feeds.push(feed);
             }
+            if is_fed {
+                let slices = all.clone().map(|(_, slice)| slice);
+                start(Box::new(move || _ = feed_slices(answer, slices, &feeds)))?;
+            }
+
             let (mut turns, mut read) = (receivers.iter().cycle(), 0);
             for job in jobs {
                 let (mut files, mut done) = (
@@ -322,21 +358,50 @@ fn is_of_one_segment(error: &StoreError) -> bool {
 }
 
 /// Whether an earlier conversion has all that a new one would give.
-fn is_current(earlier: &Done, now: &Done, segment: &Segment) -> bool {
-    earlier.decoder == now.decoder && !earlier.is_damaged && earlier.records >= segment.summary.records
+fn is_current(earlier: &Done, now: &Done, records: u64) -> bool {
+    earlier.decoder == now.decoder && !earlier.is_damaged && earlier.records >= records
 }
 
 fn of_segment(job: &Job, what: String) -> Damage {
     whole_file(&job.path, 0, what)
 }
 
+/// Reads a file, and gives each slice to the thread whose turn it is. It ends early when that thread has gone.
+fn feed_slices(
+    file: &mut Answer,
+    slices: impl Iterator<Item = (u64, u64)>,
+    threads: &[SyncSender<Fed>],
+) -> Result<(), SendError<Fed>> {
+    for ((mut next, last), thread) in slices.zip(threads.iter().cycle()) {
+        let mut result = Ok(());
+        while next <= last && result.is_ok() {
+            match file.next_batch((last - next).saturating_add(1).min(FED_RECORDS) as usize) {
+                Ok(Some(Ok(batch))) => {
+                    next += batch.records.len() as u64;
+                    thread.send(Fed::Records(batch.records.to_vec(), batch.bytes.to_vec()))?;
+                }
+                Ok(Some(Err(damage))) => thread.send(Fed::Damage(damage))?,
+                Ok(None) => break,
+                Err(error) => result = Err(error),
+            }
+        }
+        thread.send(Fed::End(result))?;
+    }
+    Ok(())
+}
+
 /// Sends the portions of each slice. An error takes the place of its last portion.
-fn read_slices<'a>(slices: impl Iterator<Item = (&'a Job, (u64, u64))>, layout: &Arc<Layout>, out: &SyncSender<Sent>) {
+fn read_slices<'a>(
+    slices: impl Iterator<Item = (&'a Job, (u64, u64))>,
+    (layout, notes): (&Arc<Layout>, &FileNotes),
+    fed: &Receiver<Fed>,
+    out: &SyncSender<Sent>,
+) {
     let mut open: Option<(&Path, SliceReader)> = None;
     for (Job { path, names, .. }, slice) in slices {
         let known = open.take().filter(|(known, _)| *known == path).map(|(_, reader)| Ok(reader));
-        let read = known.unwrap_or_else(|| SliceReader::open(path, layout, names)).and_then(|mut reader| {
-            let is_wanted = reader.read(slice, |portion| out.send(Ok(portion)).is_ok())?;
+        let read = known.unwrap_or_else(|| SliceReader::open(path, notes, layout, names)).and_then(|mut reader| {
+            let is_wanted = reader.read(slice, fed, |portion| out.send(Ok(portion)).is_ok())?;
             open = Some((path, reader));
             Ok(is_wanted)
         });

@@ -6,24 +6,27 @@ use std::io;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::mpsc::Receiver;
 
 use foldhash::HashMap;
 
-use crate::store::coverage::Cause;
+use crate::store::coverage::{Cause, FileNotes};
 use crate::store::scan::{Damage, ScanMode};
-use crate::store::{FLAG_LAPPED, FoundRecord, Reader, RecordKind, Select, StoreError, StreamInfo};
+use crate::store::{Batch, FLAG_LAPPED, Located, Reader, RecordKind, Select, Step, StoreError, StreamInfo};
 use crate::tables::cells::Rows;
+use crate::tables::collector::Collector;
 use crate::tables::columns::Table;
 use crate::tables::formats::parquet::{Group, OpenGroup};
 use crate::tables::layout::Layout;
+use crate::tables::repeats::Repeats;
 use crate::tables::stream::send_time;
-use crate::tables::streams::Streams;
+use crate::tables::streams::{Lookup, Streams};
 use crate::tables::tally::Tally;
 use crate::units::NANOS_PER_SECOND;
-use crate::wire::tri::FLAG_NOT_RUNNING;
+use crate::wire::tri::{FLAG_NOT_RUNNING, RecordHeader};
 
 /// Records of a slice.
-const RECORDS: u64 = 256 * 1024;
+pub(super) const RECORDS: u64 = 256 * 1024;
 /// A slice is passed on in portions if it has more bytes of messages, or more pieces.
 const PORTION_BYTES: usize = 12 << 20;
 const PORTION_PIECES: usize = 1_024;
@@ -65,7 +68,7 @@ pub(super) enum Content {
 struct OpenPiece {
     table: usize,
     day: i64,
-    batch: Rows,
+    batch: Collector,
     /// The rows of the earlier batches. They wait until they are enough for a group.
     rows: usize,
     waiting: Vec<Rows>,
@@ -76,7 +79,8 @@ impl OpenPiece {
     /// Begins a batch with room for this many rows.
     #[inline(never)]
     fn end_batch(&mut self, table: &Table, room: usize) -> io::Result<()> {
-        let batch = std::mem::replace(&mut self.batch, Rows::with_room(table, room));
+        let mut batch = Rows::with_room(table, room);
+        self.batch.swap(&mut batch);
         self.rows += batch.len();
         if let Some(group) = &mut self.group {
             return group.add(table, batch);
@@ -153,9 +157,17 @@ pub(super) struct Portion {
     pub ends_slice: bool,
 }
 
-/// One thread's reader of one segment.
+/// What a thread gets of a file that has no index.
+pub(super) enum Fed {
+    Records(Vec<Located>, Vec<u8>),
+    Damage(Box<Damage>),
+    /// The end of a slice.
+    End(Result<(), StoreError>),
+}
+
+/// One thread's reader of one segment, or of a file's records from another thread.
 pub(super) struct SliceReader {
-    reader: Reader,
+    segment: Option<Reader>,
     open: OpenPortion,
 }
 
@@ -175,16 +187,31 @@ struct OpenPortion {
     ranges: Vec<Option<Unbroken>>,
     /// For each stream and number, the place of the last definition in the portion.
     defined: HashMap<(Option<usize>, i128), usize>,
+    repeats: Repeats,
 }
 
 impl SliceReader {
-    pub fn open(segment: &Path, layout: &Arc<Layout>, names: &Names) -> Result<SliceReader, StoreError> {
-        let mut reader = Reader::open_part(segment, ScanMode::Index, None)?;
-        reader.selects_both = true;
-        let mut streams = Streams::new(segment, Arc::clone(layout));
+    pub fn open(
+        path: &Path,
+        notes: &FileNotes,
+        layout: &Arc<Layout>,
+        names: &Names,
+    ) -> Result<SliceReader, StoreError> {
+        let (segment, infos) = match notes.message_file() {
+            Some(file) => (None, vec![StreamInfo { key: file.key().into(), ..StreamInfo::default() }]),
+            None => {
+                let mut reader = Reader::open_part(path, ScanMode::Index, None)?;
+                reader.selects_both = true;
+                let infos = reader.streams().to_vec();
+                (Some(reader), infos)
+            }
+        };
+
+        let mut streams = Streams::new(Lookup::new(path, notes), Arc::clone(layout));
         streams.names = Arc::clone(names);
         let open = OpenPortion {
-            infos: reader.streams().to_vec(),
+            ranges: vec![None; infos.len()],
+            infos,
             streams,
             portion: Portion::default(),
             bytes: 0,
@@ -193,32 +220,33 @@ impl SliceReader {
             day: 0,
             day_ns: 0..0,
             of_day: vec![None; layout.tables.len()],
-            ranges: vec![None; reader.streams().len()],
             defined: HashMap::default(),
+            repeats: Repeats::default(),
         };
-        Ok(SliceReader { reader, open })
+        Ok(SliceReader { segment, open })
     }
 
     /// Passes the portions of a slice to `send`, until it returns false.
     pub fn read(
         &mut self,
         (first, last): (u64, u64),
+        fed: &Receiver<Fed>,
         mut send: impl FnMut(Portion) -> bool,
     ) -> Result<bool, StoreError> {
-        let (mut query, open) = (self.reader.query(Select::Arrival { first, last }), &mut self.open);
-        let has_header_fields = !open.streams.layout.header_fields.is_empty();
-        while let Some(step) = query.next_batch(usize::MAX)? {
-            match step {
-                Ok(mut batch) => {
-                    for record in batch.records {
-                        let found = batch.found(record);
-                        let envelope = if has_header_fields { batch.envelope(record) } else { None };
-                        open.add(&found, envelope.map_or(&[], |it| it.head))?;
-                    }
-                }
-                // The answer of the store has this loss, unless another segment has filled it.
-                Err(damage) if Cause::LostOnThisHost.explains(&damage) => {}
-                Err(damage) => open.portion.damage.push(*damage),
+        let mut query = self.segment.as_mut().map(|reader| reader.query(Select::Arrival { first, last }));
+        let open = &mut self.open;
+        loop {
+            match &mut query {
+                Some(query) => match query.next_batch(usize::MAX)? {
+                    Some(step) => open.add_step(step)?,
+                    None => break,
+                },
+                None => match fed.recv() {
+                    Ok(Fed::Records(records, bytes)) => open.add_step(Ok(Batch::new(&records, &bytes, None)))?,
+                    Ok(Fed::Damage(damage)) => open.add_step(Err(damage))?,
+                    Ok(Fed::End(result)) => break result?,
+                    Err(_) => return Ok(false),
+                },
             }
             if (open.bytes >= PORTION_BYTES || open.pieces.len() >= PORTION_PIECES) && !send(open.close()?) {
                 return Ok(false);
@@ -230,8 +258,26 @@ impl SliceReader {
 
 impl OpenPortion {
     #[inline(never)]
-    fn add(&mut self, found: &FoundRecord<'_>, head: &[u8]) -> Result<(), StoreError> {
-        let header = &found.header;
+    fn add_step(&mut self, step: Step<'_>) -> Result<(), StoreError> {
+        match step {
+            Ok(mut batch) => {
+                let has_header_fields = !self.streams.layout.header_fields.is_empty();
+                for record in batch.records {
+                    let body = batch.body(record);
+                    let envelope = if has_header_fields { batch.envelope(record) } else { None };
+                    self.add(record.stream as usize, &record.header, body, envelope.map_or(&[], |it| it.head))?;
+                }
+            }
+            // The answer of the store has this loss, unless another segment has filled it.
+            Err(damage) if Cause::LostOnThisHost.explains(&damage) => {}
+            Err(damage) => self.portion.damage.push(*damage),
+        }
+        Ok(())
+    }
+
+    /// `place` is that of the record's stream, and `head` the header of its packet.
+    #[inline(always)]
+    fn add(&mut self, place: usize, header: &RecordHeader, body: &[u8], head: &[u8]) -> Result<(), StoreError> {
         self.portion.records += 1;
         if !header.kind.is_data() {
             let cause = match header.kind {
@@ -241,8 +287,8 @@ impl OpenPortion {
                 RecordKind::Lost => Cause::LostOnThisHost,
                 _ => return Ok(()),
             };
-            let key = self.infos[found.stream].key.clone();
-            self.portion.gaps.push((key, header.sequence, header.sequence_last(found.body), cause));
+            let key = self.infos[place].key.clone();
+            self.portion.gaps.push((key, header.sequence, header.sequence_last(body), cause));
             return Ok(());
         }
         // By the send time, all boxes put a message into the same day.
@@ -251,33 +297,35 @@ impl OpenPortion {
             self.day = ns.div_euclid(DAY_NS);
             self.day_ns = self.day.saturating_mul(DAY_NS)..(self.day + 1).saturating_mul(DAY_NS);
             self.of_day.fill(None);
+            self.repeats.clear();
         }
         let day = self.day;
         if header.kind == RecordKind::Message {
             let own = Unbroken { day, first: header.sequence, last: header.sequence, first_ns: ns, last_ns: ns };
-            let range = &mut self.ranges[found.stream];
+            let range = &mut self.ranges[place];
             if !range.as_mut().is_some_and(|range| range.extend(&own)) {
-                self.portion
-                    .ranges
-                    .extend(range.replace(own).map(|range| (self.infos[found.stream].key.clone(), range)));
+                self.portion.ranges.extend(range.replace(own).map(|range| (self.infos[place].key.clone(), range)));
             }
         }
-        let (stream, layout) = self.streams.get(found.stream, &self.infos)?;
+        let (stream, layout) = self.streams.get(place, &self.infos)?;
         let mut result = Ok(());
         stream.parts(
             layout,
             header.kind,
-            found.body,
+            body,
             #[inline(always)]
             |part| {
-                if let Some(message) = part.message.as_ref().ok().filter(|message| message.template.defines) {
+                if let Ok(message) = &part.message
+                    && message.template.defines
+                    && !self.repeats.has(place, message.template, message.bytes)
+                {
+                    self.repeats.note(place, message.template, message.bytes);
                     message.instruments(|instrument| {
                         let (Some(symbol), Some((number, by_stream))) = (instrument.symbol, instrument.number) else {
                             return;
                         };
                         let all = &mut self.portion.definitions;
-                        let known =
-                            self.defined.entry((by_stream.then_some(found.stream), number)).or_insert(usize::MAX);
+                        let known = self.defined.entry((by_stream.then_some(place), number)).or_insert(usize::MAX);
                         if all.get(*known).is_none_or(|known| known.symbol != symbol || known.day != day) {
                             *known = all.len();
                             let (scope, run) =
@@ -293,16 +341,16 @@ impl OpenPortion {
                     (false, _) => self.portion.tally.note(&part),
                 }
                 let table = stream.table(&part);
-                let place = match self.of_day[table] {
-                    Some(place) => place,
+                let piece = match self.of_day[table] {
+                    Some(piece) => piece,
                     None => *self.of_day[table].insert(*self.places.entry((table, day)).or_insert_with(|| {
-                        let batch = Rows::new(&layout.tables[table]);
+                        let batch = Collector::new(&layout.tables[table]);
                         self.pieces.push(OpenPiece { table, day, batch, rows: 0, waiting: Vec::new(), group: None });
                         self.pieces.len() - 1
                     })),
                 };
-                let piece = &mut self.pieces[place];
-                stream.append(header, head, &part, layout, &mut piece.batch);
+                let piece = &mut self.pieces[piece];
+                piece.batch.push(stream, header, head, &part);
                 if piece.batch.len() == BATCH_ROWS
                     && let Err(source) = piece.end_batch(&layout.tables[table], BATCH_ROWS)
                 {
@@ -326,6 +374,7 @@ impl OpenPortion {
         }
         self.places.clear();
         self.defined.clear();
+        self.repeats.clear();
         self.of_day.fill(None);
         self.bytes = 0;
         Ok(portion)

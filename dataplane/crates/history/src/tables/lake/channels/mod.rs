@@ -15,7 +15,10 @@ mod naming;
 mod samples;
 
 #[cfg(feature = "parquet")]
-pub(super) use naming::{Naming, is_of_day_file};
+pub(super) use self::{
+    naming::{Naming, is_of_day_file},
+    samples::{Messages, SampledFile},
+};
 
 /// The position of each group's channel.
 type Positions = BTreeMap<SocketAddr, u16>;

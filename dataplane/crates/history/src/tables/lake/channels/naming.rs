@@ -2,14 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::SocketAddr;
-use std::path::Path;
 use std::time::Duration;
 
-use super::samples::{self, Relation, SampleFiles, Sampled};
+use super::samples::{self, Messages, Relation, SampleFiles, Sampled};
 use super::{KnownGroups, Positions};
 use crate::store::read::stream_groups::of_answer;
-use crate::store::scan::ScanMode;
-use crate::store::{Answer, Reader, StoreError, parse_key, session_key};
+use crate::store::{Answer, StoreError, parse_key, session_key};
 use crate::tables::lake::done::Done;
 use crate::tables::lake::{Lake, LakeError};
 use crate::tables::stream::name_and_run;
@@ -79,17 +77,17 @@ impl<'a> Naming<'a> {
     /// Names the streams of a segment, and stores its samples and its groups. `earlier` is the note of its last conversion.
     pub(in crate::tables::lake) fn names(
         &mut self,
-        segment: &Path,
+        mut reader: Messages<'_>,
         name: &str,
         earlier: Option<&Done>,
     ) -> Result<Names, LakeError> {
-        let mut reader = Reader::open_part(segment, ScanMode::Index, None)?;
         let (channels, mut sampled) = self.channels(&mut reader)?;
         let files = SampleFiles::new(self.lake, &format!("{}_{name}", self.box_name), &sampled);
         let mut written = None;
         // Of two hosts that write and then read, at least one sees the other.
         for attempt in 0.. {
             let others = files.others()?;
+            reader.prepare(&others)?;
             self.refuse_other_day_file(&mut reader, &channels, &sampled, &others)?;
             let evidence = self.evidence(&mut reader, &channels, &sampled, &others)?;
             let positions =
@@ -119,7 +117,7 @@ impl<'a> Naming<'a> {
         Err(StoreError::Unsupported(what).into())
     }
 
-    fn channels(&self, reader: &mut Reader) -> Result<(Vec<Channel>, Vec<Sampled>), StoreError> {
+    fn channels(&self, reader: &mut Messages<'_>) -> Result<(Vec<Channel>, Vec<Sampled>), StoreError> {
         let mut all: BTreeMap<String, (Channel, Sampled)> = BTreeMap::new();
         for place in 0..reader.streams().len() {
             let full = &reader.streams()[place].key;
@@ -131,7 +129,7 @@ impl<'a> Naming<'a> {
             sampled.groups.extend(self.groups.get(full).into_iter().flatten());
             sampled.groups.sort_unstable();
             sampled.groups.dedup();
-            sampled.samples.extend(samples::take(reader, place)?);
+            sampled.samples.extend(reader.take(place)?);
             channel.runs.push(place);
         }
         Ok(all.into_values().unzip())
@@ -140,7 +138,7 @@ impl<'a> Naming<'a> {
     /// Only its name gives a day file its stream. So an extract, or the file of another exchange, can claim the same one.
     fn refuse_other_day_file(
         &self,
-        reader: &mut Reader,
+        reader: &mut Messages<'_>,
         channels: &[Channel],
         sampled: &[Sampled],
         others: &[Sampled],
@@ -163,7 +161,7 @@ impl<'a> Naming<'a> {
 
     fn evidence(
         &self,
-        reader: &mut Reader,
+        reader: &mut Messages<'_>,
         channels: &[Channel],
         sampled: &[Sampled],
         others: &[Sampled],
@@ -271,7 +269,7 @@ impl<'a> Naming<'a> {
         positions.into_iter().zip(channels).map(|(position, channel)| position.unwrap_or(channel.key.group())).collect()
     }
 
-    fn named(&self, reader: &Reader, channels: &[Channel], sampled: &[Sampled], evidence: &[Evidence]) -> Names {
+    fn named(&self, reader: &Messages<'_>, channels: &[Channel], sampled: &[Sampled], evidence: &[Evidence]) -> Names {
         let (mut by_key, mut faults) = (HashMap::new(), Vec::new());
         for ((Channel { key, runs }, Sampled { position, groups, .. }), evidence) in
             channels.iter().zip(sampled).zip(evidence)

@@ -5,10 +5,11 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::store::{QueryResult, Reader, RecordKind, Select, StoreError};
+use crate::store::{Answer, Batch, FoundRecord, Reader, RecordKind, Select, Selection, StoreError, StreamInfo};
 use crate::tables::lake::slice::{DAY_NS, date_of};
 use crate::tables::lake::{Lake, LakeError};
 use crate::tables::stream::{hash_of, send_time};
+use crate::tables::streams::Lookup;
 use crate::units::NANOS_PER_SECOND;
 
 /// Samples of a segment, and the fewest and the most of one stream.
@@ -39,36 +40,127 @@ pub(super) enum Relation {
     Unknown,
 }
 
-/// The first message of a stream among some sequences. The conversion reports damage.
-fn first_of(reader: &mut Reader, stream: usize, (first, last): (u64, u64)) -> Result<Option<Sample>, StoreError> {
-    let mut query = reader.query(Select::Sequence { stream, first, last });
-    while let Some(result) = query.step()? {
-        if let QueryResult::Record(found) = result
-            && found.header.kind == RecordKind::Message
-        {
-            let ns = send_time(&found.header).unwrap_or(found.header.capture_ns);
-            return Ok(Some((found.header.sequence, ns, hash_of(found.body))));
-        }
-    }
-    Ok(None)
+fn sample_of(found: &FoundRecord<'_>) -> Sample {
+    (found.header.sequence, send_time(&found.header).unwrap_or(found.header.capture_ns), hash_of(found.body))
 }
 
-/// Messages at equal distances, with the first and the last one.
-pub(super) fn take(reader: &mut Reader, stream: usize) -> Result<Vec<Sample>, StoreError> {
-    let Some((low, high)) = reader.streams()[stream].sequences else { return Ok(Vec::new()) };
-    let steps = (ALL / reader.streams().len()).clamp(OF_STREAM.0, OF_STREAM.1) as u128 - 1;
-    let mut samples: Vec<Sample> = Vec::new();
-    for first in (0..=steps).map(|step| low + (u128::from(high - low) * step / steps) as u64) {
-        if samples.last().is_none_or(|(last, ..)| *last < first) {
-            samples.extend(first_of(reader, stream, (first, high))?);
+/// The messages of a segment, or those of a file without an index.
+pub(in crate::tables::lake) enum Messages<'a> {
+    Segment(Box<Reader>),
+    File(SampledFile<'a>),
+}
+
+/// Each question would read such a file again. So one reading answers all that are known.
+pub(in crate::tables::lake) struct SampledFile<'a> {
+    lookup: Lookup,
+    info: [StreamInfo; 1],
+    own: Vec<Sample>,
+    /// The messages whose numbers the samples of other inputs have.
+    asked: BTreeMap<u64, Option<Sample>>,
+    is_over: &'a dyn Fn() -> bool,
+}
+
+impl<'a> SampledFile<'a> {
+    /// Reads the file of an answer. Its samples have equal distances, and end with its last message.
+    pub fn read(answer: &Answer, is_over: &'a dyn Fn() -> bool) -> Result<SampledFile<'a>, LakeError> {
+        let info = [answer.streams()[0].clone()];
+        let mut file =
+            SampledFile { lookup: Lookup::of(answer), info, own: Vec::new(), asked: BTreeMap::new(), is_over };
+        let (mut own, mut step) = (Vec::<Sample>::new(), 1);
+        file.each_batch(|batch| {
+            let first = batch.records[0].header.sequence;
+            while let Some(record) = batch.records.get((1 + own.len() as u64 * step - first) as usize) {
+                own.push(sample_of(&batch.found(record)));
+                if own.len() == OF_STREAM.1 {
+                    own = own.iter().copied().step_by(2).collect();
+                    step *= 2;
+                }
+            }
+            batch.records.last().map(|last| sample_of(&batch.found(last)))
+        })
+        .map(|last| own.extend(last.filter(|last| own.last() != Some(last))))?;
+
+        file.info[0].sequences = own.last().map(|(last, ..)| (1, *last));
+        Ok(SampledFile { own, ..file })
+    }
+
+    pub fn messages(&self) -> u64 {
+        self.own.last().map_or(0, |(last, ..)| *last)
+    }
+
+    /// Returns the last result of `each`. The conversion reports damage.
+    fn each_batch(&mut self, mut each: impl FnMut(&Batch<'_>) -> Option<Sample>) -> Result<Option<Sample>, LakeError> {
+        let (answer, mut last) = (self.lookup.select(&Selection::default())?, None);
+        while let Some(Ok(batch)) = answer.next_batch(usize::MAX)? {
+            if (self.is_over)() {
+                return Err(LakeError::Interrupted);
+            }
+            last = each(&batch);
+        }
+        Ok(last)
+    }
+}
+
+impl Messages<'_> {
+    pub(super) fn streams(&self) -> &[StreamInfo] {
+        match self {
+            Messages::Segment(reader) => reader.streams(),
+            Messages::File(file) => &file.info,
         }
     }
-    Ok(samples)
+
+    /// Call it before a comparison with these samples.
+    pub(super) fn prepare(&mut self, others: &[Sampled]) -> Result<(), LakeError> {
+        let Messages::File(file) = self else { return Ok(()) };
+        let mut asked = std::mem::take(&mut file.asked);
+        let known = asked.len();
+        for (sequence, ..) in others.iter().flat_map(|other| &other.samples) {
+            asked.entry(*sequence).or_default();
+        }
+
+        if asked.len() > known {
+            file.each_batch(|batch| {
+                let first = batch.records[0].header.sequence;
+                for (sequence, sample) in asked.range_mut(first..first + batch.records.len() as u64) {
+                    *sample = Some(sample_of(&batch.found(&batch.records[(sequence - first) as usize])));
+                }
+                None
+            })?;
+        }
+        file.asked = asked;
+        Ok(())
+    }
+
+    /// The first message of a stream among some sequences. The conversion reports damage.
+    fn first_of(&mut self, stream: usize, (first, last): (u64, u64)) -> Result<Option<Sample>, StoreError> {
+        match self {
+            Messages::File(file) => Ok(file.asked.range(first..=last).find_map(|(_, sample)| *sample)),
+            Messages::Segment(reader) => reader.find_record(Select::Sequence { stream, first, last }, |found| {
+                (found.header.kind == RecordKind::Message).then(|| sample_of(found))
+            }),
+        }
+    }
+
+    /// Messages at equal distances, with the first and the last one.
+    pub(super) fn take(&mut self, stream: usize) -> Result<Vec<Sample>, StoreError> {
+        if let Messages::File(file) = self {
+            return Ok(file.own.clone());
+        }
+        let Some((low, high)) = self.streams()[stream].sequences else { return Ok(Vec::new()) };
+        let steps = (ALL / self.streams().len()).clamp(OF_STREAM.0, OF_STREAM.1) as u128 - 1;
+        let mut samples: Vec<Sample> = Vec::new();
+        for first in (0..=steps).map(|step| low + (u128::from(high - low) * step / steps) as u64) {
+            if samples.last().is_none_or(|(last, ..)| *last < first) {
+                samples.extend(self.first_of(stream, (first, high))?);
+            }
+        }
+        Ok(samples)
+    }
 }
 
 /// Compares the runs of a channel, which have messages in the time `during`, with the samples of another input.
 pub(super) fn relation(
-    reader: &mut Reader,
+    reader: &mut Messages<'_>,
     (runs, during): (&[usize], (i64, i64)),
     samples: &[Sample],
 ) -> Result<Relation, StoreError> {
@@ -77,7 +169,7 @@ pub(super) fn relation(
         let (mut is_equal, mut may_be_lost) = (false, false);
         for &run in runs {
             if reader.streams()[run].sequences.is_some_and(|(low, high)| (low..=high).contains(&sequence)) {
-                let own = first_of(reader, run, (sequence, sequence))?;
+                let own = reader.first_of(run, (sequence, sequence))?;
                 (is_equal, may_be_lost) =
                     (is_equal || own.is_some_and(|own| own.2 == hash), may_be_lost || own.is_none());
             }
@@ -99,7 +191,7 @@ pub(super) fn relation(
 ///
 /// Files of one day can be cut at different places. But an extract counts its messages again, so its numbers have other times.
 pub(super) fn conflict(
-    reader: &mut Reader,
+    reader: &mut Messages<'_>,
     run: usize,
     own: &[Sample],
     others: &[Sample],
@@ -107,7 +199,7 @@ pub(super) fn conflict(
     const SKEW_NS: i64 = SKEW_SECONDS * NANOS_PER_SECOND;
     let Some((&(low, low_ns, _), &(high, high_ns, _))) = own.first().zip(own.last()) else { return Ok(None) };
     for &(sequence, ns, hash) in others {
-        let differs = match first_of(reader, run, (sequence, sequence))? {
+        let differs = match reader.first_of(run, (sequence, sequence))? {
             Some((_, _, own_hash)) => own_hash != hash,
             None => (sequence < low && ns > low_ns + SKEW_NS) || (sequence > high && ns < high_ns - SKEW_NS),
         };

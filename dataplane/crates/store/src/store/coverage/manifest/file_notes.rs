@@ -10,6 +10,7 @@ use std::sync::Arc;
 use super::evidence::{Evidence, add_mark};
 use super::fact::Fact;
 use super::notes::{Notes, lock};
+use crate::store::MessageFile;
 use crate::wire::framing::marks::Marks;
 
 /// The facts that a manifest would have. The default has none, as for a store in a directory.
@@ -17,6 +18,10 @@ use crate::wire::framing::marks::Marks;
 pub struct FileNotes {
     facts: Arc<[Fact<'static>]>,
     capture: Option<PathBuf>,
+    /// The messages, if the file is no store.
+    messages: Option<Arc<dyn MessageFile>>,
+    /// The store has only the beginning of the capture. A loss after this time can come from the cut.
+    pub(crate) judged_until_ns: Option<i64>,
 }
 
 impl FileNotes {
@@ -25,13 +30,27 @@ impl FileNotes {
         let pending = lock(&notes.pending);
         notes.file.is_none().then(|| FileNotes {
             facts: pending.closed.iter().cloned().chain(pending.evidence()).collect(),
-            capture: None,
+            ..FileNotes::default()
         })
     }
 
     /// Adds the path of the capture, which warnings name in place of the file without a name.
     pub fn with_capture(self, path: &Path) -> FileNotes {
         FileNotes { capture: Some(path.into()), ..self }
+    }
+
+    /// For a store with only the beginning of a capture. Its verdict leaves out the losses after this time.
+    pub fn judged_until(self, time_ns: i64) -> FileNotes {
+        FileNotes { judged_until_ns: Some(time_ns), ..self }
+    }
+
+    /// With these notes, an answer reads this file in place of a store.
+    pub fn of_messages(file: Arc<dyn MessageFile>) -> FileNotes {
+        FileNotes { messages: Some(file), ..FileNotes::default() }
+    }
+
+    pub fn message_file(&self) -> Option<&dyn MessageFile> {
+        self.messages.as_deref()
     }
 
     pub(crate) fn capture(&self) -> Option<&Path> {

@@ -128,7 +128,10 @@ impl Answer {
                 Some(self.judge_time(&question, selection.time.unwrap_or(ALL_TIMES), has_messages))
             }
         };
-        judged.unwrap_or_default()
+
+        let mut warnings = judged.unwrap_or_default();
+        warnings.losses.retain(|loss| self.notes.judged_until_ns.is_none_or(|until_ns| loss.from_ns <= until_ns));
+        warnings
     }
 
     /// The losses of `times` in the verdict for a question.

@@ -33,8 +33,9 @@ impl Located {
         Located { header, arrival, stream: stream as u32, record_at: 0, body_at: body_at as u32 }
     }
 
+    /// Its place in the bytes of its batch.
     #[inline(always)]
-    pub(in crate::store) fn body(&self) -> Range<usize> {
+    pub fn body(&self) -> Range<usize> {
         self.body_at as usize..self.body_at as usize + self.header.body_bytes as usize
     }
 }
@@ -42,7 +43,7 @@ impl Located {
 /// At least one record.
 pub struct Batch<'a> {
     pub records: &'a [Located],
-    pub(super) bytes: &'a [u8],
+    pub bytes: &'a [u8],
     pub stamp_source: StampSource,
     pub clock_epoch: u8,
     pub(super) envelopes: Envelopes<'a>,
