@@ -167,6 +167,10 @@ impl CursorReader {
     /// As [`HistoryReader::recv`]; or the cursor file cannot be written.
     pub fn recv(&mut self, wait: Wait, timeout: Duration) -> Result<Received<Followed<'_>>, HistoryError> {
         self.confirm();
+        if (self.file.is_none() || self.save != Save::EachSecond) && self.advance_in_batch() {
+            return Ok(self.reader.current());
+        }
+
         let begun = clock::monotonic_ns();
         let mut now_ns = begun;
         loop {
@@ -198,18 +202,7 @@ impl CursorReader {
     fn advance(&mut self, wait: Wait, timeout: Duration, now_ns: i64) -> Result<Received<()>, HistoryError> {
         let got = self.reader.advance(wait, timeout, now_ns)?;
         match got {
-            Received::Record { .. } => {
-                (self.returned, self.is_processing) = (self.returned + 1, true);
-                if self.awaits_first {
-                    self.note_first();
-                }
-                if let Some(trail) = &mut self.trail {
-                    trail.add(self.reader.last_move());
-                    if let Some(checkpoint) = self.reader.newer_checkpoint(&mut trail.edition) {
-                        trail.add_checkpoint(checkpoint);
-                    }
-                }
-            }
+            Received::Record { .. } => self.note_record(),
             Received::Died if self.file.is_some() => {
                 // After an error the position is still right. The next reader may only report a loss that it cannot rule out.
                 _ = self.reader.find_the_end();
@@ -218,6 +211,26 @@ impl CursorReader {
             _ => {}
         }
         Ok(got)
+    }
+
+    #[inline]
+    fn advance_in_batch(&mut self) -> bool {
+        self.reader.advance_in_batch().then(|| self.note_record()).is_some()
+    }
+
+    #[inline]
+    fn note_record(&mut self) {
+        self.returned += 1;
+        self.is_processing = true;
+        if self.awaits_first {
+            self.note_first();
+        }
+        if let Some(trail) = &mut self.trail {
+            trail.add(self.reader.last_move());
+            if let Some(checkpoint) = self.reader.newer_checkpoint(&mut trail.edition) {
+                trail.add_checkpoint(checkpoint);
+            }
+        }
     }
 
     /// Moves the beginning back to the first message, if that has an earlier time. For example, `ring play` publishes a store's past.
@@ -240,6 +253,9 @@ impl CursorReader {
     /// # Errors
     /// As [`HistoryReader::recv`].
     pub fn recv_more(&mut self, wait: Wait, timeout: Duration) -> Result<Received<Followed<'_>>, HistoryError> {
+        if self.advance_in_batch() {
+            return Ok(self.reader.current());
+        }
         Ok(match self.advance(wait, timeout, clock::monotonic_ns())? {
             Received::Record { .. } => self.reader.current(),
             event => without_record(&event),

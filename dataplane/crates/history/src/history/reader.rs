@@ -6,6 +6,7 @@
 //! With parts, ring and store have no common order. The reader leaves the store when all parts are at their end. In the ring it compares
 //! the totals of each part with its streams, and so moves its place without reading. Without parts, `order` uses the common order.
 
+mod batch;
 mod begin;
 mod first_position;
 mod head;
@@ -122,6 +123,9 @@ pub struct Reader<H: Host> {
     surveyor: Surveyor,
     /// `None` until the reader needs it.
     merged: Option<Box<Merged>>,
+    /// The last step has returned a message of this part in its turn. See [`batch`].
+    is_in_batch: bool,
+    batch_part: usize,
     outages: outages::Outages,
     ahead: verdict::Ahead,
     later_repairs: LaterRepairs,
@@ -182,6 +186,11 @@ impl<H: Host> Reader<H> {
         if let Some(fault) = self.faults.pop_front() {
             return Err(fault);
         }
+        if self.step_beside_ring(now_ns)? {
+            return Ok(Step::Record);
+        }
+
+        self.is_in_batch = false;
         self.streams.keeps_anchor = false;
         let step = match self.in_store {
             _ if !self.ready.is_empty() => self.step_ready()?,
@@ -198,6 +207,7 @@ impl<H: Host> Reader<H> {
     }
 
     /// Notes that the ready record is returned.
+    #[inline]
     fn returned(&mut self) {
         let Head { ring_sequence, meta, record, .. } = self.head;
         match record {

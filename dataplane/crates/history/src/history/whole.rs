@@ -115,10 +115,19 @@ impl HistoryReader {
     /// The ring or the store can no longer be read, or the store is of another feed than a ring that came later. The reader can
     /// continue after two errors: [`HistoryError::is_loss`], and [`RingError::is_of_part`](crate::ring::RingError::is_of_part).
     pub fn recv(&mut self, wait: Wait, timeout: Duration) -> Result<Received<Followed<'_>>, HistoryError> {
+        if self.advance_in_batch() {
+            return Ok(self.current());
+        }
         Ok(match self.advance(wait, timeout, clock::monotonic_ns())? {
             Received::Record { .. } => self.current(),
             event => without_record(&event),
         })
+    }
+
+    /// As [`HistoryReader::advance`], if the next record needs no clock.
+    #[inline]
+    pub(super) fn advance_in_batch(&mut self) -> bool {
+        self.0.step_in_batch()
     }
 
     /// As [`HistoryReader::recv`] at the time `begun_ns`. The record and its sequence are then in [`HistoryReader::current`].
@@ -145,6 +154,7 @@ impl HistoryReader {
     }
 
     /// The last returned record.
+    #[inline]
     pub(super) fn current(&self) -> Received<Followed<'_>> {
         self.0.current()
     }

@@ -10,8 +10,27 @@ use crate::wire::feed_record::{FeedMeta, FeedRecord};
 /// More than the fields of any IEX message.
 const FIELDS_MAX: usize = 16;
 
+/// The key of the last record's stream, and its text in a line. The messages of a packet share them.
+#[derive(Default)]
+pub(super) struct StreamName {
+    key: String,
+    text: Vec<u8>,
+}
+
+impl StreamName {
+    #[inline(always)]
+    fn push(&mut self, line: &mut Vec<u8>, key: &str, push_text: impl FnOnce(&mut Vec<u8>, &str)) {
+        if self.key != key || self.text.is_empty() {
+            key.clone_into(&mut self.key);
+            self.text.clear();
+            push_text(&mut self.text, key);
+        }
+        line.extend_from_slice(&self.text);
+    }
+}
+
 /// Appends an object, with its keys in alphabetical order.
-pub(super) fn push_json(line: &mut Vec<u8>, record: &Followed<'_>) {
+pub(super) fn push_json(line: &mut Vec<u8>, record: &Followed<'_>, name: &mut StreamName) {
     let meta = &record.meta;
     let message = decoded(record);
 
@@ -47,14 +66,14 @@ pub(super) fn push_json(line: &mut Vec<u8>, record: &Followed<'_>) {
 
     line.extend_from_slice(b",\"stream\":");
     match record.stream {
-        Some(key) => push_string(line, key),
+        Some(key) => name.push(line, key, push_string),
         None => push_string(line, &format!("#{}", meta.stream_index)),
     }
     line.extend_from_slice(b"}\n");
 }
 
 /// Appends a line for people. `has_store`: the command reads a store too.
-pub(super) fn push_text(line: &mut Vec<u8>, record: &Followed<'_>, has_store: bool) {
+pub(super) fn push_text(line: &mut Vec<u8>, record: &Followed<'_>, has_store: bool, name: &mut StreamName) {
     let meta = &record.meta;
     match ring_sequence(record) {
         Some(number) => push_unsigned(line, number),
@@ -63,7 +82,7 @@ pub(super) fn push_text(line: &mut Vec<u8>, record: &Followed<'_>, has_store: bo
 
     line.push(b' ');
     match record.stream {
-        Some(key) => push_shown(line, key),
+        Some(key) => name.push(line, key, push_shown),
         None => push_pair(line, b"#", meta.stream_index.into()),
     }
     line.push(b' ');
@@ -97,7 +116,10 @@ pub(super) fn push_text(line: &mut Vec<u8>, record: &Followed<'_>, has_store: bo
 /// The numbers and the side of a record, as far as its kind has them.
 fn push_place(line: &mut Vec<u8>, record: &Followed<'_>, has_store: bool) {
     let meta = &record.meta;
-    let push_side = |line: &mut Vec<u8>| line.extend(char::from(side_of(meta)).encode_utf8(&mut [0; 4]).as_bytes());
+    let push_side = |line: &mut Vec<u8>| match side_of(meta) {
+        letter @ ..0x80 => line.push(letter),
+        other => line.extend(char::from(other).encode_utf8(&mut [0; 4]).as_bytes()),
+    };
     if record.record == Some(FeedRecord::SideState) {
         push_side(line);
         return line.extend_from_slice(if meta.flags & FeedMeta::FLAG_LIVE != 0 { b" live" } else { b" silent" });

@@ -132,6 +132,7 @@ pub fn run(mut args: Args) -> Outcome {
     let mut out = Out {
         stdout: std::io::stdout().lock(),
         lines: Vec::new(),
+        name: lines::StreamName::default(),
         json: args.json,
         has_store: args.store.is_some(),
         was_first: false,
@@ -210,6 +211,7 @@ struct Out {
     stdout: StdoutLock<'static>,
     /// The lines that are not written yet.
     lines: Vec<u8>,
+    name: lines::StreamName,
     json: bool,
     /// The command reads a store too.
     has_store: bool,
@@ -241,8 +243,8 @@ impl Out {
 
     fn record(&mut self, record: &Followed<'_>) -> std::io::Result<()> {
         match self.json {
-            true => lines::push_json(&mut self.lines, record),
-            false => lines::push_text(&mut self.lines, record, self.has_store),
+            true => lines::push_json(&mut self.lines, record, &mut self.name),
+            false => lines::push_text(&mut self.lines, record, self.has_store, &mut self.name),
         }
         self.flush_if_full()
     }

@@ -152,6 +152,12 @@ impl<H: Host> Live<H> {
         self.with_sequence().next()
     }
 
+    /// Whether the copies go on with a record of the store, or before it.
+    #[inline]
+    pub fn has_reached(&self, record: &Extent) -> bool {
+        self.oldest().is_some_and(|oldest| record.stream == oldest.stream && record.first >= oldest.first)
+    }
+
     pub fn with_sequence(&self) -> impl Iterator<Item = Extent> {
         self.copied.iter().filter_map(|copied| match copied {
             Copied::Record(seen, _) => seen.head.extent().filter(Extent::has_sequence),

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::batch::Known;
 use super::head::{Head, head_of};
 use super::{Host, Offer, Reader, Step};
 use crate::history::stored::{Entry, StoredRecords, is_unsealed};
@@ -20,12 +21,15 @@ use crate::wire::tri::RecordHeader;
 const OTHER_STREAMS: usize = 0;
 
 pub(super) struct Merged {
-    merge: Merge,
+    pub merge: Merge,
+    /// For each part, the streams that have had a message in their turn while the reader knew so many protocols.
+    pub known: Vec<Vec<Option<Known>>>,
+    pub protocols: usize,
     /// The keys in a ring, by the merge's numbers, and the other way round.
     keys: Vec<Arc<str>>,
     numbers: foldhash::HashMap<Arc<str>, usize>,
     /// [`Store::edition`](super::part::Store::edition), and the sum of the parts' ends, when it was made.
-    edition: u64,
+    pub edition: u64,
     ends: u64,
 }
 
@@ -86,7 +90,15 @@ impl<H: Host> Reader<H> {
 
         let keys = Vec::from_iter([Arc::from("")].into_iter().chain(unread.into_keys()));
         let (edition, ends) = (self.store.edition(), self.store.all().map(StoredRecords::end).sum());
-        Ok(Merged { merge, numbers: keys.iter().cloned().zip(0..).collect(), keys, edition, ends })
+        Ok(Merged {
+            merge,
+            numbers: keys.iter().cloned().zip(0..).collect(),
+            keys,
+            edition,
+            ends,
+            known: Vec::new(),
+            protocols: 0,
+        })
     }
 
     /// Whether the merge has late messages left.

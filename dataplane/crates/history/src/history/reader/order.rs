@@ -51,8 +51,7 @@ impl Order {
 impl<H: Host> Reader<H> {
     /// Whether the ring has this record of the store, and all after it.
     pub(super) fn has_reached_ring(&self, record: &Extent) -> bool {
-        let is_reached = |oldest: Extent| record.stream == oldest.stream && record.first >= oldest.first;
-        !self.has_parts() && record.has_sequence() && self.live.oldest().is_some_and(is_reached)
+        !self.has_parts() && record.has_sequence() && self.live.has_reached(record)
     }
 
     /// Whether the next record of the store is a beginning or an end that the reader of the position has returned.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::Host;
 use crate::history::position::PartPosition;
 use crate::history::ring_key;
-use crate::history::stored::{Entry, StoredRecords};
+use crate::history::stored::StoredRecords;
 use crate::store::order::Parts;
 use crate::store::read::moved_streams;
 use crate::store::scan::Damage;
@@ -116,10 +116,6 @@ impl Part {
 
     pub fn has_more(&self) -> bool {
         self.records.as_ref().is_some_and(StoredRecords::has_more)
-    }
-
-    pub fn current(&self) -> Option<&Entry> {
-        self.records.as_ref()?.current()
     }
 
     pub fn is_at_hand(&self) -> bool {

@@ -11,7 +11,7 @@ use crate::store::coverage::{self, ALL_TIMES, Cause, Question, Reason, Span};
 #[derive(Default)]
 pub(super) struct Ahead {
     /// By the key of a stream: the first number that is missing before its first record.
-    starts: HashMap<String, u64>,
+    pub starts: HashMap<String, u64>,
     /// The capture time from which each is due, and its text. The earliest is the last.
     outages: Vec<(i64, String)>,
 }
