@@ -69,10 +69,11 @@ impl<'a> Comparison<'a> {
 
     /// Whether each message of the source is compared with the store, and not only the numbers of both.
     pub fn compares_stored(&self) -> bool {
-        self.reads_whole_source() || !self.source.has_index()
+        !self.source.has_index()
     }
 
-    fn reads_whole_source(&self) -> bool {
+    /// Whether the store gets all that the source has, with its unplaced packets.
+    fn takes_whole_source(&self) -> bool {
         self.source.is_local() && self.question.times.is_none() && self.question.day.is_none()
     }
 
@@ -141,17 +142,20 @@ impl<'a> Comparison<'a> {
             first_day_ns: self.days.first_day_ns,
             kept_from_ns: self.days.kept_from_ns,
             compares_stored: self.compares_stored(),
-            is_whole: self.reads_whole_source(),
+            is_whole: self.takes_whole_source(),
             offset_ns: self.offset_ns,
         };
         let Plan { rounds, mut findings, has_left_out } = Plan::new(&wanted, &own, &self.paired.pairs, &self.offer);
         added.findings.append(&mut findings);
 
-        let access = if wanted.is_whole { Access::Everything } else { Access::ByTime };
+        let access = if wanted.is_whole && wanted.compares_stored { Access::Everything } else { Access::ByTime };
         let doubts =
             Vec::from_iter(self.offer.doubts.iter().copied().filter(|doubt| !wanted.is_whole || !doubt.is_of_unplaced));
         let workers = Workers { store: self.store, limit: self.days.limit, access, threads, doubts: &doubts };
-        let result = workers.run(rounds, &mut self.source, added);
+        let mut result = workers.run(rounds, &mut self.source, added);
+        if wanted.is_whole && access == Access::ByTime {
+            result = result.and_then(|()| workers.add_unplaced(&mut self.source, added));
+        }
         added.sum_up();
         result?;
 

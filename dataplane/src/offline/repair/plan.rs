@@ -156,7 +156,7 @@ pub(super) struct Wanted<'a> {
     pub kept_from_ns: Option<i64>,
     /// The importer also compares the messages that the store has. That finds those in damaged blocks.
     pub compares_stored: bool,
-    /// It gets all of the source, with its gaps.
+    /// The store gets all of the source. With `compares_stored`, the importer gets each message and each gap.
     pub is_whole: bool,
     /// How far the source's clock is ahead.
     pub offset_ns: i64,
@@ -422,7 +422,7 @@ impl<'a, 'b> ChannelPlan<'a, 'b> {
         }
 
         let gaps = runs.iter().filter_map(|run| self.offer.gaps.get(&run.key).copied());
-        let mut whole = self.wanted.is_whole.then(|| gaps.fold(numbers, hull));
+        let mut whole = (self.wanted.is_whole && self.wanted.compares_stored).then(|| gaps.fold(numbers, hull));
 
         // A source that has joined two days would append the second one to the store's first. It can still fill a gap.
         let mixed_in_source = runs.iter().find(|run| self.stored.restarts_within(run));

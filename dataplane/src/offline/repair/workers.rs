@@ -43,11 +43,7 @@ impl Workers<'_> {
             return Ok(());
         }
         let bar = source.progress_bar(messages_of(&rounds));
-        let whole = Destination {
-            is_compressed: parts::is_compressed(self.store),
-            doubts: self.doubts,
-            ..Destination::whole(self.store)
-        };
+        let whole = self.whole_store();
 
         // A source that is read through from its beginning would be read once for each share.
         let (channels, owners) = channels_of(&rounds);
@@ -63,6 +59,16 @@ impl Workers<'_> {
         };
         bar.finish_and_clear();
         result
+    }
+
+    /// After the rounds of all of a store: its packets that have no number.
+    pub fn add_unplaced(&self, source: &mut Source, added: &mut Added) -> Result<(), MergeError> {
+        writer::write(Vec::new(), source, Access::Everything, self.whole_store(), &ProgressBar::hidden(), added)
+    }
+
+    fn whole_store(&self) -> Destination<'_> {
+        let is_compressed = parts::is_compressed(self.store);
+        Destination { is_compressed, doubts: self.doubts, ..Destination::whole(self.store) }
     }
 
     fn run_shares(

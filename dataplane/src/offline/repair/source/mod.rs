@@ -63,7 +63,7 @@ pub(super) enum Access {
     ByNumber,
     /// All requests together, so that each block is read once. This can miss a message whose time is out of order.
     ByTime,
-    /// All of a local source, with its unplaced packets.
+    /// All of some captures, with their unplaced packets. Of a store, only those.
     Everything,
 }
 
@@ -160,9 +160,9 @@ impl Source {
         take: &mut Take<'_>,
     ) -> Result<(), MergeError> {
         match self {
+            Source::Store(store) => store.read(requests, access, take),
             _ if requests.is_empty() => Ok(()),
             Source::Captures(captures) => captures.read(requests, access, take),
-            Source::Store(store) => store.read(requests, access, take),
             #[cfg(feature = "object-store")]
             Source::Server(server) => server.read(requests, access, take),
         }

@@ -55,7 +55,9 @@ impl Store {
 
         let by_key = RunRequests::by_key(requests.iter().enumerate());
         if access == Access::Everything {
-            return self.read_selection(&Selection::default(), &by_key, take);
+            let mut unplaced = Selection::default();
+            unplaced.unplaced = true;
+            return self.read_selection(&unplaced, &by_key, take);
         }
         for (from_ns, end_ns) in
             joined(requests.iter().map(|request| (request.times.0, request.times.1.saturating_add(1))))
@@ -74,20 +76,16 @@ impl Store {
         by_key: &HashMap<&str, RunRequests>,
         take: &mut Take<'_>,
     ) -> Result<(), MergeError> {
-        let is_everything = *selection == Selection::default();
         self.answer = Answer::open_in(&self.catalog, selection, false).map_err(failure)?;
-        if is_everything {
-            self.answer.select_unplaced_too();
-        }
         self.answer.order_by_numbers().map_err(failure)?;
         let keys = || self.answer.streams().iter().map(|stream| stream.key.as_str());
         let requests = Vec::from_iter(keys().map(|key| by_key.get(key)));
-        let contents = Vec::from_iter(keys().filter(|_| is_everything).map(Content::of));
+        let contents = Vec::from_iter(keys().filter(|_| selection.unplaced).map(Content::of));
 
         while let Some((result, envelope)) = self.answer.step_with_envelope(true).map_err(failure)? {
             let FoundRecord { stream, arrival, header, body, .. } = match result {
                 QueryResult::Record(found) => found,
-                QueryResult::Damage(damage) if is_everything && !damage.is_of_raw_frames() => {
+                QueryResult::Damage(damage) if selection.unplaced && !damage.is_of_raw_frames() => {
                     take(Item::Unreadable(damage.to_string()))?;
                     continue;
                 }
