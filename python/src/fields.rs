@@ -1,5 +1,6 @@
 //! The fields of a message as Python values.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{LazyLock, Mutex, PoisonError};
 
@@ -24,7 +25,18 @@ pub struct Schemas {
     paths: Vec<PathBuf>,
     pub all: sluice::internal::history::Schemas,
     /// A decoder is taken out while it works, because Python can run another thread meanwhile.
-    idle: Mutex<Vec<Decoder>>,
+    idle: Mutex<Vec<Box<(Decoder, Objects)>>>,
+}
+
+/// Recent decimals. A symbol's next message often has the same price.
+const DECIMALS: usize = 1 << 14;
+
+/// The Python objects that many messages of one decoder share. Making a name or a decimal takes longer than decoding a message.
+#[derive(Default)]
+pub struct Objects {
+    /// By the address of the name, which stays in the decoder.
+    names: BTreeMap<usize, Py<PyString>>,
+    decimals: Vec<Option<(i128, u8, Py<PyAny>)>>,
 }
 
 #[pymethods]
@@ -75,8 +87,8 @@ impl Schemas {
 impl Schemas {
     pub fn decode<'py>(&self, py: Python<'py>, message: &Message) -> PyResult<Vec<Decoded<'py>>> {
         let mut all = Vec::new();
-        self.each(py, message, |table, fields| {
-            all.push(dict(py, fields).map(|dict| (PyString::new(py, table), dict)))
+        self.each(py, message, |table, fields, objects| {
+            all.push(objects.dict(py, fields).map(|dict| (objects.name(py, table).clone(), dict)))
         })?;
         all.into_iter().collect()
     }
@@ -87,42 +99,70 @@ impl Schemas {
         &NONE
     }
 
-    pub fn each(&self, py: Python<'_>, message: &Message, each: impl FnMut(&str, Fields<'_>)) -> PyResult<()> {
+    pub fn each(
+        &self,
+        py: Python<'_>,
+        message: &Message,
+        mut each: impl FnMut(&str, Fields<'_>, &mut Objects),
+    ) -> PyResult<()> {
         if message.kind == "message" {
             let stream = message.stream.as_ref().map(|stream| stream.to_str(py)).transpose()?.unwrap_or_default();
             let idle = || self.idle.lock().unwrap_or_else(PoisonError::into_inner);
             let known = idle().pop();
-            let mut decoder = known.unwrap_or_else(|| Decoder::new(self.all.clone()));
-            decoder.decode(stream, message.body.as_bytes(py), each);
-            idle().push(decoder);
+            let mut own = known.unwrap_or_else(|| Box::new((Decoder::new(self.all.clone()), Objects::default())));
+            let (decoder, objects) = &mut *own;
+            decoder.decode(stream, message.body.as_bytes(py), |table, fields| each(table, fields, objects));
+            idle().push(own);
         }
         Ok(())
     }
 }
 
-fn dict<'py>(py: Python<'py>, fields: Fields<'_>) -> PyResult<Bound<'py, PyDict>> {
-    let dict = PyDict::new(py);
-    for (name, field) in fields {
-        dict.set_item(name, value(py, field)?)?;
+impl Objects {
+    pub fn name<'py>(&mut self, py: Python<'py>, name: &str) -> &Bound<'py, PyString> {
+        self.names.entry(name.as_ptr().addr()).or_insert_with(|| PyString::intern(py, name).unbind()).bind(py)
     }
-    Ok(dict)
-}
 
-pub fn value<'py>(py: Python<'py>, value: Value<'_>) -> PyResult<Bound<'py, PyAny>> {
-    static DECIMAL: PyOnceLock<Py<PyType>> = PyOnceLock::new();
-    match value {
-        Value::Integer(number) | Value::Time(number) => number.into_bound_py_any(py),
-        Value::Float(number) => number.into_bound_py_any(py),
-        Value::Decimal(digits, 0) => digits.into_bound_py_any(py),
-        Value::Decimal(digits, scale) => {
-            DECIMAL.import(py, "decimal", "Decimal")?.call1((format!("{digits}e-{scale}"),))
+    pub fn dict<'py>(&mut self, py: Python<'py>, fields: Fields<'_>) -> PyResult<Bound<'py, PyDict>> {
+        let dict = PyDict::new(py);
+        for (name, field) in fields {
+            let value = self.value(py, field)?;
+            dict.set_item(self.name(py, name), value)?;
         }
-        Value::Text(text) => text.into_bound_py_any(py),
-        Value::Bytes(bytes) => Ok(PyBytes::new(py, bytes).into_any()),
-        Value::Struct(fields) => Ok(dict(py, fields)?.into_any()),
-        Value::List(entries) => {
-            Ok(PyList::new(py, entries.map(|entry| dict(py, entry)).collect::<PyResult<Vec<_>>>()?)?.into_any())
+        Ok(dict)
+    }
+
+    pub fn value<'py>(&mut self, py: Python<'py>, value: Value<'_>) -> PyResult<Bound<'py, PyAny>> {
+        match value {
+            Value::Integer(number) | Value::Time(number) => number.into_bound_py_any(py),
+            Value::Float(number) => number.into_bound_py_any(py),
+            Value::Decimal(digits, 0) => match i64::try_from(digits) {
+                Ok(number) => number.into_bound_py_any(py),
+                Err(_) => digits.into_bound_py_any(py),
+            },
+            Value::Decimal(digits, scale) => self.decimal(py, digits, scale),
+            Value::Text(text) => text.into_bound_py_any(py),
+            Value::Bytes(bytes) => Ok(PyBytes::new(py, bytes).into_any()),
+            Value::Struct(fields) => Ok(self.dict(py, fields)?.into_any()),
+            Value::List(entries) => {
+                let entries = entries.map(|entry| self.dict(py, entry)).collect::<PyResult<Vec<_>>>()?;
+                Ok(PyList::new(py, entries)?.into_any())
+            }
+            _ => Ok(py.None().into_bound(py)),
         }
-        _ => Ok(py.None().into_bound(py)),
+    }
+
+    fn decimal<'py>(&mut self, py: Python<'py>, digits: i128, scale: u8) -> PyResult<Bound<'py, PyAny>> {
+        static DECIMAL: PyOnceLock<Py<PyType>> = PyOnceLock::new();
+        self.decimals.resize_with(DECIMALS, || None);
+        let slot = (digits as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (u64::BITS - DECIMALS.ilog2());
+        match &mut self.decimals[slot as usize] {
+            Some((known, of, decimal)) if (*known, *of) == (digits, scale) => Ok(decimal.bind(py).clone()),
+            slot => {
+                let decimal = DECIMAL.import(py, "decimal", "Decimal")?.call1((format!("{digits}e-{scale}"),))?;
+                *slot = Some((digits, scale, decimal.clone().unbind()));
+                Ok(decimal)
+            }
+        }
     }
 }

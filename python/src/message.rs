@@ -5,7 +5,7 @@ use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict, PyString, PyTuple};
 use sluice::internal::wire::feed_record::FeedMeta;
 
-use crate::fields::{Schemas, value};
+use crate::fields::Schemas;
 use crate::wrong;
 
 const NO_FIELDS: &str =
@@ -78,25 +78,28 @@ impl Message {
     #[getter]
     fn table<'py>(&self, py: Python<'py>) -> PyResult<Option<Bound<'py, PyString>>> {
         let mut name = None;
-        Schemas::built_in().each(py, self, |table, _| name = Some(PyString::new(py, table)))?;
+        Schemas::built_in().each(py, self, |table, _, objects| name = Some(objects.name(py, table).clone()))?;
         Ok(name)
     }
 
     /// The fields of a message of IEX or ITCH 5.0, as in its table. An event has none.
     #[getter]
     fn fields<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyDict>> {
-        match Schemas::built_in().decode(py, self)?.pop() {
-            Some((table, _)) if table == "other" => Err(wrong(NO_FIELDS)),
-            decoded => Ok(decoded.map_or_else(|| PyDict::new(py), |(_, fields)| fields)),
-        }
+        let mut last = None;
+        Schemas::built_in().each(py, self, |table, fields, objects| {
+            last = Some(if table == "other" { Err(wrong(NO_FIELDS)) } else { objects.dict(py, fields) });
+        })?;
+        last.unwrap_or_else(|| Ok(PyDict::new(py)))
     }
 
     fn __getattr__<'py>(&self, py: Python<'py>, name: &str) -> PyResult<Bound<'py, PyAny>> {
         let (mut found, mut why) = (None, None);
-        Schemas::built_in().each(py, self, |table, mut fields| match fields.find(|(own, _)| *own == name) {
-            _ if table == "other" => why = Some(NO_FIELDS.into()),
-            Some((_, field)) => found = Some(value(py, field)),
-            None => why = Some(format!("its table is {table}")),
+        Schemas::built_in().each(py, self, |table, mut fields, objects| {
+            match fields.find(|(own, _)| *own == name) {
+                _ if table == "other" => why = Some(NO_FIELDS.into()),
+                Some((_, field)) => found = Some(objects.value(py, field)),
+                None => why = Some(format!("its table is {table}")),
+            }
         })?;
         found.unwrap_or_else(|| {
             let why = why.unwrap_or_else(|| format!("it is a {}", self.kind));

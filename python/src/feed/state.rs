@@ -231,7 +231,7 @@ impl State {
             return self.without_records(py, part);
         };
         self.is_processing = false;
-        let (mut records, mut bodies) = (Vec::new(), Vec::new());
+        let (mut records, mut bodies, mut named) = (Vec::new(), Vec::new(), None);
         let (mut lapped, mut gap, gaps_before, begun) = (0, None, self.losses.gaps, clock::monotonic_ns());
         for count in 0..size {
             if count % RECORDS_PER_CLOCK == RECORDS_PER_CLOCK - 1 && since(begun) > BATCH_TIME_MAX {
@@ -261,7 +261,11 @@ impl State {
             if self.losses.count_gap(&record) && !self.events && gap.is_none() {
                 gap = Some(text_of_gap(&record));
             }
-            self.names.of(py, record.meta.stream_index, record.stream);
+            // The messages of a packet have one name.
+            let packet = Some((record.meta.stream_index, record.meta.capture_ns, record.stream.map(str::as_ptr)));
+            if std::mem::replace(&mut named, packet) != packet || record.record != Some(FeedRecord::Message) {
+                self.names.of(py, record.meta.stream_index, record.stream);
+            }
             append(&record, &mut records, &mut bodies);
             // In one batch, an index has one name.
             if record.record == Some(FeedRecord::StreamEnd) && self.names.are_many() {
@@ -381,7 +385,9 @@ fn loss_text(lapped: u64, gap: Option<String>) -> Option<String> {
     if lapped == 0 {
         return gap;
     }
-    let text = format!("the reader was too slow for {lapped} records of the feed, or its mirror has missed them (1 can stand for an unknown number)");
+    let text = format!(
+        "the reader was too slow for {lapped} records of the feed, or its mirror has missed them (1 can stand for an unknown number)"
+    );
     Some(gap.map_or_else(|| text.clone(), |gap| format!("{text}; {gap}")))
 }
 

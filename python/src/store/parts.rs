@@ -4,8 +4,8 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use pyo3::prelude::*;
+use sluice::internal::store::Answer;
 use sluice::internal::store::scan::Damage;
-use sluice::internal::store::{Answer, QueryResult};
 
 use super::rows::Rows;
 use crate::failed;
@@ -125,10 +125,14 @@ impl<T: Send + 'static> Parts<T> {
 fn read<T>(answer: &mut Answer, convert: &impl Fn(Rows) -> T, after_rows: &mut Option<Part<T>>) -> Part<T> {
     let mut rows = Rows::default();
     let end = loop {
-        match answer.step() {
-            Ok(Some(QueryResult::Record(found))) if rows.push(&found) => return Part::Rows(convert(rows)),
-            Ok(Some(QueryResult::Record(_))) => {}
-            Ok(Some(QueryResult::Damage(damage))) => break Part::Skipped(damage),
+        match answer.next_batch(rows.room()) {
+            Ok(Some(Ok(batch))) => {
+                batch.iter().for_each(|found| rows.push(&found));
+                if rows.room() == 0 {
+                    return Part::Rows(convert(rows));
+                }
+            }
+            Ok(Some(Err(damage))) => break Part::Skipped(damage),
             Ok(None) => break Part::End,
             Err(error) => break Part::Failed(Failure::Host(error.to_string())),
         }

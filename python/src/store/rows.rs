@@ -49,13 +49,16 @@ pub struct Rows {
 }
 
 impl Rows {
-    /// Adds a record, and returns whether the batch is full.
-    pub fn push(&mut self, found: &FoundRecord<'_>) -> bool {
+    pub fn push(&mut self, found: &FoundRecord<'_>) {
         let FoundRecord { arrival, stream, header, body, .. } = *found;
         let (body_begin, last) = (self.bodies.len(), header.sequence_last(body));
         self.bodies.extend_from_slice(body);
         self.rows.push(Row { arrival, stream, header, last, body_begin, body_end: self.bodies.len() });
-        self.rows.len() >= BATCH_ROWS || self.bodies.len() >= BATCH_BODY_BYTES
+    }
+
+    /// The rows that it still takes.
+    pub fn room(&self) -> usize {
+        if self.bodies.len() < BATCH_BODY_BYTES { BATCH_ROWS - self.rows.len() } else { 0 }
     }
 
     pub fn body(&self, row: &Row) -> &[u8] {
