@@ -58,6 +58,9 @@ pub fn smoke() -> Result<(), String> {
     shell::output(script("programs/files.py", &program).arg("--small").arg(inputs))?;
     let stores = shell::target_folder().join("bench-programs/night-small");
     shell::output(script("programs/night.py", &program).arg("--small").arg(stores))?;
+    let inputs = shell::target_folder().join("bench-programs/jobs-small");
+    shell::empty_folder(&inputs)?;
+    shell::output(script("programs/jobs.py", &program).arg("--small").arg(inputs))?;
     shell::output(script("programs/store.py", &program).arg("--small"))?;
     shell::output(script("programs/restart.py", &program).arg("--small"))?;
     let tools = ["sluice", "floor", "UDP socket, spin", "sluice, default keys"];

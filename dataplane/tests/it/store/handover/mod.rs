@@ -283,25 +283,3 @@ fn a_destination_that_has_worked_does_not_stop_a_start() {
     assert!(told.contains("until then its segments wait"), "{told}");
     assert_eq!(status["waiting_segments"], segments(&folder.join("store")).len() - before);
 }
-
-#[test]
-#[ignore = "a measurement"]
-fn ten_times_the_waiting_segments_take_ten_times_as_long() {
-    let seconds = [1_000, 10_000].map(|count| {
-        let folder = folder("upload = \"copies\"\nretain = \"1MiB\"");
-        let (folder, store) = (folder.path(), folder.path().join("store"));
-        done(command_in(
-            folder,
-            &["feed", "generate", "--protocol", "deep", "--messages", "100", "--out", "a.pcapng", "--force"],
-        ));
-        run(folder, 0);
-        let segment = segments(&store).into_values().next().expect("a segment");
-        (2..=count)
-            .for_each(|number| fs::write(store.join(format!("{number:010}-00000000.tri")), &segment).expect("room"));
-        let begun = clock::monotonic_ns();
-        assert_eq!(run(folder, 0).0["handed_segments"], count - 1);
-        (clock::monotonic_ns() - begun) as f64 / 1e9
-    });
-    println!("1,000 and 10,000 waiting segments: {seconds:.2?} s");
-    assert!(seconds[1] < seconds[0] * 25.0);
-}
