@@ -254,6 +254,8 @@ impl Conversion<'_> {
                         self.check_stop()?;
                         let mut portion = match receiver.recv().expect("a thread sends all its slices") {
                             Ok(portion) => portion,
+                            // The other threads would wait for the rest of the file.
+                            Err(error) if is_fed => return Err(error.into()),
                             Err(error) => break failed = Some(error),
                         };
                         let ends_slice = portion.ends_slice;
