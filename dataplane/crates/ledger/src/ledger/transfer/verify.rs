@@ -8,7 +8,7 @@ use crate::sys::process::cpu;
 use crate::sys::process::threads::map_in_order;
 
 /// Ledgers are collected up to this size, and then checked side by side. One of the public network has about 1 MB.
-const WAITING_BYTES_MAX: usize = 32 << 20;
+pub(super) const WAITING_BYTES_MAX: usize = 32 << 20;
 const WAITING_LEDGERS_MAX: usize = 4_096;
 /// Reading takes a sixth of the time on one thread, so more would gain little.
 const THREADS_MAX: usize = 16;
@@ -77,6 +77,11 @@ impl Verified {
     }
 }
 
+/// The results of `check` in the order of the ledgers. It runs on each CPU.
+pub(super) fn side_by_side<T: Send, R: Send>(ledgers: Vec<T>, check: impl Fn(T) -> R + Sync) -> Vec<R> {
+    map_in_order(ledgers, cpu::allowed().len().clamp(1, THREADS_MAX), |(), ledger| check(ledger))
+}
+
 /// Compares ledgers with their headers on several threads. The faults keep the order in which it is given them.
 pub struct Verifier<'a> {
     holder: Holder<'a>,
@@ -121,8 +126,7 @@ impl<'a> Verifier<'a> {
     }
 
     fn check_waiting(&mut self) {
-        let threads = cpu::allowed().len().clamp(1, THREADS_MAX);
-        let results = map_in_order(std::mem::take(&mut self.waiting), threads, |(), (key, waiting)| match waiting {
+        let results = side_by_side(std::mem::take(&mut self.waiting), |(key, waiting)| match waiting {
             Waiting::Ledger(sequence, ledger) => (key, Ok((sequence, contents::check_stored(sequence, &ledger)))),
             Waiting::Fault(what) => (key, Err(what)),
         });

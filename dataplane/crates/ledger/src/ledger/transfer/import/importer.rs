@@ -5,13 +5,13 @@ use super::{ImportError, ImportSettings, Imported, UnreadRest};
 use crate::ledger::archive::fill::FillError;
 use crate::ledger::archive::format::network_of;
 use crate::ledger::meta_stream::contents::{self, Contents};
-use crate::ledger::meta_stream::emitted::without_classic_events;
+use crate::ledger::meta_stream::emitted::{Emitted, without_classic_events};
 use crate::ledger::meta_stream::header;
 use crate::ledger::meta_stream::passphrase::PassphraseCheck;
 use crate::ledger::ranges::Ranges;
 use crate::ledger::transfer::galexie::FIRST;
 use crate::ledger::transfer::recorder::{AddError, RecordError, Recorder};
-use crate::ledger::transfer::verify::NotChecked;
+use crate::ledger::transfer::verify::{NotChecked, WAITING_BYTES_MAX, side_by_side};
 use crate::sys::clock;
 use crate::sys::process::stop;
 use crate::units::NANOS_PER_SECOND;
@@ -19,6 +19,9 @@ use crate::wire::ledger::SEQUENCE_MAX;
 
 /// On a full disk: time limit to read the rest of the source, for the report of the space that it needs.
 const COUNT_NS: i64 = 5 * NANOS_PER_SECOND;
+
+/// Most ledgers that wait for their check. An interrupted import reads them again.
+const WAITING_MAX: usize = 256;
 
 /// Older ledgers that were added in a row, and have not reached the stored ledger after them.
 struct Stretch {
@@ -51,6 +54,8 @@ pub(super) struct Importer<'a, T> {
     pub(super) network: [u8; 8],
     /// The first ledger of the source, if none was taken yet.
     seen: Option<u32>,
+    /// The ledgers after the latest one that wait for their check, each with the name of its source.
+    waiting: Vec<(String, u32, Vec<u8>)>,
     not_checked: NotChecked,
     /// The warning about classic events is logged.
     lacks_classic: bool,
@@ -89,6 +94,7 @@ impl<'a, T: FnMut(u32, u64)> Importer<'a, T> {
             passphrase: passphrase.map(PassphraseCheck::new),
             network,
             seen,
+            waiting: Vec::new(),
             not_checked: NotChecked::default(),
             lacks_classic: false,
             reads_pipe: false,
@@ -98,11 +104,13 @@ impl<'a, T: FnMut(u32, u64)> Importer<'a, T> {
 
     /// The latest ledger that was taken or is stored; 0 without any.
     fn latest(&self) -> u32 {
-        self.rest.map_or(self.recorder.bounds().1, |(rest, _)| rest.last)
+        let stored = self.rest.map_or(self.recorder.bounds().1, |(rest, _)| rest.last);
+        self.waiting.last().map_or(stored, |(_, sequence, _)| *sequence)
     }
 
     /// The import's result. A full disk is more important than an error in the rest of the source.
     pub(super) fn outcome(mut self, result: Result<(), ImportError>) -> (Imported, Result<(), ImportError>) {
+        let result = self.take_waiting().and(result);
         let ended = self.end_stretch(None);
         self.recorder.suspect = self.known.suspect;
         if let Some(line) = self.not_checked.line().filter(|_| self.imported.ledgers > 0) {
@@ -140,13 +148,13 @@ impl<'a, T: FnMut(u32, u64)> Importer<'a, T> {
     }
 
     /// Counts a ledger that a full disk does not take.
-    fn count(&mut self, sequence: u32, bytes: u64) -> Result<bool, ImportError> {
-        let Some((rest, until_ns)) = &mut self.rest else { return Ok(false) };
+    fn count(&mut self, sequence: u32, bytes: u64) -> Result<(), ImportError> {
+        let Some((rest, until_ns)) = &mut self.rest else { return Ok(()) };
         (rest.last, rest.bytes) = (sequence, rest.bytes + bytes);
         if !self.counts_rest || stop::asked() || clock::monotonic_ns() > *until_ns {
             return Err(ImportError::Full(*rest));
         }
-        Ok(true)
+        Ok(())
     }
 
     /// The expected ledger; `None` if any can be the next.
@@ -183,14 +191,45 @@ impl<'a, T: FnMut(u32, u64)> Importer<'a, T> {
         Err(ImportError::Nothing(format!("{name}: {wanted}")))
     }
 
-    /// Takes a ledger; false: it is stored already, or before the start.
-    pub(super) fn take(&mut self, name: &str, sequence: u32, bytes: &[u8]) -> Result<bool, ImportError> {
+    /// Takes a ledger. Those that continue the import wait, and are then decoded side by side. A pipe's next one can take long.
+    pub(super) fn take(&mut self, name: &str, sequence: u32, bytes: &[u8]) -> Result<(), ImportError> {
+        let continues = self.imported.ledgers > 0 && self.rest.is_none() && self.next() == Some(sequence);
+        if !continues || self.settings.opaque || self.reads_pipe {
+            self.take_waiting()?;
+            return self.take_now(name, sequence, bytes, None);
+        }
+
+        self.waiting.push((name.into(), sequence, bytes.into()));
+        let waiting_bytes: usize = self.waiting.iter().map(|(.., bytes)| bytes.len()).sum();
+        if self.waiting.len() >= WAITING_MAX || waiting_bytes >= WAITING_BYTES_MAX || stop::asked() {
+            self.take_waiting()?;
+        }
+        Ok(())
+    }
+
+    fn take_waiting(&mut self) -> Result<(), ImportError> {
+        let waiting = std::mem::take(&mut self.waiting);
+        let checks = side_by_side(waiting.iter().collect(), |(_, sequence, bytes)| {
+            contents::check_with_events(*sequence, bytes)
+        });
+        let mut checked = waiting.iter().zip(checks);
+        checked.try_for_each(|((name, sequence, bytes), check)| self.take_now(name, *sequence, bytes, Some(check)))
+    }
+
+    /// `check` is that of its contents, if it is done already.
+    fn take_now(
+        &mut self,
+        name: &str,
+        sequence: u32,
+        bytes: &[u8],
+        check: Option<(Contents, Emitted)>,
+    ) -> Result<(), ImportError> {
         let (found, is_older) = (sequence, !self.older.within(sequence, sequence).is_empty());
         match self.next() {
             Some(next) if sequence < next && !is_older => {
                 self.known.check(name, sequence, bytes)?;
                 self.imported.present += 1;
-                return Ok(false);
+                return Ok(());
             }
             Some(next) if sequence > next => return Err(ImportError::Gap { name: name.into(), next, found }),
             _ => {}
@@ -202,7 +241,7 @@ impl<'a, T: FnMut(u32, u64)> Importer<'a, T> {
             self.end_stretch(Some(sequence))?;
         }
         if !self.settings.opaque {
-            self.judge(sequence, bytes).map_err(|what| ImportError::Object { name: name.into(), what })?;
+            self.judge(sequence, bytes, check).map_err(|what| ImportError::Object { name: name.into(), what })?;
             self.check_passphrase(name, sequence, bytes)?;
         }
         if !self.reads_pipe && stop::asked() {
@@ -225,7 +264,7 @@ impl<'a, T: FnMut(u32, u64)> Importer<'a, T> {
             (sequence, imported.ledgers + 1, imported.bytes + bytes.len() as u64);
         (self.report)(sequence, self.imported.bytes);
         match failed {
-            None => Ok(true),
+            None => Ok(()),
             Some(RecordError::NoSpace { .. }) if !is_older => {
                 let rest = UnreadRest { last: sequence, bytes: 0, is_all: false };
                 self.rest = Some((rest, clock::monotonic_ns() + COUNT_NS));
@@ -298,7 +337,7 @@ impl<'a, T: FnMut(u32, u64)> Importer<'a, T> {
     }
 
     /// Checks a ledger by itself: its sequence, its hash, and its content.
-    fn judge(&mut self, sequence: u32, bytes: &[u8]) -> Result<(), String> {
+    fn judge(&mut self, sequence: u32, bytes: &[u8], check: Option<(Contents, Emitted)>) -> Result<(), String> {
         let header = header::read(bytes).map_err(|error| {
             let hint = if error.may_be_newer() { "" } else { "; generated ledgers are imported with --opaque" };
             format!("ledger {sequence}: {error}{hint}")
@@ -311,7 +350,7 @@ impl<'a, T: FnMut(u32, u64)> Importer<'a, T> {
             return Err(format!("ledger {sequence}: its header does not have the hash that it states"));
         }
 
-        let (contents, emitted) = contents::check_with_events(sequence, bytes);
+        let (contents, emitted) = check.unwrap_or_else(|| contents::check_with_events(sequence, bytes));
         match contents {
             Contents::Proved => {}
             // It could have the same fault, and no later check would find that.
