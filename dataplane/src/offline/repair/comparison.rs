@@ -149,8 +149,9 @@ impl<'a> Comparison<'a> {
         added.findings.append(&mut findings);
 
         let access = if wanted.is_whole && wanted.compares_stored { Access::Everything } else { Access::ByTime };
-        let doubts =
-            Vec::from_iter(self.offer.doubts.iter().copied().filter(|doubt| !wanted.is_whole || !doubt.is_of_unplaced));
+        let doubts = Vec::from_iter(
+            self.offer.doubts.iter().copied().filter(|doubt| access != Access::Everything || !doubt.is_of_unplaced),
+        );
         let workers = Workers { store: self.store, limit: self.days.limit, access, threads, doubts: &doubts };
         let mut result = workers.run(rounds, &mut self.source, added);
         if wanted.is_whole && access == Access::ByTime {

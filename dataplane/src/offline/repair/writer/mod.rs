@@ -117,7 +117,8 @@ pub(super) fn write(
     // A source that was read whole repeats an interrupted import of the same input.
     let is_read = read.is_ok() && source.last_merge().is_none_or(|(merged, _)| merged.report.unread.is_empty());
     let inputs = (is_read && access == Access::Everything).then(|| source.inputs());
-    let stored = writer.store_batch(inputs.as_ref());
+    let opened = if inputs.is_some() { writer.make_room().map(drop) } else { Ok(()) };
+    let stored = opened.and_then(|()| writer.store_batch(inputs.as_ref()));
     writer.added.fetched += writer.runs.iter().map(|run| run.messages).sum::<u64>();
     stored.and(read)
 }
