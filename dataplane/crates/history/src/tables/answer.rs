@@ -18,6 +18,9 @@ use crate::store::{Answer, Selection, StoreError};
 /// Most rows of a batch, and about its most bytes.
 const BATCH_ROWS: usize = 128 * 1024;
 const BATCH_BYTES: usize = 32 << 20;
+/// The values of a small batch. They stay in the CPU's second cache until they are written.
+#[cfg(feature = "cli")]
+const SMALL_BATCH_VALUES: usize = 32 << 10;
 /// Rows between two checks of the bytes.
 const CHECKED_ROWS: usize = 256;
 /// Records after which a step returns, also without a row. So the caller sees a signal, or a closed connection.
@@ -59,6 +62,7 @@ pub struct TableAnswer {
     layout: Arc<Layout>,
     rows: Rows,
     rows_left: u64,
+    batch_rows: usize,
     records: u64,
     /// It comes after the rows before it.
     damage: Option<Box<Damage>>,
@@ -149,6 +153,7 @@ impl TableAnswer {
             layout,
             rows,
             rows_left: u64::MAX,
+            batch_rows: BATCH_ROWS,
             records: 0,
             damage: None,
             is_at_end: false,
@@ -193,7 +198,8 @@ impl TableAnswer {
                 return Ok(doubt.into_iter().chain(shortfalls.filter(|damage| damage.is_of_verdict())).next().map(Err));
             }
             Content::Book(book) => {
-                self.records += book.read(&mut self.rows, self.rows_left, self.step_records)?;
+                self.records +=
+                    book.read(&mut self.rows, self.rows_left.min(self.batch_rows as u64), self.step_records)?;
                 self.rows_left -= self.rows.len() as u64;
                 self.damage = book.take_damage().map(Box::new);
                 return Ok(Some(Ok(self.rows.len())));
@@ -205,7 +211,7 @@ impl TableAnswer {
         let has_header_fields = !self.layout.header_fields.is_empty();
         let (mut checked, last) = (0, self.records + self.step_records);
         while self.records < last && self.rows_left > 0 {
-            let records_max = self.rows_left.min((BATCH_ROWS - collector.len()) as u64).min(last - self.records);
+            let records_max = self.rows_left.min((self.batch_rows - collector.len()) as u64).min(last - self.records);
             let mut batch = match self.answer.next_batch(records_max as usize)? {
                 Some(Ok(batch)) => batch,
                 Some(Err(damage)) if damage.is_of_raw_frames() => continue,
@@ -243,9 +249,9 @@ impl TableAnswer {
                 )?;
             }
 
-            if collector.len() >= BATCH_ROWS.min(checked + CHECKED_ROWS) {
+            if collector.len() >= self.batch_rows.min(checked + CHECKED_ROWS) {
                 checked = collector.len();
-                if checked >= BATCH_ROWS || collector.bytes() >= BATCH_BYTES {
+                if checked >= self.batch_rows || collector.bytes() >= BATCH_BYTES {
                     break;
                 }
             }
@@ -344,6 +350,11 @@ impl TableAnswer {
     #[doc(hidden)]
     pub fn is_book(table: &str) -> bool {
         table.eq_ignore_ascii_case(BOOK)
+    }
+
+    /// For an output that does not show the borders between the steps.
+    pub(super) fn use_small_batches(&mut self) {
+        self.batch_rows = (SMALL_BATCH_VALUES / self.table().columns.len()).max(CHECKED_ROWS);
     }
 
     /// Ends the answer after this many rows.

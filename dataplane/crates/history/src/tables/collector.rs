@@ -21,7 +21,7 @@ pub(super) struct Collector {
     bytes: Vec<u8>,
     /// Each stream, with the number of waiting messages before its first one.
     streams: Vec<(Arc<Stream>, usize)>,
-    /// The blocks of the waiting messages, which all have this template.
+    /// The blocks of the last waiting messages, which all have this template. The fields of the others are filled.
     extents: Vec<Extent>,
     template: Option<Arc<Template>>,
     /// The column with the hash of each message.
@@ -70,9 +70,12 @@ impl Collector {
     #[inline(always)]
     pub fn push(&mut self, stream: &Arc<Stream>, header: &RecordHeader, head: &[u8], part: &Part<'_>) {
         let template = part.message.as_ref().ok().map(|message| message.template);
-        let has_room = self.waiting.len() < WAITING_MAX && self.bytes.len() < WAITING_BYTES;
-        if !has_room || template.map(Arc::as_ptr) != self.template.as_ref().map(Arc::as_ptr) {
+        if self.waiting.len() >= WAITING_MAX || self.bytes.len() >= WAITING_BYTES {
             self.fill();
+        }
+        // Two types can share a table, as ITCH's two kinds of new orders do.
+        if template.map(Arc::as_ptr) != self.template.as_ref().map(Arc::as_ptr) {
+            self.fill_fields();
             self.template = template.cloned();
         }
         if !self.streams.last().is_some_and(|(last, _)| Arc::ptr_eq(last, stream)) {
@@ -143,14 +146,19 @@ impl Collector {
         if let Some(content) = self.content {
             self.rows.cells[content].extend(waiting.iter().map(hash_of));
         }
-        if let Some(template) = &self.template {
-            fields::append(&template.block, bytes, &mut self.extents, &mut self.rows.cells);
-        }
+        self.fill_fields();
 
         self.filled += self.waiting.len();
         self.waiting.clear();
         self.bytes.clear();
         self.streams.clear();
+    }
+
+    #[inline(never)]
+    fn fill_fields(&mut self) {
+        if let Some(template) = &self.template {
+            fields::append(&template.block, &self.bytes, &mut self.extents, &mut self.rows.cells);
+        }
         self.extents.clear();
     }
 }

@@ -7,6 +7,8 @@ pub(super) mod arrow;
 #[cfg(all(feature = "cli", feature = "parquet"))]
 mod dictionary;
 #[cfg(all(feature = "cli", feature = "parquet"))]
+mod encoder;
+#[cfg(all(feature = "cli", feature = "parquet"))]
 mod hybrid;
 #[cfg(feature = "cli")]
 mod lines;
