@@ -5,6 +5,8 @@ use std::fs;
 use std::ops::Deref;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use super::Failure;
 use super::own_files::is_own_folder;
@@ -23,8 +25,23 @@ pub struct CaptureList {
     files: Vec<String>,
     /// For each file, the index of its path in `given`.
     origins: Vec<usize>,
-    /// Each reading ends after about so many packets.
-    pub packets_max: Option<u64>,
+    /// Each reading ends there.
+    pub cut: Option<Arc<Cut>>,
+}
+
+/// The end of the beginning of some captures.
+#[derive(Debug)]
+pub struct Cut {
+    /// A reading can take some thousand more.
+    pub packets: u64,
+    /// A reading has ended here, and not at the end of the files.
+    pub is_reached: AtomicBool,
+}
+
+impl Cut {
+    pub fn after(packets: u64) -> Arc<Cut> {
+        Arc::new(Cut { packets, is_reached: AtomicBool::new(false) })
+    }
 }
 
 impl Deref for CaptureList {
@@ -50,7 +67,7 @@ impl CaptureList {
             }
             origins.resize(files.len(), index);
         }
-        Ok(CaptureList { given: paths.to_vec(), files, origins, packets_max: None })
+        Ok(CaptureList { given: paths.to_vec(), files, origins, cut: None })
     }
 
     pub fn of_path(path: &str) -> Result<CaptureList, Failure> {

@@ -6,11 +6,13 @@ use std::cell::OnceCell;
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashSet};
 use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 pub use super::capture_file::is_pipe;
 use super::capture_file::{CaptureFile, FileDamage, has_cpus, print_damage};
 use super::file_clock::{self, FileClock, OtherClock};
-use super::folder::CaptureList;
+use super::folder::{CaptureList, Cut};
 use super::protocol::Transport;
 use super::segments::{self, PROGRESS_PACKETS};
 use super::{Exit, Failure};
@@ -48,7 +50,7 @@ pub struct Inputs {
     pub unread: Vec<Unread>,
     /// Whether a signal has ended the reading.
     pub interrupted: bool,
-    /// Whether [`CaptureList::packets_max`] has ended the reading.
+    /// Whether [`CaptureList::cut`] has ended the reading.
     is_cut: bool,
     /// Files that were given twice. They were read once.
     pub doubled: Vec<String>,
@@ -196,7 +198,8 @@ pub fn open_without_signals(files: &CaptureList, trailer: Option<Trailer>) -> Re
         inputs,
         bar,
         read: 0,
-        packets_left: files.packets_max.unwrap_or(u64::MAX),
+        packets: 0,
+        cut: files.cut.clone(),
     })
 }
 
@@ -363,8 +366,9 @@ pub struct Merge {
     bar: indicatif::ProgressBar,
     /// Compressed bytes of files that have ended.
     read: u64,
-    /// Without those of the open files.
-    packets_left: u64,
+    /// Their packets.
+    packets: u64,
+    cut: Option<Arc<Cut>>,
 }
 
 impl Merge {
@@ -573,7 +577,10 @@ impl Merge {
         let CaptureFile { source, pipe, .. } = &self.open[at].file;
         self.bar.set_position(self.read + source.progress().0);
         self.inputs.interrupted |= !pipe && stop::asked();
-        self.inputs.is_cut |= source.packets() >= self.packets_left;
+        if let Some(cut) = self.cut.as_ref().filter(|cut| self.packets + source.packets() >= cut.packets) {
+            cut.is_reached.store(true, Ordering::Relaxed);
+            self.inputs.is_cut = true;
+        }
     }
 
     /// Removes an open file that has ended.
@@ -590,7 +597,7 @@ impl Merge {
         self.inputs.times.join(times);
         self.inputs.interrupted |= stop::asked();
         self.read += file.source.progress().0;
-        self.packets_left = self.packets_left.saturating_sub(file.source.packets());
+        self.packets += file.source.packets();
         let faults = file.source.trailer_faults();
         if faults.frames() > 0 {
             self.inputs.faults.push((file.source.name().to_string(), faults));

@@ -6,6 +6,7 @@ use std::io::{self, IsTerminal};
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
@@ -15,17 +16,18 @@ use crate::cli::feed::arbitrate::ending;
 use crate::cli::{Exit, Failure, Outcome};
 use crate::offline::arbitrate::settings::Settings;
 use crate::offline::day_file::DaySource;
-use crate::offline::folder::CaptureList;
+use crate::offline::folder::{CaptureList, Cut};
 use crate::offline::inputs::is_pipe;
 use crate::offline::path_kind::Kind;
 use crate::offline::protocol::{self, Transport};
 use crate::offline::{arbitrate, day_file};
-use crate::store::coverage::FileNotes;
-use crate::store::scan::Damage;
+use crate::store::coverage::{Cause, FileNotes};
+use crate::store::scan::{Damage, DamageKind};
 use crate::store::{Answer, QueryResult, Selection, StoreError};
 use crate::sys::process::stop;
 use crate::tables::{Schemas, TableAnswer};
 use crate::values::path_argument;
+use crate::wire::framing::lags::LAG_NS_MAX;
 
 /// A query with a limit first tries so many packets of its captures. Each further try has so many times more.
 const FIRST_PACKETS: u64 = 1 << 14;
@@ -68,6 +70,14 @@ struct Capture {
     /// The temporary store. It has no name, so it ends with the process.
     _store: Option<File>,
     is_whole: bool,
+}
+
+/// Whether the beginning of some captures answers a query with a limit.
+enum Beginning {
+    Enough,
+    Short,
+    /// Only all packets can show whether something is missing before the last row.
+    InDoubt,
 }
 
 /// The table that a command asks for.
@@ -141,66 +151,91 @@ impl Source {
         }
 
         let mut settings = Settings { out: Some(named.clone()), ..Settings::of(files.clone(), decoding.protocol) };
-        let mut packets_max = limited.map(|_| FIRST_PACKETS);
+        settings.paths[0].cut = limited.map(|_| Cut::after(FIRST_PACKETS));
         loop {
-            settings.paths[0].packets_max = packets_max;
             let (merged, store) = (arbitrate::run(&settings), unlinked(&named));
             if stop::asked() {
                 return Err(Failure { message: "interrupted".into(), exit: Exit::Damage });
             }
+
+            let cut = settings.paths[0].cut.take().filter(|cut| cut.is_reached.load(Ordering::Relaxed));
             let merged = match merged {
                 Ok(merged) => merged,
-                Err(_) if packets_max.take().is_some() => continue,
+                Err(_) if cut.is_some() => continue,
                 Err(error) => return ending::of_error(error).map(Err),
             };
 
             let mut source = source(store, merged.file_notes.clone(), merged.is_whole());
-            if let Some((asked, cut)) = limited.zip(packets_max).filter(|(_, cut)| merged.report.frames[0].read >= *cut)
-            {
-                let has_enough = |source: &mut Source| source.keep_first_half(asked).unwrap_or(false);
-                if !(merged.is_whole() && source.as_mut().is_ok_and(has_enough)) {
-                    packets_max = cut.checked_mul(GROWTH).filter(|_| merged.is_whole());
-                    continue;
+            if let Some((asked, cut)) = limited.zip(cut) {
+                let tried =
+                    source.as_mut().ok().filter(|_| merged.is_whole()).map(|source| source.try_beginning(asked));
+                match tried {
+                    Some(Ok(Beginning::Enough)) => {}
+                    Some(Ok(Beginning::Short)) => {
+                        settings.paths[0].cut = cut.packets.checked_mul(GROWTH).map(Cut::after);
+                        continue;
+                    }
+                    _ => continue,
                 }
             }
             return ending::of_merge(&merged, &settings, false).and(source).map(Ok);
         }
     }
 
-    /// Whether the first half of the store reaches the limit. The arbiter has waited there as long as with all packets, so only
-    /// the losses of that half count from now on.
-    fn keep_first_half(&mut self, asked: &Asked<'_>) -> Result<bool, StoreError> {
+    /// Tries a query on the beginning of its captures. If that is enough, the losses behind the last row no longer count.
+    fn try_beginning(&mut self, asked: &Asked<'_>) -> Result<Beginning, StoreError> {
         let mut answer = asked.records.open(&self.path, &self.notes)?;
-        let half = answer.readers().flat_map(|reader| reader.segments()).map(|it| it.summary.records).sum::<u64>() / 2;
         let (mut left, mut records) = (asked.limit.unwrap_or(u64::MAX), 0);
-        let mut doubts = Vec::new();
+        let mut damage = Vec::new();
         if let Some(mut table) = self.table(asked)? {
             table.limit(asked.limit);
             while let Some(step) = table.step()? {
                 match step {
                     Ok(rows) => left -= rows as u64,
-                    Err(damage) => doubts.push(*damage),
+                    Err(found) => damage.push(*found),
                 }
             }
             records = table.records();
         } else {
             let mut kept = asked.messages.filter(&answer, asked.schemas)?;
-            while let Some(result) = answer.step()?.filter(|_| left > 0) {
-                if let QueryResult::Record(found) = result {
-                    left -= u64::from(kept.keeps(&found)?);
-                    records += 1;
+            while left > 0
+                && let Some(result) = answer.step()?
+            {
+                match result {
+                    QueryResult::Record(found) => {
+                        left -= u64::from(kept.keeps(&found)?);
+                        records += 1;
+                    }
+                    QueryResult::Damage(found) => damage.push(*found),
                 }
             }
-            doubts.extend(kept.doubts());
+            damage.extend(kept.doubts());
         }
 
-        let mut middle = Selection::default();
-        middle.arrival = Some((half, u64::MAX));
-        let mut answer = Answer::as_stored(&self.path, &self.notes)?;
-        answer.select(&middle)?;
-        let Some(QueryResult::Record(middle)) = answer.step()? else { return Ok(false) };
-        self.notes = self.notes.clone().judged_until(middle.header.capture_ns);
-        Ok(left == 0 && records <= half && doubts.iter().all(Damage::is_of_verdict))
+        // The cut ends each stream, and each wait for a packet. So the last records are not those of the whole captures.
+        let stored: u64 = answer.readers().flat_map(|reader| reader.segments()).map(|it| it.summary.records).sum();
+        if left > 0 || records > stored / 2 {
+            return Ok(Beginning::Short);
+        }
+        // A later packet can fill a gap, or define an instrument.
+        if damage.iter().any(|damage| damage.kind != DamageKind::Verdict(Cause::LateStart)) {
+            return Ok(Beginning::InDoubt);
+        }
+
+        let mut last = Selection::default();
+        last.arrival = Some((records.saturating_sub(1), u64::MAX));
+        let mut rest = Answer::as_stored(&self.path, &self.notes)?;
+        rest.select(&last)?;
+        let Some(QueryResult::Record(last)) = rest.step()? else { return Ok(Beginning::InDoubt) };
+        let last_ns = last.header.capture_ns;
+
+        // Two streams can be the sides of one channel, whose copies have not met yet.
+        let has_waited = answer.times().is_some_and(|(_, end_ns)| end_ns.saturating_sub(last_ns) >= LAG_NS_MAX);
+        if answer.streams().len() > 1 && !has_waited {
+            return Ok(Beginning::Short);
+        }
+        self.notes = self.notes.clone().judged_until(last_ns);
+        Ok(Beginning::Enough)
     }
 
     /// The rows of the table, if one is named and the output has rows.

@@ -130,7 +130,9 @@ impl Answer {
         };
 
         let mut warnings = judged.unwrap_or_default();
-        warnings.losses.retain(|loss| self.notes.judged_until_ns.is_none_or(|until_ns| loss.from_ns <= until_ns));
+        warnings.losses.retain(|loss| {
+            self.notes.judged_until_ns.is_none_or(|until_ns| loss.from_ns < until_ns || loss.cause == Cause::LateStart)
+        });
         warnings
     }
 
