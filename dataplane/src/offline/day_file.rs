@@ -13,8 +13,8 @@ use crate::capture::source::day_file::DayFile;
 use crate::capture::source::file::SourceError;
 use crate::store::scan::Damage;
 use crate::store::{
-    Answer, Codec, FileBatch, FileMessages, MessageFile, QueryResult, RecordKind, RecordMeta, Selection, StoreError,
-    SyncPolicy, SyncSettings, SyncStore, whole_file,
+    Answer, Codec, FileMessages, MessageFile, QueryResult, RecordKind, RecordMeta, Selection, StoreError, SyncPolicy,
+    SyncSettings, SyncStore, whole_file,
 };
 use crate::sys::process::stop;
 use crate::units::{NANOS_PER_SECOND, Side, StreamId};
@@ -225,7 +225,7 @@ struct Reading {
 }
 
 impl FileMessages for Reading {
-    fn read(&mut self, messages: usize, batch: &mut FileBatch) -> Result<(), StoreError> {
+    fn read(&mut self, messages: usize, each: &mut dyn FnMut(i64, &[u8])) -> Result<(), StoreError> {
         let before = self.day.sequence / CHECKED;
         for _ in 0..if self.has_ended { 0 } else { messages } {
             let read =
@@ -235,7 +235,7 @@ impl FileMessages for Reading {
                 self.day.bar.finish_and_clear();
                 return Ok(());
             };
-            batch.push(time_ns, body);
+            each(time_ns, body);
         }
 
         // A look at the first messages needs no thread, and no bar.

@@ -57,7 +57,6 @@ pub use read::answer::{Answer, Selection};
 #[cfg(feature = "capture")]
 #[doc(inline)]
 pub use read::export;
-pub use read::message_file::{FileBatch, FileMessages, MessageFile};
 pub use read::numberings::{Numbering, Numberings};
 pub use read::query::batch::{Batch, Located, Step};
 #[doc(inline)]
@@ -72,6 +71,7 @@ pub use read::whole_store::WholeStore;
 pub use segments::codec::Packer;
 pub use segments::copies::SegmentCopy;
 pub use segments::known_runs::{KnownRuns, known_runs};
+pub use segments::message_file::{FileMessages, MessageFile};
 pub use segments::missing::MissingSegments;
 pub use segments::scan;
 pub use segments::scan::whole_file;

@@ -1,39 +1,17 @@
-//! A file that is no store, but has the messages of one stream in their order. It gives the same batches as a store.
+//! Gives the messages of a [`MessageFile`] in the same batches as those of a store.
 
-use std::fmt::Debug;
 use std::sync::{Mutex, PoisonError};
 
-use crate::store::segments::scan::Damage;
+use crate::store::segments::message_file::{FileMessages, MessageFile};
 use crate::store::{Batch, Located, Selection, Step, StoreError};
 use crate::wire::tri::{RecordHeader, RecordKind};
 
 /// About the records of a chunk.
 const BATCH_RECORDS: usize = 512;
 
-/// Its messages count from 1.
-pub trait MessageFile: Debug + Send + Sync {
-    /// The key of its stream.
-    fn key(&self) -> &str;
-
-    /// No message has a time outside these.
-    fn times(&self) -> (i64, i64);
-
-    /// Begins a reading at the first message.
-    fn open(&self) -> Result<Box<dyn FileMessages>, StoreError>;
-}
-
-/// One reading of a [`MessageFile`].
-pub trait FileMessages: Send {
-    /// Gives so many messages to `batch`, or fewer at the end of the file.
-    fn read(&mut self, messages: usize, batch: &mut FileBatch) -> Result<(), StoreError>;
-
-    /// After the last message: why the file is not whole.
-    fn damage(&self) -> Option<Damage>;
-}
-
 /// The messages of a file that are in memory.
 #[derive(Default)]
-pub struct FileBatch {
+struct FileBatch {
     records: Vec<Located>,
     bytes: Vec<u8>,
     /// All messages so far.
@@ -42,7 +20,7 @@ pub struct FileBatch {
 
 impl FileBatch {
     #[inline(always)]
-    pub fn push(&mut self, capture_ns: i64, body: &[u8]) {
+    fn push(&mut self, capture_ns: i64, body: &[u8]) {
         let length = body.len() as u32;
         let event = RecordHeader::of_event(RecordKind::Message, self.messages + 1, capture_ns);
         let header = RecordHeader { body_bytes: length, wire_bytes: length, ..event };
@@ -78,7 +56,7 @@ impl FileReading {
             let Some(messages) = &mut self.messages else { return Ok(None) };
             let messages = messages.get_mut().unwrap_or_else(PoisonError::into_inner);
             self.batch.bytes.clear();
-            messages.read(records_max.min(BATCH_RECORDS), &mut self.batch)?;
+            messages.read(records_max.min(BATCH_RECORDS), &mut |capture_ns, body| self.batch.push(capture_ns, body))?;
             if self.batch.records.is_empty() {
                 let damage = messages.damage();
                 self.messages = None;

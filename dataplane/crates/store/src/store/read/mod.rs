@@ -11,7 +11,7 @@ pub mod catalog;
 pub mod export;
 #[cfg(feature = "capture")]
 pub mod known_channels;
-pub mod message_file;
+mod message_file;
 pub mod moved_streams;
 pub(super) mod numberings;
 pub(super) mod query;

@@ -12,6 +12,7 @@ pub(crate) mod index_file;
 pub(crate) mod inventory;
 pub(super) mod known_runs;
 pub(super) mod lock;
+pub mod message_file;
 pub mod missing;
 pub(crate) mod originals;
 pub(crate) mod owner;
