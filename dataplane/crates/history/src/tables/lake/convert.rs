@@ -131,7 +131,7 @@ impl Conversion<'_> {
                     let file = SampledFile::read(answer, self.is_over)?;
                     own_records = file.messages();
                     job.arrivals = (0, own_records.saturating_sub(1));
-                    Ok(Messages::File(file))
+                    Ok(Messages::File(Box::new(file)))
                 }
             };
             match messages.map_err(LakeError::from).and_then(|it| naming.names(it, &job.name, job.earlier.as_ref())) {

@@ -47,7 +47,7 @@ fn sample_of(found: &FoundRecord<'_>) -> Sample {
 /// The messages of a segment, or those of a file without an index.
 pub(in crate::tables::lake) enum Messages<'a> {
     Segment(Box<Reader>),
-    File(SampledFile<'a>),
+    File(Box<SampledFile<'a>>),
 }
 
 /// Each question would read such a file again. So one reading answers all that are known.
