@@ -326,9 +326,11 @@ fn a_day_file_needs_no_temporary_store_and_gives_the_answer_of_one() {
         };
         for flags in ["--table book --levels 2", "--table add_order", "--symbol S1 --json --fields", "--format hex"] {
             let words = format!("store query 2024-03-15.itch {flags}");
-            let (stored, _) = run(folder, exit, &format!("{words} --sequence 1.."));
+            // The message of an unknown type can belong to the symbol.
+            let want = if flags.contains("--symbol") { 3 } else { exit };
+            let (stored, _) = run(folder, want, &format!("{words} --sequence 1.."));
             let (code, out, told) = without_store(&words);
-            assert!(code == Some(exit) && out == stored, "{flags}: {told}");
+            assert!(code == Some(want) && out == stored, "{flags}: {told}");
             assert_eq!(told.contains("the reading ends after message"), exit == 3, "{flags}: {told}");
 
             // The damage lies behind the last row.
