@@ -25,6 +25,7 @@ pub struct Schemas {
     paths: Vec<PathBuf>,
     pub all: sluice::internal::history::Schemas,
     /// A decoder is taken out while it works, because Python can run another thread meanwhile.
+    #[expect(clippy::vec_box, reason = "each message would copy the decoder twice")]
     idle: Mutex<Vec<Box<(Decoder, Objects)>>>,
 }
 
