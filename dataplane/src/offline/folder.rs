@@ -26,12 +26,12 @@ pub struct CaptureList {
     /// For each file, the index of its path in `given`.
     origins: Vec<usize>,
     /// Each reading ends there.
-    pub cut: Option<Arc<Cut>>,
+    pub(crate) cut: Option<Arc<Cut>>,
 }
 
 /// The end of the beginning of some captures.
 #[derive(Debug)]
-pub struct Cut {
+pub(crate) struct Cut {
     /// A reading can take some thousand more.
     pub packets: u64,
     /// A reading has ended here, and not at the end of the files.

@@ -132,14 +132,14 @@ impl Cells {
 
     /// Adds to a column of 64-bit numbers.
     #[inline(always)]
-    pub fn extend(&mut self, numbers: impl Iterator<Item = i64>) {
+    pub(crate) fn extend(&mut self, numbers: impl Iterator<Item = i64>) {
         let Values::Short(values) = &mut self.values else { unreachable!("a column of 64-bit numbers") };
         values.extend(numbers);
     }
 
     /// Adds to a column of numbers. Each comes with whether its row has a value. No branch depends on that.
     #[inline(always)]
-    pub fn extend_where(&mut self, numbers: impl ExactSizeIterator<Item = (i64, bool)>) {
+    pub(crate) fn extend_where(&mut self, numbers: impl ExactSizeIterator<Item = (i64, bool)>) {
         let Cells { nulls, values: Values::Short(values) } = self else {
             return numbers.for_each(|(number, has_value)| self.push_option(has_value.then_some(number)));
         };
@@ -157,7 +157,7 @@ impl Cells {
     }
 
     /// Adds so many nulls.
-    pub fn push_nulls(&mut self, rows: usize) {
+    pub(crate) fn push_nulls(&mut self, rows: usize) {
         let first = self.len() as u32;
         self.nulls.extend(first..first + rows as u32);
         match &mut self.values {
@@ -176,7 +176,7 @@ impl Cells {
     }
 
     /// Adds so many rows with one label.
-    pub fn push_label(&mut self, label: &[u8], rows: usize) {
+    pub(crate) fn push_label(&mut self, label: &[u8], rows: usize) {
         let Values::Runs { runs, bytes } = &mut self.values else { unreachable!("a column of labels") };
         match runs.last_mut() {
             Some((end, last)) if bytes[last.clone()] == *label => *end += rows as u32,

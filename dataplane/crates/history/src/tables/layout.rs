@@ -47,7 +47,7 @@ impl Family {
 
     /// The template of this version; else that of the next newer one; else the newest. Venues delete templates, and move fields.
     #[inline(always)]
-    pub fn template(&self, id: i64, version: Option<i64>) -> Option<&Arc<Template>> {
+    pub(crate) fn template(&self, id: i64, version: Option<i64>) -> Option<&Arc<Template>> {
         let versions = self.templates.get(id as usize)?;
         version.and_then(|version| versions.iter().find(|template| template.version >= version)).or(versions.last())
     }

@@ -10,6 +10,7 @@ use crate::tables::columns::Table;
 
 /// A row group ends after rows that had so many bytes in memory. Until then it keeps about half of that.
 const GROUP_BYTES: usize = 48 << 20;
+/// The reading waits when so many batches wait for the thread. So memory stays small if the encoding is slower.
 const BATCHES_AHEAD: usize = 4;
 
 pub struct Encoder {
