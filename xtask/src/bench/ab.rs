@@ -14,6 +14,7 @@ use super::build::{self, Tree};
 use super::host::Idleness;
 use super::stats::{self, Comparison};
 use super::{criterion, figures, host};
+use crate::release::python;
 use crate::shell;
 
 #[derive(clap::Args)]
@@ -38,6 +39,9 @@ pub struct Args {
     #[arg(long)]
     record: bool,
 }
+
+/// The part that also measures the Python package.
+const JOBS: &str = "jobs";
 
 /// Short times for criterion, because there are many runs.
 const CRITERION: [&str; 7] = ["--warm-up-time", "0.5", "--measurement-time", "1", "--sample-size", "20", "--noplot"];
@@ -198,7 +202,11 @@ impl Side {
         };
         let script = working.root.join(format!("bench/programs/{part}.py"));
         if script.is_file() {
-            return self.sluice(Kind::Script(script));
+            let program = self.sluice(Kind::Script(script))?;
+            if part == JOBS {
+                self.add_python(&program.path.with_added_extension("python"))?;
+            }
+            return Ok(program);
         }
         let bench = tree.bench(part)?;
         if bench.measures_only_program() {
@@ -213,6 +221,16 @@ impl Side {
         };
         let kind = if bench.uses_criterion() { Kind::Criterion } else { Kind::Reporting { sluice } };
         Ok(Program { name, path, tree: tree.root.clone(), kind })
+    }
+
+    /// A program that is built already must bring its own `interpreter`.
+    fn add_python(&self, interpreter: &Path) -> Result<(), String> {
+        match self {
+            Side::Commit(worktree) => python::release_of(&worktree.tree.root, &worktree.target, interpreter)?,
+            Side::Built(_) if interpreter.exists() => {}
+            Side::Built(_) => println!("the jobs of Python are left out: {} does not exist", interpreter.display()),
+        }
+        Ok(())
     }
 
     fn sluice(&self, kind: Kind) -> Result<Program, String> {

@@ -130,21 +130,33 @@ pub fn release() -> Result<PathBuf, String> {
     Ok(programs.join("python"))
 }
 
+/// Writes the script `interpreter`: a Python with a release build of the package of other `sources`. They build in `target`.
+pub fn release_of(sources: &Path, target: &Path, interpreter: &Path) -> Result<(), String> {
+    let (programs, package) = (environment()?, interpreter.with_added_extension("package"));
+    let (python, wheel) = (programs.join("python"), wheel(&programs, "release", sources, target)?);
+    shell::remove_folder(&package)?;
+    shell::run(shell::command(&python).args(PIP).args(["--no-deps", "--target"]).args([&package, &wheel]))?;
+
+    let quoted = python.to_string_lossy().replace('\'', "'\\''");
+    shell::write(interpreter, &format!("#!/bin/sh\nPYTHONPATH=\"$0.package\" exec '{quoted}' -P \"$@\"\n"))?;
+    shell::run(shell::command("chmod").arg("+x").arg(interpreter))
+}
+
 /// Builds the wheel, and installs it without the package index.
 fn install(programs: &Path, profile: &str) -> Result<(), String> {
-    let mut pip = shell::command(programs.join("python"));
-    shell::run(pip.args(PIP).args(["--no-deps", "--force-reinstall"]).arg(wheel(programs, profile)?))
+    let wheel = wheel(programs, profile, &shell::root(), &shell::target_folder())?;
+    shell::run(shell::command(programs.join("python")).args(PIP).args(["--no-deps", "--force-reinstall"]).arg(wheel))
 }
 
 /// Builds the wheel, and returns its path.
-fn wheel(programs: &Path, profile: &str) -> Result<PathBuf, String> {
-    let wheels = shell::target_folder().join("python/wheels");
+fn wheel(programs: &Path, profile: &str, sources: &Path, target: &Path) -> Result<PathBuf, String> {
+    let wheels = target.join("python/wheels");
     shell::empty_folder(&wheels)?;
     // In the target folder of the program, so that common dependencies are built once. Without --locked, because the lock file
     // follows the library's dependencies.
     let mut maturin = shell::command(programs.join("maturin"));
     maturin.args(["build", "--quiet", "--profile", profile, "--manifest-path", "python/Cargo.toml", "--out"]);
-    maturin.arg(&wheels).env("CARGO_TARGET_DIR", shell::target_folder());
+    maturin.arg(&wheels).current_dir(sources).env("CARGO_TARGET_DIR", target);
     if profile == "dev" {
         // Clippy compiles the package's own crate. A separate run would check the whole library again, with these features.
         crate::setup::components()?;
