@@ -14,7 +14,7 @@ from sluice._columns import Prices, Times
 from sluice._coverage import Coverage, coverage
 from sluice._native import Message
 from sluice._reports import DamageError, loss, new_losses
-from sluice._table import SchemaFiles, TableStream, schemas_of
+from sluice._table import Files, SchemaFiles, TableStream, schemas_of
 from sluice._values import Day, Numbers, Path, Selection, Time
 
 if TYPE_CHECKING:
@@ -158,8 +158,8 @@ def _has_capture_name(path: str) -> bool:
 class Store:
     """A store: the folder that a capture writes, or one `.tri` file."""
 
-    def __init__(self, path: Path, schemas: SchemaFiles = None) -> None:
-        self._schemas = schemas_of(schemas)
+    def __init__(self, path: Path, schemas: SchemaFiles = None, *, definitions: Files = None) -> None:
+        self._schemas = schemas_of(schemas, definitions)
         self._shown = os.fspath(path)
         # A copy in another process, or a later query, can have another working directory.
         self._path = _values.absolute("path", path)
@@ -299,14 +299,15 @@ class Store:
         levels: int | None = None,
         sequence: Numbers | None = None,
     ) -> pyarrow.Table:
-        """Return the messages of one type as a `pyarrow.Table`, with the columns of `sluice store tables`.
+        """Return the trades, the order book, or the messages of one type as a `pyarrow.Table`.
 
-        name: one of `Store.tables`, such as "trade". In ITCH and DEEP+, that table has only hidden orders.
+        name: "trades" or "book", for IEX, Nasdaq ITCH, CME, Cboe's US equities and NYSE's Integrated Feed.
+            Or a type of message from `Store.tables`, such as "quote".
         symbol: one symbol, "AAPL,MSFT", or a list. None: all.
             A number of an instrument gets its symbol from the definitions.
             A symbol without a row gives an `AmbiguousWarning`, and one that the store does not know a `ValueError`.
-        levels: for the name "book": the price levels of each side, from 1 (the default) to 50. This table is the order
-            book of ITCH, IEX DEEP or CME. Stale rows give a `LossWarning`.
+        levels: for the name "book": the price levels of each side, from 1 (the default) to 50.
+            Stale rows give a `LossWarning`.
         start, end, time, day, hours, stream, sequence, partial, skip_damage: as in `Store.query`.
         prices: "float" gives floats in place of exact decimals, also in groups.
         times: "timestamp" gives timestamps in UTC for the columns with nanoseconds since 1970, except in groups.
@@ -374,12 +375,14 @@ class Store:
         return f"<sluice.Store '{self._shown}'>"
 
 
-def store(path: Path, schemas: SchemaFiles = None) -> Store:
+def store(path: Path, schemas: SchemaFiles = None, *, definitions: Files = None) -> Store:
     """Open a store to read it. A capture can write to it at the same time.
 
     schemas: the SBE files of the feed, for `Store.table`. IEX and ITCH 5.0 need none.
         If the store has several protocols, write "PROTOCOL=FILE".
+    definitions: CME's `secdef.dat` or NYSE's symbol mapping, if the store lacks the feed's own definitions.
+        They give symbols and quoted prices to the tables "trades" and "book".
 
     Python knows only the built-in protocols. Messages of your own `[[protocol]]` are in the table "other".
     """
-    return Store(path, schemas)
+    return Store(path, schemas, definitions=definitions)

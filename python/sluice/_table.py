@@ -18,14 +18,21 @@ if TYPE_CHECKING:
     import pyarrow
     from typing_extensions import CapsuleType
 
-SchemaFiles = Schemas | Path | Iterable[Path] | None
+Files = Path | Iterable[Path] | None
+SchemaFiles = Schemas | Files
 
 
-def schemas_of(given: SchemaFiles) -> Schemas:
+def schemas_of(given: SchemaFiles, definitions: Files = None) -> Schemas:
     """Return the schemas of an argument: one file, several, or schemas that are read."""
-    if isinstance(given, Schemas):
+    if not isinstance(given, Schemas):
+        return Schemas(*_paths(given), definitions=_paths(definitions))
+    if definitions is None:
         return given
-    return Schemas(given) if isinstance(given, str | os.PathLike) else Schemas(*(given or ()))
+    return Schemas(*given.paths, definitions=[*given.definitions, *_paths(definitions)])
+
+
+def _paths(files: Files) -> list[Path]:
+    return [files] if isinstance(files, str | os.PathLike) else list(files or ())
 
 
 class TableStream:

@@ -8,7 +8,7 @@ use pyo3::IntoPyObjectExt;
 use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
-use pyo3::types::{PyBytes, PyDict, PyList, PyMemoryView, PyString, PyType};
+use pyo3::types::{IntoPyDict, PyBytes, PyDict, PyList, PyMemoryView, PyString, PyTuple};
 use sluice::internal::history::{Decoder, Fields, Value};
 
 use crate::message::Message;
@@ -17,12 +17,14 @@ use crate::wrong;
 /// A decoded message: its table, and its fields.
 pub type Decoded<'py> = (Bound<'py, PyString>, Bound<'py, PyDict>);
 
-/// The SBE schemas of a feed. IEX and ITCH 5.0 need none.
+/// The SBE schemas of a feed. IEX and ITCH 5.0 need none. For `definitions`, see `sluice.store`.
 #[pyclass(frozen, module = "sluice")]
 pub struct Schemas {
     /// The files.
     #[pyo3(get)]
     paths: Vec<PathBuf>,
+    #[pyo3(get)]
+    definitions: Vec<PathBuf>,
     pub all: sluice::internal::history::Schemas,
     /// A decoder is taken out while it works, because Python can run another thread meanwhile.
     #[expect(clippy::vec_box, reason = "each message would copy the decoder twice")]
@@ -43,10 +45,12 @@ pub struct Objects {
 #[pymethods]
 impl Schemas {
     #[new]
-    #[pyo3(signature = (*paths))]
-    fn new(py: Python<'_>, paths: Vec<PathBuf>) -> PyResult<Schemas> {
+    #[pyo3(signature = (*paths, definitions = Vec::new()))]
+    fn new(py: Python<'_>, paths: Vec<PathBuf>, definitions: Vec<PathBuf>) -> PyResult<Schemas> {
         let mut all = sluice::internal::history::Schemas::default();
         paths.iter().try_for_each(|path| all.add_file(path)).map_err(wrong)?;
+        py.detach(|| definitions.iter().try_for_each(|path| all.add_definitions(path))).map_err(wrong)?;
+        let definitions = definitions.iter().map(std::path::absolute).collect::<Result<_, _>>()?;
         let absolute = |path: &PathBuf| {
             let (owner, file) = sluice::internal::history::Schemas::owner_and_file(path);
             let mut whole = std::ffi::OsString::from(owner.map_or(String::new(), |owner| format!("{owner}=")));
@@ -57,11 +61,11 @@ impl Schemas {
         for warning in all.warnings() {
             py.import("warnings")?.call_method1("warn", (warning,))?;
         }
-        Ok(Schemas { paths, all, idle: Mutex::default() })
+        Ok(Schemas { paths, definitions, all, idle: Mutex::default() })
     }
 
-    fn __reduce__<'py>(&self, py: Python<'py>) -> PyResult<(Bound<'py, PyType>, Bound<'py, pyo3::types::PyTuple>)> {
-        Ok((py.get_type::<Schemas>(), pyo3::types::PyTuple::new(py, &self.paths)?))
+    fn __getnewargs_ex__<'py>(&self, py: Python<'py>) -> PyResult<(Bound<'py, PyTuple>, Bound<'py, PyDict>)> {
+        Ok((PyTuple::new(py, &self.paths)?, [("definitions", &self.definitions)].into_py_dict(py)?))
     }
 
     /// The table and the fields of each message in a record. A packet of CME has several.
@@ -95,8 +99,12 @@ impl Schemas {
     }
 
     pub fn built_in() -> &'static Schemas {
-        static NONE: LazyLock<Schemas> =
-            LazyLock::new(|| Schemas { paths: Vec::new(), all: Default::default(), idle: Mutex::default() });
+        static NONE: LazyLock<Schemas> = LazyLock::new(|| Schemas {
+            paths: Vec::new(),
+            definitions: Vec::new(),
+            all: Default::default(),
+            idle: Mutex::default(),
+        });
         &NONE
     }
 

@@ -30,7 +30,6 @@ pub mod serve;
 mod source;
 mod tables;
 mod totals;
-mod trades;
 pub mod verify;
 
 const INCOMPLETE: &str = "the answer is incomplete; --partial accepts this";

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use super::jsonl::{Lines, Numbers};
 use super::messages::{Messages, Stopped, add_fields, judge_symbols, write_table};
 use super::select::{Records, refused};
-use super::source::{Asked, Decoding, Source};
+use super::source::{Asked, Decoding, Definitions, Source};
 use super::{Interrupt, empty, failure, has_sound_files, judge, print_damage};
 use crate::appliance::output;
 use crate::cli::{Exit, Failure, Outcome};
@@ -46,6 +46,8 @@ pub struct Args {
     pub(crate) messages: Messages,
     #[command(flatten)]
     pub(crate) decoding: Decoding,
+    #[command(flatten)]
+    pub(crate) definitions: Definitions,
     /// The format of the records.
     #[arg(long, value_enum, default_value = "csv", default_value_if("json", "true", "jsonl"))]
     pub format: Format,
@@ -78,7 +80,8 @@ pub fn run(args: Args) -> Outcome {
     if args.fields && args.format != Format::Jsonl {
         return Err(Failure::usage("--fields needs --format jsonl; for columns in CSV, give --table"));
     }
-    let schemas = args.decoding.schemas()?;
+    args.definitions.check(&args.messages)?;
+    let schemas = args.definitions.added_to(args.decoding.schemas()?)?;
     let asked = Asked {
         messages: &args.messages,
         records: &args.records,
@@ -87,7 +90,6 @@ pub fn run(args: Args) -> Outcome {
         has_rows: args.format != Format::Hex,
         prints_rows: true,
     };
-    super::trades::refuse_with_commands(&args.path, &args.decoding, &asked)?;
     let source = match Source::open(&args.path, &args.decoding, &asked)? {
         Ok(source) => source,
         Err(exit) => return Ok(exit),

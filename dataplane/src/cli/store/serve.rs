@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use self::connection::Connection;
 use self::spool::Spool;
-use super::source::Decoding;
+use super::source::{Decoding, Definitions};
 use crate::access::Access;
 use crate::access::blocking::{BlockingConnection, Service, accept_clients};
 use crate::access::clients::{Connections, Permits};
@@ -47,6 +47,8 @@ pub struct Args {
     pub path: PathBuf,
     #[command(flatten)]
     pub(crate) decoding: Decoding,
+    #[command(flatten)]
+    pub(crate) definitions: Definitions,
     /// The address for clients. For other hosts it needs --cert, --key and --tokens, or --insecure.
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:8463")]
     pub listen: Listen,
@@ -111,7 +113,7 @@ fn is_not_yet(error: &StoreError) -> bool {
 
 /// Runs the command until a signal ends it.
 pub fn run(args: Args) -> Outcome {
-    let (access, schemas) = (access(&args)?, args.decoding.schemas()?);
+    let (access, schemas) = (access(&args)?, args.definitions.added_to(args.decoding.schemas()?)?);
     // Fail now if the store cannot be read, not for each client.
     match Answer::as_stored(&args.path, &Default::default()) {
         Err(error) if is_not_yet(&error) => eprintln!("sluice: {error}: waiting for the first segment"),

@@ -55,6 +55,33 @@ impl Decoding {
     }
 }
 
+/// The instruments of a capture that lacks their definitions.
+#[derive(clap::Args, Debug)]
+pub(crate) struct Definitions {
+    /// CME's secdef.dat or NYSE's symbol mapping, for the tables `trades` and `book`.
+    ///
+    /// It gives symbols and quoted prices to a capture that began after the feed's own definitions. Take the file of the capture's day.
+    /// It can be compressed with gzip, and you can give the flag several times.
+    #[arg(long, value_name = "FILE", value_parser = path_argument())]
+    definitions: Vec<PathBuf>,
+}
+
+impl Definitions {
+    /// Refuses a table that would ignore the files.
+    pub(super) fn check(&self, messages: &Messages) -> Result<(), Failure> {
+        let reads_them = |table: &str| TableAnswer::is_trades(table) || TableAnswer::is_book(table);
+        if self.definitions.is_empty() || messages.table.as_deref().is_some_and(reads_them) {
+            return Ok(());
+        }
+        Err(Failure::usage("--definitions needs --table trades or --table book"))
+    }
+
+    pub(super) fn added_to(&self, mut schemas: Schemas) -> Result<Schemas, Failure> {
+        self.definitions.iter().try_for_each(|path| schemas.add_definitions(path)).map_err(super::failure)?;
+        Ok(schemas)
+    }
+}
+
 pub(super) struct Source {
     /// The path to read.
     pub path: PathBuf,
@@ -101,9 +128,9 @@ impl Source {
             return Source::of_day_file(path, !(asked.prints_rows && io::stdout().is_terminal())).map(Ok);
         }
 
-        // The book of CME takes its symbols from later packets too.
-        let needs_all =
-            asked.messages.table.as_deref().is_some_and(TableAnswer::is_book) && !decoding.schema.is_empty();
+        // A later packet can break a trade, and give a symbol to the book of CME.
+        let table = asked.messages.table.as_deref().unwrap_or_default();
+        let needs_all = TableAnswer::is_trades(table) || (TableAnswer::is_book(table) && !decoding.schema.is_empty());
         let is_limited = asked.limit.is_some() && is_all && !needs_all && !is_pipe(&path.to_string_lossy());
         Source::stored(kind, path, decoding, None, is_limited.then_some(asked))
     }

@@ -201,15 +201,6 @@ pub fn settled(transport: Transport, files: &[String]) -> Result<Transport, Fail
     Ok(Transport::Found(fit.protocol, Vec::from_iter(others.difference(&admitted).copied()).leak()))
 }
 
-/// The protocol of these files, as [`settled`] finds it. Of IEX-TP and MoldUDP64, it is that of the first packet.
-pub fn of_files(transport: Transport, files: &[String]) -> Result<Option<Protocol>, Failure> {
-    let of_first_packet = || {
-        let mut sampled = spread(files, FILES_MAX).filter_map(|file| samples(file)).flatten();
-        sampled.find_map(|sample| Transport::Auto.of(&sample.payload))
-    };
-    Ok(settled(transport, files)?.fixed().or_else(of_first_packet))
-}
-
 /// The protocol under which a store has the groups of these files, or else its only one. Several protocols have the same framing,
 /// so the packets alone could show another. `Auto` if the store does not tell.
 pub fn of_store(channels: &[KnownChannel], files: &[String]) -> Transport {

@@ -318,7 +318,6 @@ pub fn is_shortage(error: &io::Error) -> bool {
 }
 
 /// Makes a file without a name in a directory. It is deleted when it is closed, also by a crash (open(2), O_TMPFILE).
-#[cfg(feature = "cli")]
 pub fn create_nameless(directory: &Path) -> io::Result<File> {
     use std::os::unix::fs::OpenOptionsExt;
     File::options().read(true).write(true).mode(0o600).custom_flags(libc::O_TMPFILE).open(directory)

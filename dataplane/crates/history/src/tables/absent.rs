@@ -7,6 +7,8 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use super::layout::Layout;
+use super::market::Plain;
+use super::message::unpadded;
 use super::streams::{Lookup, Streams, is_unnumbered};
 use crate::store::{Selection, StoreError, StreamInfo};
 use crate::units::NANOS_PER_SECOND;
@@ -101,12 +103,17 @@ pub(super) fn unknown_in(
     let unnumbered = infos.iter().filter(|info| is_unnumbered(&info.key)).map(|info| Selection::of_stream(&info.key));
     let by_time = [Selection::between(near_ns, i64::MAX), Selection::between(i64::MIN, near_ns - 1)];
 
+    let plain = Vec::from_iter(infos.iter().map(|info| Plain::of(&info.key)));
     for selection in unnumbered.chain(by_time) {
         if symbols.is_empty() {
             break;
         }
         let mut streams = Streams::new(lookup.again(), layout.clone());
         lookup.scan(&selection, |infos, found| {
+            let symbol = plain.get(found.stream).and_then(|plain| plain.as_ref()?.symbol(found.body));
+            if let Some(place) = symbol.and_then(|symbol| place_of(&symbols, unpadded(symbol))) {
+                symbols.remove(place);
+            }
             let (stream, layout) = streams.get(found.stream, infos)?;
             stream.parts(layout, found.header.kind, found.body, |part| {
                 let Ok(message) = part.message else { return };

@@ -4,12 +4,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::absent::{AbsentSymbols, Reading};
-use super::book::BookAnswer;
 use super::cells::{Fields, Rows};
 use super::collector::Collector;
-use super::columns::{BOOK, Table};
+use super::columns::Table;
 use super::filter::Filter;
 use super::layout::Layout;
+use super::market::{MarketAnswer, MarketTable};
 use super::schemas::Schemas;
 use crate::store::coverage::FileNotes;
 use crate::store::scan::Damage;
@@ -77,29 +77,29 @@ pub struct TableAnswer {
 enum Content {
     /// With the index of their table in the layout.
     Messages(Box<(Filter, Collector)>, usize),
-    /// It reads the store itself, because it needs the messages before the selection.
-    Book(Box<BookAnswer>),
+    /// A book, or trades. It reads the store itself, because it needs messages outside the selection.
+    Market(Box<MarketAnswer>),
 }
 
 impl Content {
     fn table<'a>(&'a self, layout: &'a Layout) -> &'a Table {
         match self {
             Content::Messages(_, table) => &layout.tables[*table],
-            Content::Book(book) => &book.table,
+            Content::Market(market) => &market.table,
         }
     }
 
     fn has_each_symbol(&self) -> bool {
         match self {
             Content::Messages(messages, _) => messages.0.has_each_symbol(),
-            Content::Book(book) => book.has_each_symbol(),
+            Content::Market(market) => market.has_each_symbol(),
         }
     }
 }
 
 impl TableAnswer {
     /// Opens the table with this name. If `symbols` is not empty, it has only the messages that name one of them.
-    /// The table `book` has the best bid and offer of ITCH, IEX DEEP and CME.
+    /// The tables `trades` and `book` have all trades, and the best bid and offer, of IEX, Nasdaq, CME, Cboe and NYSE.
     ///
     /// # Errors
     /// Those of [`Answer::open`]. [`StoreError::Unsupported`] if there is no such table, or if it has no symbols.
@@ -129,11 +129,13 @@ impl TableAnswer {
         let mut selection = selection.clone();
         selection.unplaced |= table == "unplaced";
         let answer = Answer::open_with_notes(store, notes, &selection)?;
-        let of_book = table.eq_ignore_ascii_case(BOOK).then(|| Arc::new(Layout::of_streams(schemas, answer.streams())));
-        let (layout, content) = match of_book.filter(|layout| layout.find(table).is_err()) {
-            Some(layout) => {
-                let book = BookAnswer::open(&selection, &answer, layout.clone(), symbols, levels.unwrap_or(1))?;
-                (layout, Content::Book(Box::new(book)))
+        let of_market = MarketTable::named(table, levels)
+            .map(|kind| (kind, Arc::new(Layout::of_streams(schemas, answer.streams()))));
+        let (layout, content) = match of_market.filter(|(_, layout)| layout.find(table).is_err()) {
+            Some((kind, layout)) => {
+                let files = schemas.definitions.clone();
+                let market = MarketAnswer::open(&selection, &answer, layout.clone(), files, symbols, kind)?;
+                (layout, Content::Market(Box::new(market)))
             }
             None if levels.is_some() => {
                 return Err(StoreError::Unsupported("only sluice's own table book has levels: leave them out".into()));
@@ -190,18 +192,18 @@ impl TableAnswer {
         }
         let (filter, collector) = match &mut self.content {
             Content::Messages(messages, _) => &mut **messages,
-            Content::Book(book) if book.is_at_end() || self.rows_left == 0 => {
-                let doubt = book.doubt().map(Box::new);
-                let reached_ns = if self.rows_left == 0 { book.reached_ns() } else { i64::MAX };
+            Content::Market(market) if market.is_at_end() || self.rows_left == 0 => {
+                let doubt = market.doubt().map(Box::new);
+                let reached_ns = if self.rows_left == 0 { market.reached_ns() } else { i64::MAX };
                 let shortfalls = std::iter::from_fn(|| self.answer.take_shortfall(reached_ns));
-                // The book has got the damage of the files at its opening.
+                // It has got the damage of the files at its opening.
                 return Ok(doubt.into_iter().chain(shortfalls.filter(|damage| damage.is_of_verdict())).next().map(Err));
             }
-            Content::Book(book) => {
+            Content::Market(market) => {
                 self.records +=
-                    book.read(&mut self.rows, self.rows_left.min(self.batch_rows as u64), self.step_records)?;
+                    market.read(&mut self.rows, self.rows_left.min(self.batch_rows as u64), self.step_records)?;
                 self.rows_left -= self.rows.len() as u64;
-                self.damage = book.take_damage().map(Box::new);
+                self.damage = market.take_damage().map(Box::new);
                 return Ok(Some(Ok(self.rows.len())));
             }
         };
@@ -280,7 +282,7 @@ impl TableAnswer {
     pub fn schema_warnings(&self, of_older: bool) -> Vec<String> {
         match &self.content {
             Content::Messages(messages, _) => messages.0.warnings(of_older),
-            Content::Book(book) => book.warnings(of_older),
+            Content::Market(market) => market.warnings(of_older),
         }
     }
 
@@ -289,7 +291,7 @@ impl TableAnswer {
     pub fn absent_symbols(&self) -> Result<AbsentSymbols, StoreError> {
         match &self.content {
             Content::Messages(messages, _) => messages.0.absent_symbols(Reading::of(self.is_at_end, self.has_damage)),
-            Content::Book(book) => book.absent_symbols(Reading::of(book.is_at_end(), self.has_damage)),
+            Content::Market(market) => market.absent_symbols(Reading::of(market.is_at_end(), self.has_damage)),
         }
     }
 
@@ -297,9 +299,9 @@ impl TableAnswer {
     /// It reads until each symbol has a row.
     #[doc(hidden)]
     pub fn foresee_absent_symbols(mut self) -> Result<AbsentSymbols, StoreError> {
-        // A book's first row needs all earlier messages of its session. If its only symbol has none, the empty answer shows that.
-        if let Content::Book(book) = &self.content
-            && book.has_one_known_symbol()?
+        // The first row needs all earlier messages of its session. If its only symbol has none, the empty answer shows that.
+        if let Content::Market(market) = &self.content
+            && market.has_one_known_symbol()?
         {
             return Ok(AbsentSymbols::default());
         }
@@ -349,7 +351,13 @@ impl TableAnswer {
     /// Whether a name can mean the table `book`.
     #[doc(hidden)]
     pub fn is_book(table: &str) -> bool {
-        table.eq_ignore_ascii_case(BOOK)
+        matches!(MarketTable::named(table, None), Some(MarketTable::Book(_)))
+    }
+
+    /// Whether a name can mean the table `trades`.
+    #[doc(hidden)]
+    pub fn is_trades(table: &str) -> bool {
+        MarketTable::named(table, None) == Some(MarketTable::Trades)
     }
 
     /// For an output that does not show the borders between the steps.
@@ -366,7 +374,7 @@ impl TableAnswer {
     /// Whether it has earlier records to read. So it can have rows although the selection has no record.
     #[doc(hidden)]
     pub fn reads_earlier_records(&self) -> bool {
-        matches!(&self.content, Content::Book(book) if !book.is_at_end())
+        matches!(&self.content, Content::Market(market) if !market.is_at_end())
     }
 
     /// The records that it has read.

@@ -50,7 +50,9 @@ impl Cells {
         let values = match column.kind {
             _ if column.role == Role::Label => Values::Runs { runs: Vec::new(), bytes: Vec::new() },
             _ if column.kind.is_short() => Values::Short(Vec::with_capacity(rows)),
-            Type::Int32 | Type::Int64 | Type::Time | Type::Decimal { .. } => Values::Wide(Vec::with_capacity(rows)),
+            Type::Int32 | Type::Int64 | Type::Time | Type::Date | Type::Decimal { .. } => {
+                Values::Wide(Vec::with_capacity(rows))
+            }
             Type::Float => Values::Floats(Vec::with_capacity(rows)),
             Type::Text | Type::Bytes => Values::Bytes { ends: ends(), bytes: Vec::with_capacity(8 * rows) },
             Type::Struct(_) => Values::Struct { rows: 0, members: members() },
@@ -116,7 +118,7 @@ impl Cells {
     }
 
     #[inline(always)]
-    pub fn push_option(&mut self, number: Option<i64>) {
+    pub fn push_option(&mut self, number: Option<impl Into<i128>>) {
         match number {
             Some(number) => self.push_number(number.into()),
             None => self.push_null(),
@@ -220,6 +222,7 @@ impl Cells {
         match (&self.values, &column.kind) {
             _ if self.nulls.binary_search(&(row as u32)).is_ok() => Value::Null,
             (Values::Short(values), Type::Time) => Value::Time(values[row]),
+            (Values::Short(values), Type::Date) => Value::Date(values[row] as i32),
             (Values::Short(values), Type::Decimal { scale, .. }) => Value::Decimal(values[row].into(), *scale),
             (Values::Short(values), _) => Value::Integer(values[row]),
             (Values::Wide(values), kind) => Value::Decimal(values[row], kind.scale()),
@@ -290,6 +293,8 @@ pub enum Value<'a> {
     Integer(i64),
     /// Microseconds since 1970, UTC.
     Time(i64),
+    /// Days since 1970.
+    Date(i32),
     /// A floating-point number.
     Float(f64),
     /// All digits, and how many of them are after the point: `Decimal(66400, 4)` is 6.64.

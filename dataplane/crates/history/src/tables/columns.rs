@@ -14,6 +14,8 @@ pub enum Type {
     Int64,
     /// Microseconds since 1970, UTC.
     Time,
+    /// Days since 1970.
+    Date,
     Float,
     /// `digits` are those that its values need: see [`precision`].
     Decimal {
@@ -46,7 +48,10 @@ impl Type {
 
     /// Whether its values are numbers of 64 bits.
     pub(super) fn is_short(&self) -> bool {
-        matches!(self, Type::Int32 | Type::Int64 | Type::Time | Type::Decimal { digits: ..=SHORT_DIGITS, .. })
+        matches!(
+            self,
+            Type::Int32 | Type::Int64 | Type::Time | Type::Date | Type::Decimal { digits: ..=SHORT_DIGITS, .. }
+        )
     }
 
     /// Digits after the point.
@@ -133,8 +138,9 @@ pub struct Table {
 /// In SQL, the rows of all boxes have the name of their table, and this.
 pub(super) const ALL: &str = "_boxes";
 
-/// The table of price levels, unless a schema has a message of this name.
+/// The tables of price levels and of all trades, unless a schema has a message of this name.
 pub(super) const BOOK: &str = "book";
+pub(super) const TRADES: &str = "trades";
 
 /// The column of a file with the hash of each message.
 pub(super) const CONTENT: &str = "_content";

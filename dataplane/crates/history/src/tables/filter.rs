@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::absent::{AbsentSymbols, Reading};
 use super::columns::{Column, SYMBOLS, Table, Type};
-use super::layout::{Layout, Source, TRADES_VIEW};
+use super::layout::{Layout, Source};
 use super::message::Unread;
 use super::schemas::{BuiltIn, Schemas};
 use super::stream::{Part, Stream, send_time};
@@ -225,7 +225,9 @@ fn hidden_trades_warning(table: usize, streams: &mut Streams, answer: &Answer) -
         let (stream, layout) = streams.get(place, infos)?;
         if stream.families.iter().any(|family| layout.families[*family].source == Source::BuiltIn(built_in)) {
             let feed = if built_in == BuiltIn::Itch { "ITCH" } else { "DEEP+" };
-            return Ok(Some(format!("in {feed}, the table \"trade\" has only trades of hidden orders; {TRADES_VIEW}")));
+            return Ok(Some(format!(
+                "in {feed}, the table \"trade\" has only trades of hidden orders; the table \"trades\" has all"
+            )));
         }
     }
     Ok(None)

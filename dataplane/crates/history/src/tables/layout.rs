@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use super::columns::{ALL, BOOK, CONTENT, Column, OTHER, OWN, Role, SYMBOLS, Table, Type};
+use super::columns::{ALL, BOOK, CONTENT, Column, OTHER, OWN, Role, SYMBOLS, TRADES, Table, Type};
 use super::schema::{Block, Content, Encoding, Field, Header, Schema, Template, Word};
 use super::schemas::{BuiltIn, Owner, Schemas, loose, protocols};
 use crate::store::{StoreError, StreamInfo, parse_key};
@@ -161,11 +161,6 @@ impl Layout {
         of_messages.iter().chain(&fixed[..2]).map(|table| table.name.clone()).collect()
     }
 
-    fn has_trades_view(&self) -> bool {
-        self.families.iter().any(|family| matches!(family.source, Source::BuiltIn(_)))
-            || self.tables.iter().any(|table| table.name.starts_with(CME_TRADES))
-    }
-
     /// The table with this name. Capital letters and `_` do not matter.
     pub(super) fn find(&self, wanted: &str) -> Result<usize, StoreError> {
         let names = self.names();
@@ -175,13 +170,18 @@ impl Layout {
             return Ok(place);
         }
         let next = match near(wanted, &names) {
-            _ if wanted == BOOK => "a book has rows, but no records: choose CSV, JSON, Parquet or Arrow".into(),
+            _ if [BOOK, TRADES].contains(&wanted) => {
+                format!("the table {wanted} has rows, but no records: choose CSV, JSON, Parquet or Arrow")
+            }
+            _ if loose(wanted) == "trade" => format!("did you mean {TRADES}?"),
             _ if self.families.is_empty() => {
                 format!("sluice knows no message of this feed: {}", self.how_to_describe())
             }
-            _ if ["trade", "trades"].contains(&loose(wanted).as_str()) && self.has_trades_view() => TRADES_VIEW.into(),
             Some(near) => format!("did you mean {near}?"),
-            None => format!("the tables are {}; ITCH, IEX DEEP and CME also have {BOOK}", names.join(", ")),
+            None => format!(
+                "the tables are {}; IEX, ITCH, CME, Cboe and NYSE also have {TRADES} and {BOOK}",
+                names.join(", ")
+            ),
         };
         Err(StoreError::Unsupported(format!("there is no table \"{}\": {next}", wanted.escape_debug())))
     }
@@ -189,9 +189,6 @@ impl Layout {
 
 /// The beginning of the names of CME's tables with trades.
 pub(super) const CME_TRADES: &str = "MDIncrementalRefreshTradeSummary";
-
-/// The next step for a user who wants all trades.
-pub(super) const TRADES_VIEW: &str = "all trades are in the SQL view \"trades\" of \"sluice store tables\": \"sluice store query\" with --table trades prints the commands";
 
 /// A name that each engine and each file system takes. Only sluice's own columns begin with `_`.
 fn plain_name(name: &str, taken: &[&str]) -> String {

@@ -4,7 +4,6 @@
 
 pub mod absent;
 mod answer;
-mod book;
 #[cfg(feature = "cli")]
 pub mod built_in;
 mod cells;
@@ -17,6 +16,7 @@ pub mod formats;
 #[cfg(feature = "cli")]
 pub mod lake;
 mod layout;
+mod market;
 mod message;
 mod repeats;
 mod schema;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
 
+use super::market::DefinitionFiles;
 use super::schema::{self, Rules, Schema};
 use crate::store::{StoreError, StreamInfo, parse_key};
 use crate::sys::file::read_small;
@@ -17,7 +18,10 @@ const SCHEMAS_MAX: usize = 256;
 
 /// The schemas of a feed: SBE files of its venue, in any number of versions. IEX and ITCH 5.0 need none.
 #[derive(Clone, Debug, Default)]
-pub struct Schemas(Vec<Given>);
+pub struct Schemas {
+    given: Vec<Given>,
+    pub(super) definitions: Arc<DefinitionFiles>,
+}
 
 #[derive(Clone, Debug)]
 pub(super) struct Given {
@@ -67,6 +71,16 @@ impl Schemas {
         self.add(&name, &bytes, owner.map_or(Owner::Input, |owner| Owner::Named(owner.into())), false)
     }
 
+    /// Adds CME's `secdef.dat` or NYSE's symbol mapping, for the tables `trades` and `book`. The feed's own definitions come first.
+    ///
+    /// # Errors
+    /// [`StoreError::Unsupported`] with the line and the cause.
+    pub fn add_definitions(&mut self, path: &Path) -> Result<(), StoreError> {
+        let name = crate::values::local(path).map_err(StoreError::Unsupported)?.display().to_string();
+        let added = Arc::make_mut(&mut self.definitions).add_file(path);
+        added.map_err(|what| StoreError::Unsupported(format!("definitions {name}: {what}")))
+    }
+
     /// The two parts of `PROTOCOL=FILE`. The name of a file that exists is never split.
     #[doc(hidden)]
     pub fn owner_and_file(path: &Path) -> (Option<&str>, &Path) {
@@ -83,13 +97,16 @@ impl Schemas {
     /// What is doubtful in the files, each with its line.
     #[doc(hidden)]
     pub fn warnings(&self) -> impl Iterator<Item = &String> {
-        self.0.iter().flat_map(|given| given.warnings.iter())
+        self.given.iter().flat_map(|given| given.warnings.iter())
     }
 
     /// The input is one part of a store with several protocols. So it does not show to which protocol a schema belongs.
     #[doc(hidden)]
     pub fn expect_other_protocols(&mut self) {
-        self.0.iter_mut().filter(|given| given.owner == Owner::Input).for_each(|given| given.owner = Owner::Fitting);
+        self.given
+            .iter_mut()
+            .filter(|given| given.owner == Owner::Input)
+            .for_each(|given| given.owner = Owner::Fitting);
     }
 
     /// Adds a schema. With `gives_way`, a schema with the same id, version and owner stays instead.
@@ -104,23 +121,23 @@ impl Schemas {
                 known.owner.name() == owner.name() || (gives_way && owner.name().is_none() && *known.text == text);
             (known.schema.id, known.schema.version) == (id, version) && is_twin
         };
-        match self.0.iter().find(is_same) {
+        match self.given.iter().find(is_same) {
             Some(known) if gives_way || *known.text == text => Ok(()),
             Some(_) => {
                 let next = "give one, or name the protocol of each: PROTOCOL=FILE";
                 Err(refusal(name, format!("another schema has id {id} and version {version} too: {next}")))
             }
-            None if self.0.len() == SCHEMAS_MAX => Err(refusal(name, format!("a feed has at most {SCHEMAS_MAX}"))),
+            None if self.given.len() == SCHEMAS_MAX => Err(refusal(name, format!("a feed has at most {SCHEMAS_MAX}"))),
             None => {
                 let warnings = warnings.iter().map(|warning| format!("schema {name}: {warning}")).collect();
-                self.0.push(Given { schema: schema.into(), text: text.into(), owner, warnings });
+                self.given.push(Given { schema: schema.into(), text: text.into(), owner, warnings });
                 Ok(())
             }
         }
     }
 
     pub(super) fn each(&self) -> impl Iterator<Item = &Given> {
-        self.0.iter()
+        self.given.iter()
     }
 
     /// A warning for each named owner that has none of these streams.
@@ -131,18 +148,11 @@ impl Schemas {
         owners.iter().map(|owner| format!("a schema belongs to {owner}, but the input has only {all}")).collect()
     }
 
-    /// Whether the name asks for the SQL view `trades`, and for no table of these schemas.
-    #[doc(hidden)]
-    pub fn names_trades_view(&self, table: &str) -> bool {
-        let is_trades = |name: &str| loose(name) == "trades";
-        is_trades(table) && !self.each().flat_map(|given| &given.schema.templates).any(|own| is_trades(&own.name))
-    }
-
     /// The schemas as an input with these protocols has them. An SBE schema is not likely to be that of IEX or ITCH.
     pub(super) fn for_input(&self, protocols: &BTreeSet<&str>) -> Schemas {
         let has_built_in = [Protocol::IexTp, Protocol::MoldUdp64].iter().any(|known| protocols.contains(known.name()));
         let mut schemas = self.clone();
-        for given in schemas.0.iter_mut().filter(|given| given.owner == Owner::Input) {
+        for given in schemas.given.iter_mut().filter(|given| given.owner == Owner::Input) {
             if protocols.len() > 1 || (has_built_in && given.schema.header.schema.is_some()) {
                 given.owner = Owner::Fitting;
             }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use arrow_array::{
-    ArrayRef, BinaryArray, Decimal64Array, Decimal128Array, Float64Array, Int32Array, Int64Array, ListArray,
-    RecordBatch, StringArray, StructArray, TimestampMicrosecondArray,
+    ArrayRef, BinaryArray, Date32Array, Decimal64Array, Decimal128Array, Float64Array, Int32Array, Int64Array,
+    ListArray, RecordBatch, StringArray, StructArray, TimestampMicrosecondArray,
 };
 use arrow_buffer::{BooleanBufferBuilder, NullBuffer, OffsetBuffer};
 use arrow_schema::{DataType, Field, Fields, Schema, SchemaRef, TimeUnit};
@@ -36,6 +36,7 @@ impl Form {
             Type::Int32 => DataType::Int32,
             Type::Int64 => DataType::Int64,
             Type::Time => DataType::Timestamp(TimeUnit::Microsecond, Some("UTC".into())),
+            Type::Date => DataType::Date32,
             Type::Float => DataType::Float64,
             Type::Decimal { digits: ..=SHORT_DIGITS, scale } if self == Form::Parquet => {
                 DataType::Decimal64(SHORT_DIGITS, *scale as i8)
@@ -79,6 +80,9 @@ impl Form {
         match (cells.values, &kind) {
             (Values::Short(values), DataType::Int32) => {
                 Arc::new(Int32Array::new(values.iter().map(|value| *value as i32).collect(), nulls))
+            }
+            (Values::Short(values), DataType::Date32) => {
+                Arc::new(Date32Array::new(values.iter().map(|value| *value as i32).collect(), nulls))
             }
             (Values::Short(values), DataType::Int64) => Arc::new(Int64Array::new(values.into(), nulls)),
             (Values::Short(values), DataType::Timestamp(..)) => {

@@ -70,8 +70,11 @@ struct Writer<'a> {
 enum Kind<'a> {
     Integer(&'a [i64]),
     Decimal(&'a [i64], usize),
+    Wide(&'a [i128], usize),
     /// With the last second, and its text up to the point.
     Time(&'a [i64], i64, Vec<u8>),
+    /// With the last date, and its text.
+    Date(&'a [i64], Option<i64>, Vec<u8>),
     Text(&'a [i32], &'a [u8]),
     /// With the run after the current one, the row behind the current one, and its text.
     Label(usize, usize, Vec<u8>),
@@ -83,7 +86,9 @@ impl<'a> Writer<'a> {
         let is_quoted = format == LineFormat::Json { as_text: true } && column.kind != Type::Int32;
         let kind = match (&cells.values, &column.kind) {
             (Values::Short(values), Type::Time) => Kind::Time(values, -1, Vec::new()),
-            (Values::Short(_), _) if is_quoted => Kind::Other,
+            (Values::Short(values), Type::Date) => Kind::Date(values, None, Vec::new()),
+            (Values::Short(_) | Values::Wide(_), _) if is_quoted => Kind::Other,
+            (Values::Wide(values), kind) => Kind::Wide(values, kind.scale().into()),
             (Values::Short(values), Type::Decimal { scale, .. }) => Kind::Decimal(values, (*scale).into()),
             (Values::Short(values), _) => Kind::Integer(values),
             (Values::Bytes { ends, bytes }, Type::Text) => Kind::Text(ends, bytes),
@@ -112,6 +117,7 @@ impl<'a> Writer<'a> {
         match &mut self.kind {
             Kind::Integer(values) => push_signed(out, values[row]),
             Kind::Decimal(values, scale) => decimal(out, values[row].into(), *scale),
+            Kind::Wide(values, scale) => decimal(out, values[row], *scale),
             Kind::Time(values, second, text) if values[row] >= 0 => {
                 if std::mem::replace(second, values[row] / MICROS_PER_SECOND) != *second {
                     text.clear();
@@ -121,6 +127,13 @@ impl<'a> Writer<'a> {
                 out.extend_from_slice(text);
                 push_fraction(out, (values[row] % MICROS_PER_SECOND) as u64, 6);
                 out.extend_from_slice(if is_json { b"Z\"" } else { b"Z" });
+            }
+            Kind::Date(values, last, text) => {
+                if last.replace(values[row]) != *last {
+                    text.clear();
+                    push_any(text, column, cells, row, format);
+                }
+                out.extend_from_slice(text);
             }
             Kind::Text(ends, bytes) => match &bytes[ends[row] as usize..ends[row + 1] as usize] {
                 text if !is_json && text.iter().all(u8::is_ascii_alphanumeric) => out.extend_from_slice(text),

@@ -76,6 +76,7 @@ fn bare(out: &mut Vec<u8>, value: &Value<'_>) {
             }
             Err(_) => push_signed(out, micros),
         },
+        Value::Date(days) => drop(write!(out, "{}", jiff::civil::date(1970, 1, 1) + jiff::Span::new().days(days))),
         Value::Float(float) => drop(write!(out, "{float:?}")),
         Value::Bytes(bytes) => push_hex(out, bytes),
         Value::Null | Value::Text(_) | Value::Struct(_) | Value::List(_) => {}

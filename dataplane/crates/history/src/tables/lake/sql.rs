@@ -50,6 +50,7 @@ impl Engine {
             (Type::Int32, _) => choose(["integer", "Int32", "int", "integer"]),
             (Type::Int64, _) => choose(["bigint", "Int64", "bigint", "bigint"]),
             (Type::Time, _) => choose(["timestamptz", "DateTime64(6, 'UTC')", "timestamp", "timestamp"]),
+            (Type::Date, _) => choose(["date", "Date", "date", "date"]),
             (Type::Float, _) => choose(["double", "Float64", "double", "double"]),
             (Type::Text, _) => choose(["varchar", "String", "string", "varchar"]),
             (Type::Bytes, _) => choose(["blob", "String", "binary", "varbinary"]),

@@ -1,18 +1,19 @@
 //! The view `trades`: the same columns for IEX, ITCH and CME. The SQL engine joins the tables.
 //!
+//! The table `trades` cannot replace it: each host converts its own segments, and only a join has the rows of all.
+//!
 //! Ids repeat. So each join is within one stream, numbering, instrument and trading date.
 
 use super::copies::{self, FIRST_NS, KEY, LAST_NS, TIME};
 use super::sql::Engine;
 use super::views::Script;
-use crate::tables::columns::{Column, RANGES, SYMBOLS, Type};
+use crate::tables::columns::{Column, RANGES, SYMBOLS, TRADES, Type};
 use crate::tables::layout::{CME_TRADES, Source};
+use crate::tables::market::{RAW_PRICE, TRADES_COLUMNS};
 use crate::tables::schemas::BuiltIn;
 
 const HOUR_NS: &str = "3600000000000";
 const DAY_NS: &str = "86400000000000";
-const PRICE: Type = Type::Decimal { digits: 30, scale: 12 };
-const RAW_PRICE: Type = Type::Decimal { digits: 21, scale: 9 };
 const FACTOR: Type = Type::Decimal { digits: 18, scale: 9 };
 /// The columns of each message that the search for its copies needs.
 const MESSAGE: &str = "_stream, _sequence, _part, _hash, _content, _send_ns, _capture_ns, box, trading_date, _ns";
@@ -90,7 +91,7 @@ impl Script<'_> {
         let venues: Vec<String> =
             venues.into_iter().flatten().map(|query| format!("select * from (\n{query}\n) v")).collect();
         if !venues.is_empty() {
-            let name = self.free_name("trades".into());
+            let name = self.free_name(TRADES.into());
             self.view(&name, &venues.join("\nunion all\n"));
         }
     }
@@ -151,20 +152,23 @@ impl Script<'_> {
     }
 
     fn row(&self, row: &Row<'_>) -> String {
-        let column = |value, kind, name: &str| format!("{} as {name}", self.cast(value, &kind));
-        let columns = [
-            column(row.time, Type::Int64, "time_ns"),
-            "trading_date".into(),
-            column(row.symbol, Type::Text, "symbol"),
-            column(row.price, PRICE, "price"),
-            column(row.raw_price, RAW_PRICE, "raw_price"),
-            column(row.size, Type::Int64, "size"),
-            column(row.aggressor, Type::Text, "aggressor"),
-            "id as trade_id, _stream, _sequence".into(),
-            column(row.instrument, Type::Int64, "instrument"),
-            column(row.turn, Type::Int64, "turn"),
-            column(row.flags, Type::Int32, "flags"),
-        ];
+        let columns = TRADES_COLUMNS.map(|(name, kind, _)| {
+            let value = match name {
+                "time_ns" => row.time,
+                "symbol" => row.symbol,
+                "price" => row.price,
+                "raw_price" => row.raw_price,
+                "size" => row.size,
+                "aggressor" => row.aggressor,
+                "instrument" => row.instrument,
+                "turn" => row.turn,
+                "flags" => row.flags,
+                "trade_id" => return format!("id as {name}"),
+                // A cast would keep a filter from selecting files.
+                _ => return name.into(),
+            };
+            format!("{} as {name}", self.cast(value, &kind))
+        });
         format!("select {}", columns.join(",\n  "))
     }
 

@@ -3,13 +3,11 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use super::prices::{AS_SENT, Conversion};
 use crate::tables::cells::Rows;
-use crate::tables::columns::{BOOK, Column, Role, SHORT_DIGITS, Table, Type};
+use crate::tables::columns::{BOOK, Column, Role, Table, Type};
 
 pub(super) const LEVELS_MAX: usize = 50;
-/// The digits after the point in the prices of ITCH and IEX, and in those of CME.
-pub(super) const STOCK_SCALE: u8 = 4;
-pub(super) const CME_SCALE: u8 = 9;
 /// The columns before those of the levels, and the place of the symbol among them.
 const BEFORE_LEVELS: usize = 8;
 const SYMBOL: usize = 6;
@@ -51,6 +49,8 @@ pub(super) struct Moment {
     pub run: u32,
     pub sequence: u64,
     pub capture_ns: i64,
+    /// The packet's send time, or else its capture time. It decides the trading date.
+    pub sent_ns: i64,
     /// The venue's time, UTC.
     pub time_ns: i64,
 }
@@ -60,15 +60,14 @@ pub(super) struct Row {
     pub moment: Moment,
     pub instrument: Option<i64>,
     pub symbol: Option<String>,
-    pub display_factor: Option<i64>,
+    /// `None` if the columns have its prices as they are sent.
+    pub conversion: Option<Arc<Conversion>>,
     pub state: State,
     /// Bids and asks, the best first.
     pub sides: [Vec<Level>; 2],
 }
 
-pub(super) fn table(levels: usize, has_cme: bool) -> Table {
-    let scale = if has_cme { CME_SCALE } else { STOCK_SCALE };
-    let price = Type::Decimal { digits: SHORT_DIGITS - STOCK_SCALE + scale, scale };
+pub(super) fn table(levels: usize, price: &Type) -> Table {
     let mut columns = vec![
         Column::new("_stream", Type::Text, Role::Label),
         Column::new("_run", Type::Int32, Role::Label),
@@ -86,7 +85,6 @@ pub(super) fn table(levels: usize, has_cme: bool) -> Table {
             }
         }
     }
-    columns.extend(has_cme.then(|| Column::new("display_factor", price, Role::None)));
     Table { name: BOOK.into(), columns }
 }
 
@@ -94,7 +92,7 @@ pub(super) fn table(levels: usize, has_cme: bool) -> Table {
 struct Head {
     moment: Moment,
     instrument: Option<i64>,
-    display_factor: Option<i64>,
+    conversion: Option<Arc<Conversion>>,
     state: &'static str,
 }
 
@@ -110,16 +108,16 @@ pub(super) struct Output {
     room: usize,
     /// Rows for the next batches: one loss gives a row for each instrument.
     waiting: VecDeque<Row>,
-    has_cme: bool,
+    price: Type,
     stream: String,
-    /// Gives the session's prices the scale of the columns.
-    price_factor: i64,
+    /// The digits after the point in the prices that the session's venue sends.
+    sent_scale: u8,
     pub stale_rows: u64,
     pub first_cause: Option<Arc<str>>,
 }
 
 impl Output {
-    pub fn new(table: &Table, has_cme: bool) -> Output {
+    pub fn new(table: &Table) -> Output {
         Output {
             batch: Rows::new(table),
             heads: Vec::new(),
@@ -127,19 +125,25 @@ impl Output {
             row_levels: (table.columns.len() - BEFORE_LEVELS) / 3,
             room: 0,
             waiting: VecDeque::new(),
-            has_cme,
+            price: table.columns[BEFORE_LEVELS].kind.clone(),
             stream: String::new(),
-            price_factor: 1,
+            sent_scale: 0,
             stale_rows: 0,
             first_cause: None,
         }
     }
 
-    pub fn begin_session(&mut self, stream: &str, is_cme: bool) {
+    pub fn begin_session(&mut self, stream: &str, sent_scale: u8) {
         assert!(self.waiting.is_empty(), "a waiting row belongs to the session before");
         self.fill();
         self.stream = stream.into();
-        self.price_factor = if self.has_cme && !is_cme { 10i64.pow((CME_SCALE - STOCK_SCALE).into()) } else { 1 };
+        self.sent_scale = sent_scale;
+    }
+
+    /// Without a factor, the prices stay as they are sent.
+    pub fn conversion(&self, factor: Option<i64>) -> Option<Arc<Conversion>> {
+        let conversion = Conversion::new(self.sent_scale, factor.unwrap_or(AS_SENT), &self.price);
+        (!conversion.changes_nothing()).then(|| conversion.into())
     }
 
     pub fn begin_batch(&mut self, rows_max: u64) {
@@ -174,8 +178,8 @@ impl Output {
             Some(text) => self.batch.cells[SYMBOL].push_bytes(text.as_bytes()),
             None => self.batch.cells[SYMBOL].push_null(),
         }
-        let Row { moment, instrument, display_factor, .. } = *row;
-        self.heads.push(Head { moment, instrument, display_factor, state: row.state.name() });
+        let Row { moment, instrument, .. } = *row;
+        self.heads.push(Head { moment, instrument, conversion: row.conversion.clone(), state: row.state.name() });
         for side in &row.sides {
             let end = self.shown.len() + self.row_levels / 2;
             self.shown.extend_from_slice(side);
@@ -207,24 +211,22 @@ impl Output {
         time.extend(heads.iter().map(|head| head.moment.time_ns));
         instrument.extend_where(heads.iter().map(|head| (head.instrument.unwrap_or(0), head.instrument.is_some())));
 
-        let (levels, display_factor) = rest.as_chunks_mut();
-        for (nth, [price, size, orders]) in levels.iter_mut().enumerate() {
+        let is_as_sent = heads.iter().all(|head| head.conversion.is_none());
+        for (nth, [price, size, orders]) in rest.as_chunks_mut().0.iter_mut().enumerate() {
             let levels =
                 self.shown.chunks_exact(self.row_levels).map(|row| &row[nth % 2 * self.row_levels / 2 + nth / 2]);
-            match self.price_factor {
-                1 => price.extend_where(levels.clone().map(|level| (level.price, level.size > 0))),
-                factor => levels.clone().for_each(|level| match level.size {
-                    1.. => price.push_number(i128::from(level.price) * i128::from(factor)),
-                    _ => price.push_null(),
-                }),
+            if is_as_sent {
+                price.extend_where(levels.clone().map(|level| (level.price, level.size > 0)));
+            } else {
+                for (level, head) in levels.clone().zip(heads) {
+                    let quoted = head.conversion.as_ref().map_or(Some(level.price.into()), |it| it.apply(level.price));
+                    price.push_option(quoted.filter(|_| level.size > 0));
+                }
             }
             size.extend_where(levels.clone().map(|level| (level.size, level.size > 0)));
             orders.extend_where(
                 levels.map(|level| (level.orders.unwrap_or(0).into(), (level.size > 0) & level.orders.is_some())),
             );
-        }
-        if let [cells] = display_factor {
-            heads.iter().for_each(|head| cells.push_option(head.display_factor));
         }
 
         self.heads.clear();

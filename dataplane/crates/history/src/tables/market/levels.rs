@@ -4,15 +4,13 @@ use std::collections::BTreeSet;
 use std::mem::discriminant;
 use std::sync::Arc;
 
+use super::events::Name;
 use super::rows::{Level, Moment, Output, Row, State};
 use crate::store::StoreError;
 use crate::sync::prefetch::prefetch_after;
 
-/// Indexes of a book's sides.
-pub(super) const BID: usize = 0;
-pub(super) const ASK: usize = 1;
-/// Most orders of ITCH, or levels of DEEP, that are open at one time.
-pub(super) const OPEN_MAX: usize = 25_000_000;
+/// Most orders, or levels of DEEP, that are open at one time. The table of orders is full at a power of two.
+pub(super) const OPEN_MAX: usize = 1 << 25;
 /// Most instruments of a session, and most definitions.
 pub(super) const INSTRUMENTS_MAX: usize = 4_000_000;
 /// Most levels of one side. A new level moves all better ones, so this limits the time of a message.
@@ -22,6 +20,25 @@ const NEAR_LEVELS: usize = 20;
 /// The bytes of a cache line.
 pub(super) const LINE_BYTES: usize = 64;
 
+/// An index of a book's sides.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Side {
+    Bid,
+    Ask,
+}
+
+impl Side {
+    /// By the letter that ITCH, PITCH and Pillar use.
+    #[inline(always)]
+    pub fn of(letter: u8) -> Option<Side> {
+        matches!(letter, b'B' | b'S').then_some(if letter == b'B' { Side::Bid } else { Side::Ask })
+    }
+
+    pub fn opposite(self) -> Side {
+        if self == Side::Bid { Side::Ask } else { Side::Bid }
+    }
+}
+
 /// Refuses one more of something that has reached its limit.
 #[inline]
 pub(super) fn check_room(count: usize, limit: usize, what: &str) -> Result<(), StoreError> {
@@ -29,7 +46,7 @@ pub(super) fn check_room(count: usize, limit: usize, what: &str) -> Result<(), S
         return Ok(());
     }
     let next = "select fewer symbols, or a shorter time";
-    Err(StoreError::Unsupported(format!("the table book holds at most {limit} {what}: {next}")))
+    Err(StoreError::Unsupported(format!("the tables book and trades hold at most {limit} {what}: {next}")))
 }
 
 /// A symbol as the other tables show it: without padding, and as Latin-1 unless it is UTF-8.
@@ -44,13 +61,19 @@ pub(super) struct Book {
     pub sides: [Vec<Level>; 2],
     /// Its instrument, and with `has_row` its last row.
     pub row: Row,
-    pub has_row: bool,
+    has_row: bool,
+    is_wanted: bool,
 }
 
 impl Book {
+    #[inline]
+    pub fn clear(&mut self) {
+        self.sides.iter_mut().for_each(Vec::clear);
+    }
+
     #[inline(always)]
-    pub fn prefetch_levels(&self, side: usize) {
-        let levels = &self.sides[side];
+    pub fn prefetch_levels(&self, side: Side) {
+        let levels = &self.sides[side as usize];
         let near = &levels[levels.len().saturating_sub(NEAR_LEVELS)..];
         for line in 0..(NEAR_LEVELS * size_of::<Level>()).div_ceil(LINE_BYTES) {
             prefetch_after(near, line * LINE_BYTES);
@@ -70,10 +93,10 @@ impl Book {
 
     /// Changes the level of a price, and removes it at size 0. Returns the number of better levels.
     #[inline(always)]
-    pub fn change(&mut self, side: usize, price: i64, change: impl FnOnce(&mut Level)) -> usize {
-        let levels = &mut self.sides[side];
+    pub fn change(&mut self, side: Side, price: i64, change: impl FnOnce(&mut Level)) -> usize {
+        let levels = &mut self.sides[side as usize];
         // Inverted bits have the reverse order. So both sides share one comparison, without a branch.
-        let invert = -i64::from(side == ASK);
+        let invert = -i64::from(side == Side::Ask);
         let is_not_better = |level: &Level| level.price ^ invert <= price ^ invert;
         let (far, near) = levels.split_at(levels.len().saturating_sub(NEAR_LEVELS));
         let end = match near.iter().rposition(is_not_better) {
@@ -105,58 +128,51 @@ pub(super) struct Books {
     /// The index of each order book that has had a `complete` or `partial` row since the last loss.
     trusted: Vec<usize>,
     pub shown_levels: usize,
-    /// Empty for all symbols.
-    pub wanted: BTreeSet<String>,
     /// The wanted symbols that have had no row in any session.
     pub without_row: BTreeSet<String>,
-    /// The wanted symbols that have no book, and that no other message of ITCH has named so far.
-    pub unseen: BTreeSet<String>,
-    /// That of the newest message.
-    pub now: Moment,
-    /// The cause of the session's first loss.
-    first_loss: Option<Arc<str>>,
+    /// The levels that [`Books::set_level`] has made.
+    set_levels: usize,
     /// The reading has reached the selection.
     is_selected: bool,
     pub output: Output,
 }
 
 impl Books {
-    pub fn new(shown_levels: usize, symbols: &[String], output: Output) -> Books {
+    pub fn new(shown_levels: usize, wanted: BTreeSet<String>, output: Output) -> Books {
         Books {
             all: Vec::new(),
             trusted: Vec::new(),
             shown_levels,
-            wanted: symbols.iter().cloned().collect(),
-            without_row: symbols.iter().cloned().collect(),
-            unseen: symbols.iter().cloned().collect(),
-            now: Moment::default(),
-            first_loss: None,
+            without_row: wanted,
+            set_levels: 0,
             is_selected: false,
             output,
         }
     }
 
-    pub fn wants(&self, symbol: Option<&str>) -> bool {
-        self.wanted.is_empty() || symbol.is_some_and(|symbol| self.wanted.contains(symbol))
+    /// Names the next instrument, or a known one anew. Its rows then begin again.
+    pub fn name(&mut self, index: usize, name: &Name, is_wanted: bool) {
+        self.all.resize_with(self.all.len().max(index + 1), Book::default);
+        let book = &mut self.all[index];
+        let (instrument, conversion) = (name.has_number.then_some(name.key), self.output.conversion(name.factor));
+        book.row = Row { instrument, symbol: name.symbol.clone(), conversion, ..Row::default() };
+        book.has_row = false;
+        book.is_wanted = is_wanted;
     }
 
-    /// Returns the index of the new book.
-    pub fn add(&mut self, instrument: Option<i64>, symbol: Option<String>) -> usize {
-        if let Some(symbol) = &symbol {
-            self.unseen.remove(symbol);
-        }
-        self.all.push(Book { row: Row { instrument, symbol, ..Row::default() }, ..Book::default() });
-        self.all.len() - 1
-    }
-
-    /// The state in a feed that cannot heal.
-    pub fn lasting_state(&self) -> State {
-        self.first_loss.clone().map_or(State::Complete, State::Stale)
+    #[inline]
+    pub fn set_level(&mut self, index: usize, side: Side, price: i64, size: u32) -> Result<(), StoreError> {
+        self.all[index].change(side, price, |level| {
+            self.set_levels = self.set_levels + usize::from(size > 0) - usize::from(level.size > 0);
+            level.size = size.into();
+        });
+        check_room(self.set_levels, OPEN_MAX, "price levels")?;
+        self.all[index].check_levels()
     }
 
     /// Ends an event of one book. Its first row waits for a level.
-    pub fn publish(&mut self, index: usize, state: State) {
-        let Book { sides, row, has_row } = &mut self.all[index];
+    pub fn publish(&mut self, index: usize, state: State, now: &Moment) {
+        let Book { sides, row, has_row, is_wanted: true } = &mut self.all[index] else { return };
         let mut is_changed = *has_row && discriminant(&state) != discriminant(&row.state);
         for (levels, shown) in sides.iter().zip(&mut row.sides) {
             let mut best = &levels[levels.len().saturating_sub(self.shown_levels)..];
@@ -184,7 +200,7 @@ impl Books {
         }
         *has_row = true;
         row.state = state;
-        row.moment = self.now;
+        row.moment = *now;
         if self.is_selected {
             self.output.push(row);
         }
@@ -193,19 +209,18 @@ impl Books {
     /// Repeats each trusted row as a stale one. Otherwise an `asof` join would find the trusted row.
     ///
     /// The stale row follows the trusted one by 1 ns, or `known_until_ns` if that is later.
-    pub fn lose(&mut self, known_until_ns: Option<i64>, cause: Arc<str>) {
+    pub fn lose(&mut self, known_until_ns: Option<i64>, cause: &Arc<str>, now: &Moment) {
         for index in self.trusted.drain(..) {
             let Book { row, has_row, .. } = &mut self.all[index];
             if *has_row && !matches!(row.state, State::Stale(_)) {
                 row.state = State::Stale(cause.clone());
                 let known_ns = known_until_ns.map_or(row.moment.time_ns, |ns| ns.max(row.moment.time_ns));
-                row.moment = Moment { time_ns: known_ns.saturating_add(1), ..self.now };
+                row.moment = Moment { time_ns: known_ns.saturating_add(1), ..*now };
                 if self.is_selected {
                     self.output.push(row);
                 }
             }
         }
-        self.first_loss.get_or_insert(cause);
     }
 
     /// The first call of a session writes the standing rows.
@@ -233,8 +248,7 @@ impl Books {
         self.begin_selection();
         self.all.clear();
         self.trusted.clear();
-        self.now = Moment::default();
-        self.first_loss = None;
+        self.set_levels = 0;
         self.is_selected = false;
     }
 }

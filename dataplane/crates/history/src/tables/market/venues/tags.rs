@@ -2,13 +2,13 @@
 
 use foldhash::HashMap;
 
-use super::rows::CME_SCALE;
+use crate::tables::market::prices::CME_SCALE;
 use crate::tables::message::Message;
 use crate::tables::schema::{Block, Encoding, Field};
 
 /// An index of [`NAMES`].
 #[derive(Clone, Copy)]
-pub(super) enum Tag {
+pub(in super::super) enum Tag {
     Time,
     Event,
     Instrument,
@@ -23,9 +23,12 @@ pub(super) enum Tag {
     DisplayFactor,
     FeedType,
     Depth,
+    MainFraction,
+    Aggressor,
+    TradeId,
 }
 
-const NAMES: [&str; 14] = [
+const NAMES: [&str; 17] = [
     "TransactTime",
     "MatchEventIndicator",
     "SecurityID",
@@ -40,6 +43,9 @@ const NAMES: [&str; 14] = [
     "DisplayFactor",
     "MDFeedType",
     "MarketDepth",
+    "MainFraction",
+    "AggressorSide",
+    "MDTradeEntryID",
 ];
 
 /// For each tag: the index of its field in a block.
@@ -47,7 +53,7 @@ type Indexes = [Option<usize>; NAMES.len()];
 
 /// By the address of the block. It serves the messages of one layout, whose blocks never move.
 #[derive(Default)]
-pub(super) struct Tags(HashMap<usize, Indexes>);
+pub(in super::super) struct Tags(HashMap<usize, Indexes>);
 
 impl Tags {
     /// Calls `each` with the fields of a message, and then with those of each entry.
@@ -55,22 +61,24 @@ impl Tags {
         message.walk(|block, bytes| {
             let find = || NAMES.map(|name| block.fields.iter().position(|field| field.name == name));
             let indexes = self.0.entry(std::ptr::from_ref(block).addr()).or_insert_with(find);
-            each(&Tagged { block, bytes, indexes, is_entry: !std::ptr::eq(block, &message.template.block) });
+            let is_entry = !std::ptr::eq(block, &message.template.block);
+            each(&Tagged { block, bytes, indexes, version: message.version, is_entry });
             true
         });
     }
 }
 
-pub(super) struct Tagged<'a> {
+pub(in super::super) struct Tagged<'a> {
     block: &'a Block,
     bytes: &'a [u8],
     indexes: &'a Indexes,
+    version: i64,
     pub is_entry: bool,
 }
 
 impl Tagged<'_> {
     pub fn field(&self, tag: Tag) -> Option<&Field> {
-        self.indexes[tag as usize].map(|index| &self.block.fields[index])
+        self.indexes[tag as usize].map(|index| &self.block.fields[index]).filter(|field| field.since <= self.version)
     }
 
     /// A number, a set or an enum, as it was sent.

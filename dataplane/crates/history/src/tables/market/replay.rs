@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use super::ahead::{Head, ReadAhead};
-use super::levels::Books;
+use super::events::{Consumer, Market};
 use super::rows::Moment;
 use super::sessions::{Session, Window};
-use super::tags::Tags;
-use super::venue::Venue;
+use super::venues::Venue;
+use super::venues::tags::Tags;
 use crate::store::coverage::{Cause, Span};
 use crate::store::{RecordKind, StoreError};
 use crate::tables::layout::Layout;
@@ -32,10 +32,12 @@ pub(super) struct Replay {
     until_ns: Option<i64>,
     /// The number after that of the last message.
     next: Option<u64>,
-    /// The last message was the event "end of messages".
+    /// The last message has ended the day.
     has_ended: bool,
     /// The reader has met damage since the last message.
     pub is_after_damage: bool,
+    /// The messages of CME that no given schema has.
+    pub unknown: u64,
 }
 
 impl Replay {
@@ -56,18 +58,19 @@ impl Replay {
             next: None,
             has_ended: false,
             is_after_damage: false,
+            unknown: 0,
         }
     }
 
-    /// Loads the memory that the next messages will need. Only ITCH has more than the CPU's cache holds.
+    /// Loads the memory that the next messages will need.
     #[inline(always)]
-    pub fn prefetch(&self, run: &ReadAhead, books: &Books) {
-        if let Venue::Itch(itch) = &self.venue {
-            itch.prefetch(run, books);
+    pub fn prefetch(&self, run: &ReadAhead, market: &Market) {
+        if self.next.is_none_or(|next| next <= self.window.last) {
+            self.venue.prefetch(run, market);
         }
     }
 
-    /// Applies a record. False if the selection ends with it, or before it.
+    /// Applies a record. False if no later one is needed.
     #[inline]
     pub fn apply(
         &mut self,
@@ -75,42 +78,62 @@ impl Replay {
         body: &[u8],
         stream: &Stream,
         layout: &Layout,
-        books: &mut Books,
+        market: &mut Market,
         tally: &mut Tally,
     ) -> Result<bool, StoreError> {
         match self.next {
             Some(next) if head.sequence == next => {}
             // Two parts have this message. The reader reports that as damage.
             Some(next) if head.sequence < next => return Ok(true),
-            Some(next) => self.lose_after_last(self.gap_cause(next, head.sequence - 1), books),
-            None if head.sequence == 1 && self.venue.system_event(body) == Some(b'O') => {}
-            None => self.lose(format!("late start: {} lacks the event \"start of messages\"", self.name), books),
+            Some(next) => self.lose_after_last(self.gap_cause(next, head.sequence - 1), market),
+            None if head.sequence == 1 && self.venue.begins_day(body) => {}
+            None => self.lose(format!("late start: {} lacks {}", self.name, self.venue.day_marks()[0]), market),
         }
-        if head.sequence > self.window.last {
-            if self.window.is_before_late && self.next == Some(head.sequence) {
-                let cause =
-                    format!("message {} of {} came late, and can have been sent by then", head.sequence, self.name);
-                self.lose_after_last(cause, books);
+
+        let is_after = head.sequence > self.window.last;
+        let is_selected = !is_after && self.window.first.is_some_and(|first| first <= head.sequence);
+        let continues = match &mut market.consumer {
+            Consumer::Trades(trades) => {
+                trades.is_selected = is_selected;
+                if is_after && !trades.awaits(head.sent_ns) {
+                    return Ok(false);
+                }
+                true
             }
-            return Ok(false);
-        }
-        if self.window.first.is_some_and(|first| first <= head.sequence) {
-            books.begin_selection();
-        }
-        let before_ns = self.next.map_or(head.capture_ns, |_| books.now.capture_ns);
-        books.now = Moment { run: stream.run, sequence: head.sequence, capture_ns: head.capture_ns, ..books.now };
-        self.next = Some(head.sequence.saturating_add(1));
+            Consumer::Book(_) if is_after => {
+                if self.window.is_before_late && self.next == Some(head.sequence) {
+                    let cause =
+                        format!("message {} of {} came late, and can have been sent by then", head.sequence, self.name);
+                    self.lose_after_last(cause, market);
+                }
+                return Ok(false);
+            }
+            Consumer::Book(books) => {
+                if is_selected {
+                    books.begin_selection();
+                }
+                head.sequence < self.window.last || self.window.times.is_some()
+            }
+        };
+
+        let before_ns = self.next.map_or(head.capture_ns, |_| market.now.capture_ns);
+        let Head { sequence, capture_ns, sent_ns, .. } = head;
+        market.now = Moment { run: stream.run, sequence, capture_ns, sent_ns, ..market.now };
+        self.next = Some(sequence.saturating_add(1));
         self.is_after_damage = false;
-        self.has_ended = self.venue.system_event(body) == Some(b'C');
-        let continues = head.sequence < self.window.last || self.window.times.is_some();
-        if !self.doubts.is_empty() && self.meets_doubt(before_ns, books) && self.venue.is_cme() {
+        if is_after && !self.venue.can_amend(body) {
             return Ok(continues);
         }
-        match &mut self.venue {
-            Venue::Itch(itch) if head.is_checked => itch.apply(body, books)?,
-            Venue::Deep(deep) if head.is_checked => deep.apply(body, books)?,
-            _ => self.apply_parts(body, stream, layout, books, tally)?,
+
+        // A book of CME would trust the levels of such a message.
+        let is_doubtful = !self.doubts.is_empty() && self.meets_doubt(before_ns, market);
+        if is_doubtful && self.venue.is_cme() && matches!(market.consumer, Consumer::Book(_)) {
+            return Ok(continues);
         }
+        if !self.venue.apply(body, head.is_checked, market)? {
+            self.apply_parts(body, stream, layout, market, tally)?;
+        }
+        self.has_ended = self.venue.ends_day(body);
         Ok(continues)
     }
 
@@ -121,29 +144,40 @@ impl Replay {
         body: &[u8],
         stream: &Stream,
         layout: &Layout,
-        books: &mut Books,
+        market: &mut Market,
         tally: &mut Tally,
     ) -> Result<(), StoreError> {
+        if matches!(self.venue, Venue::Pitch(_) | Venue::Pillar(_)) {
+            tally.unread[Unread::Bad(None).place()] += 1;
+            self.lose_undecoded(market);
+            return Ok(());
+        }
+
         let mut result = Ok(());
         stream.parts(layout, RecordKind::Message, body, |part| {
             tally.note(&part);
             match (&mut self.venue, &part.message) {
-                (Venue::Cme(cme), Ok(message)) if result.is_ok() => result = cme.apply(message, &mut self.tags, books),
+                (Venue::Cme(cme), Ok(message)) if result.is_ok() => result = cme.apply(message, &mut self.tags, market),
                 (venue, Ok(_)) => assert!(venue.is_cme(), "a decoded message of another venue has passed its check"),
                 // These venues add types without a new version. A new version of CME can have other types for its book.
-                (Venue::Itch(_) | Venue::Deep(_), Err(Unread::UnknownType)) => {}
-                (_, Err(_)) => {
-                    self.lose(format!("message {} of {} could not be decoded", books.now.sequence, self.name), books);
+                (Venue::Itch(_) | Venue::Iex(_), Err(Unread::UnknownType)) => {}
+                (_, Err(unread)) => {
+                    self.unknown += u64::from(!matches!(unread, Unread::Bad(_)));
+                    self.lose_undecoded(market);
                 }
             }
         });
         result
     }
 
+    fn lose_undecoded(&mut self, market: &mut Market) {
+        self.lose(format!("message {} of {} could not be decoded", market.now.sequence, self.name), market);
+    }
+
     /// The store has no further message of the session.
-    pub fn end(&mut self, books: &mut Books) {
+    pub fn end(&mut self, market: &mut Market) {
         let Some(next) = self.next.filter(|_| !self.has_ended) else { return };
-        let open_end = self.open_end.as_ref().filter(|loss| loss.to_ns >= books.now.capture_ns);
+        let open_end = self.open_end.as_ref().filter(|loss| loss.to_ns >= market.now.capture_ns);
         let cause = match (self.gaps.range(next..).next(), open_end) {
             (Some((last, _)), _) => self.gap_cause(next, *last),
             _ if self.is_after_damage => format!("{}: the end of {}", Cause::Damaged.text(), self.name),
@@ -154,12 +188,12 @@ impl Replay {
             (None, None) => {
                 // A snapshot up to this time stays `complete`, so a running store still has its newest one.
                 if let Some(until_ns) = self.until_ns {
-                    books.now.capture_ns = books.now.capture_ns.max(until_ns);
+                    market.now.capture_ns = market.now.capture_ns.max(until_ns);
                 }
-                format!("{} ends without the event \"end of messages\"", self.name)
+                format!("{} ends without {}", self.name, self.venue.day_marks()[1])
             }
         };
-        self.lose_after_last(cause, books);
+        self.lose_after_last(cause, market);
     }
 
     /// The verdict's losses leave out damage, because the reader returns it.
@@ -171,11 +205,11 @@ impl Replay {
     }
 
     /// Marks each order book as stale if a time between the last two messages is "not proved".
-    fn meets_doubt(&mut self, before_ns: i64, books: &mut Books) -> bool {
-        let now_ns = books.now.capture_ns;
+    fn meets_doubt(&mut self, before_ns: i64, market: &mut Market) -> bool {
+        let now_ns = market.now.capture_ns;
         while self.doubts.pop_if(|doubt| doubt.to_ns < before_ns.min(now_ns)).is_some() {}
         let Some(doubt) = self.doubts.last().filter(|doubt| doubt.from_ns <= now_ns) else { return false };
-        self.lose(format!("{}: {}", doubt.cause.text(), doubt.detail), books);
+        self.lose(format!("{}: {}", doubt.cause.text(), doubt.detail), market);
         if let Venue::Cme(cme) = &mut self.venue {
             cme.distrust_counters();
         }
@@ -183,25 +217,26 @@ impl Replay {
     }
 
     /// A missing message can have come at any time after the last one. So the stale rows follow that one by 1 ns.
-    fn lose_after_last(&mut self, cause: String, books: &mut Books) {
-        books.now.sequence = books.now.sequence.saturating_add(1);
-        books.now.capture_ns = books.now.capture_ns.saturating_add(1);
-        let Moment { sequence, capture_ns, .. } = books.now;
+    fn lose_after_last(&mut self, cause: String, market: &mut Market) {
+        market.now.sequence = market.now.sequence.saturating_add(1);
+        market.now.capture_ns = market.now.capture_ns.saturating_add(1);
+        let Moment { sequence, capture_ns, .. } = market.now;
         let Window { first, last, times, is_before_late } = self.window;
         if sequence > last && !is_before_late && times.is_none_or(|(_, to_ns)| to_ns < capture_ns) {
             return;
         }
-        if first.is_some_and(|first| first <= sequence) && times.is_none_or(|(from_ns, _)| from_ns <= capture_ns) {
+        if let Consumer::Book(books) = &mut market.consumer
+            && first.is_some_and(|first| first <= sequence)
+            && times.is_none_or(|(from_ns, _)| from_ns <= capture_ns)
+        {
             books.begin_selection();
         }
-        self.lose(cause, books);
+        self.lose(cause, market);
     }
 
     #[cold]
-    fn lose(&mut self, cause: String, books: &mut Books) {
-        books.lose(self.venue.has_ordered_times().then_some(books.now.time_ns), cause.into());
-        if let Venue::Cme(cme) = &mut self.venue {
-            cme.lose();
-        }
+    fn lose(&mut self, cause: String, market: &mut Market) {
+        market.lose(self.venue.has_ordered_times().then_some(market.now.time_ns), cause.into());
+        self.venue.lose(market);
     }
 }

@@ -1,4 +1,4 @@
-//! The open orders of ITCH, by their ids.
+//! The open orders, by their ids.
 //!
 //! Nearly each message names an order that is not in the CPU's cache. The standard map cannot load an entry early, and this table can.
 //! It uses linear probing, and deletes without marks (Knuth, "The Art of Computer Programming" 3, §6.4, algorithms L and R).
@@ -7,7 +7,8 @@ use std::hash::BuildHasher;
 
 use foldhash::quality::RandomState;
 
-use super::levels::LINE_BYTES;
+use super::levels::{LINE_BYTES, Side, check_room};
+use crate::store::StoreError;
 use crate::sync::prefetch::prefetch_after;
 
 const SLOTS_MIN: usize = 1 << 10;
@@ -15,11 +16,30 @@ const SLOTS_MIN: usize = 1 << 10;
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(super) struct Order {
     pub id: u64,
-    pub price: u32,
+    pub price: i64,
     /// 0 in a free slot.
     pub size: u32,
-    pub locate: u16,
-    pub is_buy: bool,
+    /// The generation, and two bits for the side. So an order has 24 bytes.
+    bits: u32,
+}
+
+impl Order {
+    pub const GENERATIONS_MAX: usize = 1 << 30;
+
+    #[inline(always)]
+    pub fn new(id: u64, generation: u32, side: Option<Side>, price: i64, size: u32) -> Order {
+        Order { id, price, size, bits: generation << 2 | side.map_or(2, |side| side as u32) }
+    }
+
+    #[inline(always)]
+    pub fn generation(self) -> usize {
+        (self.bits >> 2) as usize
+    }
+
+    #[inline(always)]
+    pub fn side(self) -> Option<Side> {
+        (self.bits & 2 == 0).then_some(if self.bits & 1 == 0 { Side::Bid } else { Side::Ask })
+    }
 }
 
 pub(super) struct Orders {
@@ -37,8 +57,10 @@ impl Default for Orders {
 }
 
 impl Orders {
-    pub fn len(&self) -> usize {
-        self.count
+    /// Whether it must grow before it takes another order.
+    #[inline(always)]
+    pub fn is_full(&self) -> bool {
+        2 * self.count >= self.slots.len()
     }
 
     /// The slot where the search for an id begins.
@@ -49,7 +71,7 @@ impl Orders {
 
     /// The slot of an order, or the free slot that it would get.
     #[inline(always)]
-    fn find(&self, id: u64) -> usize {
+    pub fn find(&self, id: u64) -> usize {
         let mut slot = self.home(id);
         while self.slots[slot].size > 0 && self.slots[slot].id != id {
             slot = (slot + 1) & (self.slots.len() - 1);
@@ -66,36 +88,30 @@ impl Orders {
     }
 
     #[inline(always)]
+    pub fn at(&self, slot: usize) -> Option<Order> {
+        Some(self.slots[slot]).filter(|order| order.size > 0)
+    }
+
+    #[inline(always)]
     pub fn get(&self, id: u64) -> Option<Order> {
-        Some(self.slots[self.find(id)]).filter(|order| order.size > 0)
+        self.at(self.find(id))
     }
 
-    /// False if its id is open already. An order without shares is never open.
+    /// Puts an order with shares into the free slot that [`Orders::find`] has given for it.
     #[inline(always)]
-    pub fn insert(&mut self, order: Order) -> bool {
-        let slot = self.find(order.id);
-        if self.slots[slot].size > 0 {
-            return false;
-        }
+    pub fn put(&mut self, slot: usize, order: Order) {
         self.slots[slot] = order;
-        self.count += usize::from(order.size > 0);
-        if 2 * self.count > self.slots.len() {
-            self.grow();
-        }
-        true
+        self.count += 1;
     }
 
-    /// Takes up to `shares` of a stock's order, which ends at zero. Returns the order as it was.
+    /// Gives the order in a slot another size. It ends at 0.
     #[inline(always)]
-    pub fn subtract(&mut self, id: u64, locate: u16, shares: u32) -> Option<Order> {
-        let slot = self.find(id);
-        let order = Some(self.slots[slot]).filter(|order| order.size > 0 && order.locate == locate)?;
-        if shares < order.size {
-            self.slots[slot].size -= shares;
+    pub fn resize(&mut self, slot: usize, size: u32) {
+        if size > 0 {
+            self.slots[slot].size = size;
         } else {
             self.remove(slot);
         }
-        Some(order)
     }
 
     /// Moves later orders back if the free slot would end their search.
@@ -115,14 +131,21 @@ impl Orders {
         self.count -= 1;
     }
 
+    /// Keeps only the orders that are still open, in a table of which they take at most a third.
     #[cold]
-    fn grow(&mut self) {
-        let larger = vec![Order::default(); 2 * self.slots.len()];
-        for order in std::mem::replace(&mut self.slots, larger).into_iter().filter(|order| order.size > 0) {
+    pub fn grow(&mut self, is_open: impl Fn(&Order) -> bool, open_max: usize) -> Result<(), StoreError> {
+        let is_kept = |order: &Order| order.size > 0 && is_open(order);
+        let kept = self.slots.iter().filter(|order| is_kept(order)).count();
+        check_room(kept, open_max, "open orders")?;
+
+        let slots = vec![Order::default(); (3 * kept).next_power_of_two().max(SLOTS_MIN)];
+        for order in std::mem::replace(&mut self.slots, slots).into_iter().filter(is_kept) {
             let slot = self.find(order.id);
             assert_eq!(self.slots[slot].size, 0, "an id has one slot");
             self.slots[slot] = order;
         }
+        self.count = kept;
+        Ok(())
     }
 }
 
@@ -143,21 +166,21 @@ mod tests {
             let mut model = HashMap::new();
             for _ in 0..50_000 {
                 let id = random.random_range(0..ids);
-                let size = random.random_range(0..6);
-                let known: Option<Order> = model.get(&id).copied();
-                if random.random_bool(0.5) {
-                    let order = Order { id, size, locate: 1, ..Order::default() };
-                    assert_eq!(orders.insert(order), known.is_none());
-                    model.entry(id).or_insert(order);
-                } else {
-                    assert_eq!(orders.subtract(id, 2, size), None);
-                    assert_eq!(orders.subtract(id, 1, size), known);
-                    model.entry(id).or_default().size = known.map_or(0, |order| order.size.saturating_sub(size));
+                if orders.is_full() {
+                    orders.grow(|order| order.id % 7 != 0, usize::MAX).expect("room");
+                    model.retain(|id, _| id % 7 != 0);
                 }
-                if model[&id].size == 0 {
-                    model.remove(&id);
+
+                let slot = orders.find(id);
+                assert_eq!(orders.at(slot), model.get(&id).copied());
+                let order = Order::new(id, 1, Some(Side::Ask), 0, random.random_range(0..3));
+                match (model.remove(&id), order.size) {
+                    (Some(_), size) => orders.resize(slot, size),
+                    (None, 1..) => orders.put(slot, order),
+                    (None, 0) => {}
                 }
-                assert_eq!(orders.len(), model.len());
+                model.extend((order.size > 0).then_some((id, order)));
+                assert_eq!(orders.count, model.len());
             }
             assert!((0..ids).all(|id| orders.get(id) == model.get(&id).copied()));
         }

@@ -1,4 +1,4 @@
-//! Reads and checks the messages of a run on a second thread. The first thread updates the order books meanwhile.
+//! Reads and checks the messages of a run on a second thread. The first thread applies their events meanwhile.
 
 use std::path::Path;
 use std::sync::mpsc::{Receiver, sync_channel};
@@ -10,7 +10,7 @@ use crate::store::{Answer, RecordKind, Selection, StoreError};
 use crate::sync::prefetch::prefetch_after;
 use crate::sys::process::signal;
 use crate::tables::layout::Layout;
-use crate::tables::stream::Stream;
+use crate::tables::stream::{Stream, send_time};
 use crate::wire::tri::RecordHeader;
 
 /// A batch ends at this many messages, or bytes. Few small batches leave the CPU's cache to the books.
@@ -24,6 +24,8 @@ const PREFETCH_BYTES: usize = 1_280;
 pub(super) struct Head {
     pub sequence: u64,
     pub capture_ns: i64,
+    /// The packet's send time, or else its capture time.
+    pub sent_ns: i64,
     /// It is one message, and has passed the [`Check`].
     pub is_checked: bool,
     /// The offsets of its body in the batch.
@@ -57,7 +59,8 @@ impl Batch {
         let messages = read.records.iter().filter(|record| record.header.kind == RecordKind::Message);
         self.heads.extend(messages.map(|record| {
             let (RecordHeader { sequence, capture_ns, .. }, body) = (record.header, record.body());
-            Head { sequence, capture_ns, is_checked: false, start: at(body.start), end: at(body.end) }
+            let sent_ns = send_time(&record.header).unwrap_or(capture_ns);
+            Head { sequence, capture_ns, sent_ns, is_checked: false, start: at(body.start), end: at(body.end) }
         }));
         self.bodies.extend_from_slice(&read.bytes[first.start..last.end]);
     }
@@ -132,7 +135,7 @@ impl ReadAhead {
                 }
             }
         };
-        let thread = signal::shielded(|| std::thread::Builder::new().name("sluice-book".into()).spawn(read));
+        let thread = signal::shielded(|| std::thread::Builder::new().name("sluice-market".into()).spawn(read));
         let thread = thread.map_err(|source| StoreError::io("start a thread for", store, source))?;
         Ok(ReadAhead { batches: Mutex::new(batches), batch: Batch::default(), next: 0, _thread: Joined(Some(thread)) })
     }

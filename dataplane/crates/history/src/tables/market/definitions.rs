@@ -1,15 +1,17 @@
-//! The symbols, display factors and depths of CME's instruments.
+//! The symbols, factors and depths of CME's instruments, from a store's messages and from the user's files.
 //!
-//! The last definition before a message counts, or else the first one after it.
+//! The last definition before a message counts, or else the first one after it, or else that of a file.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use foldhash::HashMap;
 
+use super::definition_files::DefinitionFiles;
 use super::levels::{INSTRUMENTS_MAX, check_room, symbol_text};
+use super::prices::AS_SENT;
 use super::rows::LEVELS_MAX;
-use super::tags::{Tag, Tags};
+use super::venues::tags::{Tag, Tags};
 use crate::store::scan::Damage;
 use crate::store::{Selection, StoreError, StreamInfo};
 use crate::tables::layout::Layout;
@@ -22,38 +24,53 @@ const WEEK_NS: i64 = 7 * 86_400 * NANOS_PER_SECOND;
 /// The `MDFeedType` of the book of real orders, in CME's schema. `GBI` has the implied prices.
 const REAL_BOOK: &[u8] = b"GBX";
 
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Definition {
-    capture_ns: i64,
     pub symbol: String,
-    pub display_factor: Option<i64>,
+    /// It turns a price as sent into the quoted one. See [`AS_SENT`].
+    pub factor: Option<i64>,
     /// The levels that CME sends of each side: tag 264, `MarketDepth` (MDP 3.0, "Multiple Depth Book").
     pub depth: Option<usize>,
 }
 
 impl Definition {
+    /// The `DisplayFactor` does not apply to a product whose prices have fractions.
+    pub fn of_cme(symbol: String, factor: Option<i64>, main_fraction: Option<i64>, depth: Option<i64>) -> Definition {
+        let factor = if main_fraction > Some(0) { Some(AS_SENT) } else { factor };
+        let depth = depth.filter(|depth| *depth > 0).map(|depth| depth.min(LEVELS_MAX as i64) as usize);
+        Definition { symbol, factor, depth }
+    }
+
     /// With its instrument. `None` for a request for a quote, which names instruments only in its entries.
-    fn read(message: &Message<'_>, capture_ns: i64, tags: &mut Tags) -> Option<(i64, Definition)> {
+    fn read(message: &Message<'_>, tags: &mut Tags) -> Option<(i64, Definition)> {
         let mut named = None;
-        let mut display_factor = None;
+        let mut factor = None;
+        let mut fraction = None;
         let mut depth = None;
         tags.read(message, |fields| {
             if !fields.is_entry {
                 named = fields.number(Tag::Instrument).zip(fields.text(Tag::Symbol).map(symbol_text));
-                display_factor = fields.decimal(Tag::DisplayFactor);
+                factor = fields.decimal(Tag::DisplayFactor);
+                fraction = fields.number(Tag::MainFraction);
             } else if fields.text(Tag::FeedType) == Some(REAL_BOOK) {
-                depth = fields.number(Tag::Depth).filter(|depth| *depth > 0);
+                depth = fields.number(Tag::Depth);
             }
         });
-        let depth = depth.map(|depth| depth.min(LEVELS_MAX as i64) as usize);
-        named.map(|(instrument, symbol)| (instrument, Definition { capture_ns, symbol, display_factor, depth }))
+        named.map(|(instrument, symbol)| (instrument, Definition::of_cme(symbol, factor, fraction, depth)))
     }
 }
 
-/// The changes of each instrument, in the order of time.
-#[derive(Default)]
-pub(super) struct Definitions(HashMap<i64, Vec<Definition>>);
+pub(super) struct Definitions {
+    /// The changes of each instrument, each with its capture time, in the order of time.
+    stored: HashMap<i64, Vec<(i64, Definition)>>,
+    pub files: Arc<DefinitionFiles>,
+}
 
 impl Definitions {
+    pub fn new(files: Arc<DefinitionFiles>) -> Definitions {
+        Definitions { stored: HashMap::default(), files }
+    }
+
     /// Adds those within a week of some capture times. Returns the first damage that can hide one.
     pub fn read(
         &mut self,
@@ -74,10 +91,8 @@ impl Definitions {
                 let (stream, layout) = streams.get(found.stream, infos)?;
                 stream.parts(layout, found.header.kind, found.body, |part| {
                     let Some(message) = part.message.ok().filter(|message| message.template.defines) else { return };
-                    if let Some((instrument, definition)) =
-                        Definition::read(&message, found.header.capture_ns, &mut tags)
-                    {
-                        count += usize::from(self.add(instrument, definition));
+                    if let Some((instrument, definition)) = Definition::read(&message, &mut tags) {
+                        count += usize::from(self.add(instrument, found.header.capture_ns, definition));
                     }
                 });
                 check_room(count, INSTRUMENTS_MAX, "definitions").map(ControlFlow::Continue)
@@ -88,27 +103,24 @@ impl Definitions {
     }
 
     /// False if it repeats the definition before it.
-    fn add(&mut self, instrument: i64, new: Definition) -> bool {
-        let changes = self.0.entry(instrument).or_default();
-        let earlier = changes.partition_point(|known| known.capture_ns <= new.capture_ns);
-        let differs = |last: &Definition| {
-            last.symbol != new.symbol || last.display_factor != new.display_factor || last.depth != new.depth
-        };
-        let is_change = changes[..earlier].last().is_none_or(differs);
+    fn add(&mut self, instrument: i64, capture_ns: i64, new: Definition) -> bool {
+        let changes = self.stored.entry(instrument).or_default();
+        let earlier = changes.partition_point(|(ns, _)| *ns <= capture_ns);
+        let is_change = changes[..earlier].last().is_none_or(|(_, last)| *last != new);
         if is_change {
-            changes.insert(earlier, new);
+            changes.insert(earlier, (capture_ns, new));
         }
         is_change
     }
 
     /// The definition at a capture time, and the time of the next one.
     pub fn at(&self, instrument: i64, capture_ns: i64) -> (Option<&Definition>, i64) {
-        let changes = self.0.get(&instrument).map_or(&[][..], Vec::as_slice);
-        let next = changes.partition_point(|known| known.capture_ns <= capture_ns).max(1);
-        (changes.get(next - 1), changes.get(next).map_or(i64::MAX, |next| next.capture_ns))
+        let Some(changes) = self.stored.get(&instrument) else { return (self.files.cme.get(&instrument), i64::MAX) };
+        let next = changes.partition_point(|(ns, _)| *ns <= capture_ns).max(1);
+        (Some(&changes[next - 1].1), changes.get(next).map_or(i64::MAX, |(ns, _)| *ns))
     }
 
     pub fn symbols(&self) -> impl Iterator<Item = &String> {
-        self.0.values().flatten().map(|definition| &definition.symbol)
+        self.stored.values().flatten().map(|(_, definition)| &definition.symbol).chain(self.files.symbols())
     }
 }

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::ControlFlow;
 
-use crate::store::coverage::{ALL_TIMES, Span};
+use super::calendar::Calendar;
+use super::venues::Plain;
+use crate::store::coverage::{ALL_TIMES, Cause, Span};
 use crate::store::{Answer, Selection, StoreError, StreamInfo, is_unplaced};
 use crate::tables::stream::name_and_run;
 use crate::tables::streams::Lookup;
@@ -53,6 +55,22 @@ impl Session {
         let (first, last) = loss.first.zip(loss.last).filter(|_| !told.contains(loss))?;
         Some(format!("{}: {} of {name}", loss.cause.text(), message_range(first, last)))
     }
+
+    /// A loss after the selection that can hide a break of a selected trade. `calendar` is that of its venue.
+    pub fn later_loss(&self, losses: &[Span], told: &[Span], mut calendar: Calendar) -> Option<String> {
+        let Window { last, times, .. } = self.window;
+        let end_ns = times.map_or(self.times.1, |(_, to_ns)| to_ns.min(self.times.1));
+        let until_ns = calendar.times(end_ns).end;
+
+        let is_own = |loss: &Span| self.runs.iter().any(|run| loss.stream.as_ref() == Some(&run.key));
+        let is_later =
+            |loss: &Span| loss.last.map_or(loss.to_ns > end_ns, |lost| lost > last) && loss.from_ns < until_ns;
+        let hides = |loss: &&Span| is_own(loss) && is_later(loss) && !told.contains(loss);
+        let loss = losses.iter().filter(|loss| loss.cause != Cause::LateStart || last == 0).find(hides)?;
+        let name = name_and_run(&self.runs[0].key).0.escape_debug();
+        let lost = loss.first.zip(loss.last).map_or("a part".into(), |(first, last)| message_range(first, last));
+        Some(format!("{}: {lost} of {name}", loss.cause.text()))
+    }
 }
 
 /// The selected part of a session.
@@ -68,10 +86,14 @@ pub(super) struct Window {
 }
 
 /// The sessions that meet the selection of `asked`, the earliest first. `all` has the whole store.
+///
+/// A break can follow its trade after the selection. So with `is_trades`, a session has its later runs too, and at NYSE the
+/// sessions after a failover follow with an empty window.
 pub(super) fn selected(
     all: &mut Answer,
     asked: &Answer,
     sequences: Option<(u64, u64)>,
+    is_trades: bool,
 ) -> Result<Vec<Session>, StoreError> {
     let (from_ns, to_ns) = asked.selected_times().unwrap_or(ALL_TIMES);
     if let Some(file) = asked.notes().message_file() {
@@ -91,7 +113,7 @@ pub(super) fn selected(
 
     let stored = segment_times(all);
     let streams: HashMap<&str, usize> = all.streams().iter().map(|info| info.key.as_str()).zip(0..).collect();
-    let mut sessions = Vec::new();
+    let mut sessions: Vec<Session> = Vec::new();
     for numbering in numberings.iter() {
         let mut runs = Vec::new();
         for key in numbering.runs.iter().map(|run| &*run.key) {
@@ -100,12 +122,25 @@ pub(super) fn selected(
         }
         runs.last_mut().into_iter().for_each(|run| run.is_before_restart = numbering.is_before_restart);
 
+        let Some(run) = runs.first() else { continue };
+        let follows_failover = sessions.last().is_some_and(|before| {
+            let is_same_day = run.times.0 < Calendar::new(false).times(before.times.1).end;
+            name_and_run(&before.runs[0].key).0 == name_and_run(&run.key).0 && is_same_day
+        });
+        let mut read_on = |runs: Vec<Run>| {
+            if is_trades && follows_failover && Plain::of(&runs[0].key) == Some(Plain::Pillar) {
+                let window = Window { first: None, last: 0, times: None, is_before_late: false };
+                sessions.push(Session { times: runs[0].times, runs, window, until_ns: None });
+            }
+        };
+
         let is_selected = |run: &Run| asked.has_selected(&run.key);
         let Some((first, last)) = runs.iter().position(is_selected).zip(runs.iter().rposition(is_selected)) else {
+            read_on(runs);
             continue;
         };
-        let is_continued = last + 1 < runs.len();
-        runs.truncate(last + 1);
+        let later_runs = runs.split_off(last + 1);
+        let is_continued = !later_runs.is_empty();
         let begin = &runs[first];
         let end = &runs[last];
         let (from_ns, to_ns) = asked.selected_times_of(&end.key);
@@ -128,9 +163,10 @@ pub(super) fn selected(
             }
         }
         if to_ns < from_ns.max(begin.outer_times.0) || until_ns < from_ns || highest < first {
+            read_on(runs.into_iter().chain(later_runs).collect());
             continue;
         }
-        let is_instant = first == last || from_ns == to_ns;
+        let is_instant = !is_trades && (first == last || from_ns == to_ns);
         if window_times.is_some() {
             first = highest_until(lookup, &runs, from_ns.saturating_sub(1), FIRST_STEP_NS)?.saturating_add(1);
             // The newest messages can be those of a slow side, which higher numbers have overtaken.
@@ -140,7 +176,11 @@ pub(super) fn selected(
         let late = runs.iter().filter_map(|run| asked.last_late_message(&run.key)).max().filter(|&late| late > last);
         let last = late.filter(|_| !is_instant).unwrap_or(last);
         let first = (!is_instant).then_some(first.max(begin.sequences.0));
-        let window = Window { first, last, times: window_times, is_before_late: is_instant && late.is_some() };
+        let mut window = Window { first, last, times: window_times, is_before_late: is_instant && late.is_some() };
+        if is_trades && is_continued {
+            window.last = last.min(end.sequences.1);
+            runs.extend(later_runs);
+        }
         sessions.push(Session { runs, times, window, until_ns: Some(until_ns) });
     }
     sessions.sort_by_key(|session| session.times);
