@@ -16,7 +16,7 @@ const ADVICE: &[(&[&str], &[&str], &str)] = &[
     (
         &["feed decode"],
         &["--symbol", "--table", "--schema", "--time", "--limit"],
-        "\"store query\" selects messages, also from a capture: \"sluice store query FILE --table trade --symbol AAPL\"",
+        "\"store query\" selects messages, also from a capture: \"sluice store query FILE --table trades --symbol AAPL\"",
     ),
     (
         &["feed bench"],

@@ -96,7 +96,7 @@ def columns(site):
 def itch_day(random):
     """Return the messages of a day, from 04:00 to 20:00. Each day has the same ids, but other symbols for its numbers."""
     symbols = random.sample([b"AAPL    ", b"MSFT    ", b"BRK.A   "], 3)
-    messages, orders, trades = [], [], []
+    messages, orders, trades = [], {}, []
 
     def add(kind, stock, form, *values):
         time = (4 * HOUR + len(messages) * 55 * SECOND).to_bytes(6, "big")
@@ -110,7 +110,12 @@ def itch_day(random):
         price, size, side = random.randint(1, 10**7), random.randint(1, 500), random.choice((b"B", b"S"))
         if kind in "UEC":
             # Some orders are older than the file.
-            order, stock = random.choice(orders) if orders and number % 17 else (10**6 + number, stock)
+            order = random.choice(list(orders)) if orders and number % 17 else 10**6 + number
+            stock, left = orders.pop(order, (stock, 0))
+            if kind != "U" and left > size:
+                orders[order] = stock, left - size
+            elif kind != "U" and left:
+                size = left
         if kind in "AF":
             more = (b"MPID",) * (kind == "F")
             add(kind.encode(), stock, "QcI8sI" + "4s" * len(more), number, side, size, symbols[stock - 1], price, *more)
@@ -126,7 +131,8 @@ def itch_day(random):
             add(b"Q", stock, "Q8sIQc", size * (number % 2), symbols[stock - 1], price, number, b"O")
         elif trades:
             add(b"B", *random.choice(trades))
-        orders += [(number, stock)] * (kind in "AFU")
+        if kind in "AFU":
+            orders[number] = stock, size
         trades += [(stock, "Q", number)] * (kind in "ECPQ")
     add(b"S", 0, "c", b"C")
     return messages

@@ -6,20 +6,19 @@ use crate::config::capture::protocols::{ABOUT, ASSUMED_HEARTBEATS, About, SILENT
 use crate::units::NANOS_PER_SECOND;
 
 const SBE: &str = "with the venue's SBE schema";
-const LAYOUT: &str = "with your own layout";
 
 /// The protocols whose messages become typed tables.
 const DECODED: [(&str, &str); 10] = [
-    ("iex-tp", "built in, with `trades`"),
-    ("moldudp64", "built in for Nasdaq ITCH 5.0, with `trades`"),
-    ("cme-mdp3", "with the venue's SBE schema, with `trades`"),
+    ("iex-tp", "built in, with `trades` and `book`"),
+    ("moldudp64", "built in for Nasdaq ITCH 5.0, with `trades` and `book`"),
+    ("cme-mdp3", "with the venue's SBE schema, with `trades` and `book`"),
     ("b3-umdf", SBE),
     ("coinbase-derivatives", SBE),
     ("deribit", SBE),
     ("memoir", SBE),
     ("optiq", SBE),
-    ("cboe-pitch", LAYOUT),
-    ("nyse-pillar", LAYOUT),
+    ("cboe-pitch", "`trades` and `book` of the US equities; each field with your own layout"),
+    ("nyse-pillar", "`trades` and `book` of the Integrated Feed; each field with your own layout"),
 ];
 
 pub(super) fn markdown() -> String {

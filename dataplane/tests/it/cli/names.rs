@@ -112,7 +112,7 @@ fn a_wrong_command_gets_its_next_step() {
         ("store query s --from 5", "--time 2024"),
         ("store query s -o x.csv", "sluice store export PATH --out FILE"),
         ("store query s --count 5", "the name of this flag is --limit"),
-        ("feed decode x --symbol AAPL", "sluice store query FILE --table trade --symbol AAPL"),
+        ("feed decode x --symbol AAPL", "sluice store query FILE --table trades --symbol AAPL"),
         ("feed replay x --interface lo", "sluice feed play FILE --interface IF"),
         ("feed gaps x --protocol itch", "did you mean moldudp64?"),
         ("top --json", "sluice stat --json"),

@@ -553,14 +553,9 @@ fn definition(instrument: u8, feed_types: &[[u8; 4]]) -> Vec<u8> {
 fn a_book_of_cme_has_the_depth_of_its_definition() {
     let [new, delete] = [0, 2];
     // The depth in two definitions, and the bids that remain. A depth below 1 counts as none.
-    for (first, second, want) in [
-        (10, 10, "101,100"),
-        (127, 127, "101,100"),
-        (2, 2, "101,"),
-        (10, 2, "101,"),
-        (2, 10, "101,100"),
-        (0, -1i8, ","),
-    ] {
+    for (first, second, want) in
+        [(10, 10, "1.01,1"), (127, 127, "1.01,1"), (2, 2, "1.01,"), (10, 2, "1.01,"), (2, 10, "1.01,1"), (0, -1i8, ",")]
+    {
         let Some(folder) = real() else { return };
         let define = |depth: i8| definition(1, &[[b'G', b'B', b'X', depth as u8], *b"GBI\x02"]);
         let messages = [
@@ -606,7 +601,7 @@ fn a_book_of_cme_stands_only_if_its_counter_follows() {
     assert!(told.contains("3 instruments may be X"), "{told}");
 
     write(folder, "cme-mdp3/g2/r0", 1, 1, &[definition(2, &[])]);
-    assert_eq!(brief(folder, "store --schema cme.xml --symbol X --limit 1"), ["2 X,partial,20,1,1,,,,0.01"]);
+    assert_eq!(brief(folder, "store --schema cme.xml --symbol X --limit 1"), ["2 X,partial,0.2,1,1"]);
 }
 
 #[test]
@@ -615,14 +610,18 @@ fn a_feed_without_a_book_is_refused_unless_its_schema_has_that_message() {
     let folder = folder.path();
     write(folder, IEX, 0, 1, &[trade("AWP", 1, 1)]);
     for (flags, want) in [
-        ("--table book", "ITCH 5.0, IEX DEEP, or CME"),
         ("--table trade --levels 2", "table book has levels"),
-        ("--table bbo", "also have book"),
+        ("--table bbo", "also have trades and book"),
         ("--table book --arrival 1", "by time or by sequence number"),
         ("--table book --format hex", "no records"),
     ] {
         let (_, told) = run(folder, 2, &format!("store query store {flags}"));
         assert!(told.contains(want), "{flags}: {told}");
+    }
+    add_segment(&folder.join("cme"), "cme-mdp3/r0", [(1, MIDNIGHT, bid(1, 1, 0, 1, 10))]);
+    for table in ["book", "trades"] {
+        let (_, told) = run(folder, 2, &format!("store query cme --table {table}"));
+        assert!(told.contains(&format!("has no {table}")) && told.contains("with --schema"), "{told}");
     }
     let own = r#"<message id="1" name="book"><field name="own" type="uint8"/></message>"#;
     fs::write(folder.join("s.xml"), layouts::schema(0, "", own)).expect("written");

@@ -5,6 +5,7 @@ mod built_in;
 #[cfg(feature = "parquet")]
 mod cases;
 mod first_rows;
+mod flows;
 #[cfg(feature = "parquet")]
 pub mod lake;
 mod layouts;
@@ -12,6 +13,7 @@ mod sbe;
 mod select;
 #[cfg(feature = "parquet")]
 mod trades;
+mod venues;
 
 use std::path::{Path, PathBuf};
 

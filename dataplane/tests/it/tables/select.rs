@@ -144,7 +144,7 @@ fn query_export_and_http_have_the_same_rows() {
         lines.ends_with("\"symbol\":\"IBM\",\"size\":\"100\",\"price\":\"0.0004\",\"trade_id\":\"0\"}}]}\n"),
         "{lines}"
     );
-    assert_eq!(server.curl("?table=trades", &[]).1, 400);
+    assert_eq!(server.curl("?table=quotes", &[]).1, 400);
     // A client cannot name a file of the server.
     assert_eq!(server.curl("?table=trade&schema=store", &[]).1, 400);
 
@@ -156,7 +156,6 @@ fn query_export_and_http_have_the_same_rows() {
 fn a_wrong_selection_says_what_helps() {
     let folder = trades();
     for (code, arguments, want) in [
-        (2, "--table trades", "  sluice store tables store --out lake --feed iex --box local\n"),
         (2, "--table quotes", "did you mean quote?"),
         (2, "--table x", "the tables are trade, trade_break, quote,"),
         (2, "--table system_event --symbol AWP", "the table system_event names no instrument"),

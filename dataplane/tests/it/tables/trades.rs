@@ -36,16 +36,15 @@ fn convert(folder: &Path, code: i32, file: &str, lake: &str) -> String {
 }
 
 #[test]
-fn hints_and_hidden_trades_name_the_view() {
+fn hints_and_hidden_trades_name_the_table_of_all_trades() {
     let folder = inputs();
-    for (code, command) in [
-        (2, "2025-07-17.itch"),
-        (2, "store query 2025-07-17.itch --table trades"),
-        (0, "store query 2025-07-17.itch --table trade"),
-        (0, "store export 2025-07-17.itch --table trade --out trades.csv"),
+    for (code, command, want) in [
+        (2, "2025-07-17.itch", "--table trades"),
+        (0, "store query 2025-07-17.itch --table trade", "the table \"trades\" has all"),
+        (0, "store export 2025-07-17.itch --table trade --out trades.csv", "the table \"trades\" has all"),
     ] {
         let (_, told) = run(folder.path(), code, command);
-        assert!(told.contains("view \"trades\"") && told.contains("store tables"), "{command}: {told}");
+        assert!(told.contains(want), "{command}: {told}");
     }
     for (name, key, warns) in [("tops", IEX, false), ("plus", "iex-tp/0x8005/1/0x42870000/r0", true)] {
         add_segment(&folder.path().join(name), key, [(1, MIDNIGHT, trade("AWP", 1, 1))]);

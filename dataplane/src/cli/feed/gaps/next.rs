@@ -34,7 +34,7 @@ pub(super) fn print(settings: &Settings, judged: &Judged) {
             (format!("feed arbitrate {input} --out merged"), "merge the sides into a store")
         }
         () if verdict.has_losses() => (format!("feed gaps {input} --csv"), "list each gap"),
-        () if is_one && has_trades => (format!("store query {input} --table trade --limit 5"), "show trades"),
+        () if is_one && has_trades => (format!("store query {input} --table trades --limit 5"), "show trades"),
         () if is_one => (format!("feed decode {input} | head"), "show messages"),
         () => (format!("feed arbitrate --side-a {input} --out merged"), "store the messages"),
     };

@@ -60,7 +60,7 @@ fn by_content(bytes: &[u8]) -> Option<(&'static str, &'static str)> {
         return Some((
             "a file of NASDAQ ITCH messages without packets or sequence numbers",
             "it cannot show gaps; \"sluice feed arbitrate FILE --out day --zstd 1\" makes a store; \
-             \"sluice store tables FILE --out lake --feed itch --box files\" writes the tables for the SQL view \"trades\"",
+             \"sluice store query FILE --table trades\" prints its trades",
         ));
     }
     let text = crate::text_file::decode(bytes).lossy();
