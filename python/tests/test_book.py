@@ -68,7 +68,7 @@ def cme_entries(capture: bytes) -> Iterator[tuple[int, int, int, bytes]]:
             rest = rest[size:]
 
 
-def es_trades(capture: bytes) -> Iterator[tuple[object, ...]]:
+def es_trades(capture: bytes) -> Iterator[tuple[int, Decimal, int, Quote]]:
     """Yield each trade of ES with the best prices before the first entry of its packet and time, without sluice."""
     sides: dict[bytes, list[Decimal | None]] = {b"0": [None] * 10, b"1": [None] * 10}
     before: dict[tuple[int, int], Quote] = {}
@@ -77,7 +77,7 @@ def es_trades(capture: bytes) -> Iterator[tuple[object, ...]]:
         units, size, instrument, level, action, side = struct.unpack_from("<qii8xBBc", entry)
         price = Decimal(units).scaleb(-9)
         if instrument == ES and template == 48:
-            yield ES, time_ns, price, size, *quote
+            yield time_ns, price, size, quote
         elif instrument == ES and side in sides:
             old = sides[side]
             new, change, delete = [price, *old[level - 1 : -1]], [price, *old[level:]], [*old[level:], None]
@@ -133,12 +133,10 @@ class Manual(Case):
         return ended
 
     def check(self, shell: str, query: str, want: Sequence[tuple[object, ...]]) -> None:
-        """Run the commands and the SQL that they write, and compare the rows of the query."""
+        """Run the commands, and compare the rows of the query."""
         self.execute("sh", "-ec", shell)
         with duckdb.connect() as engine:
             engine.execute(f"set file_search_path = '{self.folder}'")
-            for file in self.folder.glob("*.sql"):
-                engine.execute(file.read_text())
             for row, right in zip(engine.sql(query).fetchall(), want, strict=True):
                 self.assertEqual(row, right)
 
@@ -174,20 +172,21 @@ class Manual(Case):
         quotes = published("sequence")
         _, *trades = csv.reader((REAL / "arl.trades.csv").read_text().splitlines())
         want = [
-            (1108, int(time_ns), Decimal(price), int(size), *standing(quotes, int(sequence) - 1), "complete")
+            ("ARL", int(time_ns), Decimal(price), int(size), *standing(quotes, int(sequence) - 1), "complete")
             for sequence, time_ns, price, size, _ in trades
         ]
-        shell, _, query = blocks("Trades with their quotes")[:3]
+        shell, query = blocks("Trades with their quotes")
         self.check(shell, query, want)
 
     def test_trades_of_cme_have_the_quotes_of_another_decoder(self) -> None:
         (self.folder / "es.pcap").write_bytes(with_definition(self.capture))
-        _, shell, query = blocks("Trades with their quotes")[:3]
-        want = [(*trade, "complete") for trade in es_trades(self.capture)]
+        shell, query = blocks("Trades with their quotes")
+        want = [
+            ("ESU9", time_ns, price / 100, size, *(side and side / 100 for side in quote), "complete")
+            for time_ns, price, size, quote in es_trades(self.capture)
+        ]
         self.assertGreater(len(want), 800)
-        self.check(shell, f"from ({query}) where instrument = {ES}", want)
-        scaled = f"select distinct price from venue.trades where instrument = {ES} and raw_price = 292650"
-        self.check("", scaled, [(Decimal("2926.50"),)])
+        self.check(shell.replace(DAY, "es.pcap --schema cme.xml"), f"from ({query}) where name = 'ESU9'", want)
 
     def test_a_capture_leads_to_a_plot(self) -> None:
         shell, plot = blocks("From a file to a plot")

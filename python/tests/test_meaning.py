@@ -139,16 +139,18 @@ class Arguments(Case):
         self.assertEqual(pa.table(self.store.scan("book", sequence=1, **EASY)), empty)
 
 
-def quoted_trades(store: sluice.Store) -> list[tuple[int, ...]]:
+def quoted_trades(store: sluice.Store, key_of_run: str) -> list[tuple[int, ...]]:
     """Return the sequence, id, bid and ask of each trade, from the bytes of TOPS 1.6 or DEEP 1.0. Absent is -1."""
     quotes: dict[object, tuple[int, int]] = {}
     books: dict[object, dict[bytes, set[int]]] = defaultdict(lambda: {b"8": set(), b"5": set()})
     trades: list[tuple[int, ...]] = []
-    for stream, sequence, body in pl.DataFrame(store.query()).select("stream", "sequence", "body").rows():
+    for stream, sequence, body in pl.DataFrame(store.query(key_of_run)).select("stream", "sequence", "body").rows():
         key = (stream, body[10:18])
         kind = body[:1]
         if kind == b"T":
             trades.append((sequence, *struct.unpack_from("<q", body, 30), *quotes.get(key, (-1, -1))))
+        elif kind == b"B":
+            trades = [trade for trade in trades if trade[1:2] != struct.unpack_from("<q", body, 30)]
         elif kind == b"Q":
             bid, ask = struct.unpack_from("<qq", body, 22)
             quotes[key] = (bid or -1, ask or -1)
@@ -166,28 +168,17 @@ class Recipe(Case):
     """The manual's join for IEX."""
 
     def test_each_trade_gets_the_quote_before_it(self) -> None:
-        run("feed", "arbitrate", DATA / "iex/20180127_IEXTP1_TOPS1.6.pcap.gz", "--out", self.folder / "day")
-        run("feed", "arbitrate", DATA / "iex/DEEP10.first-7884.pcap.gz", "--out", self.folder / "deep")
-        names: dict[str, Any] = {}
-        for code, price in zip(blocks("IEX's trades with their quotes in pandas"), ("price", "px_00"), strict=True):
-            with contextlib.chdir(self.folder), caught():
-                exec(code, names)
-                want = quoted_trades(names["store"])
-            joined = names["joined"]
-            prices = [(joined[f"{side}_{price}"] * 10_000).round().fillna(-1) for side in ("bid", "ask")]
-            self.assertTrue(any(row[2] > 0 for row in want))
-            for got, right in zip(
-                sorted(zip(joined._sequence, joined.trade_id, *prices, strict=True)), want, strict=True
-            ):
-                self.assertEqual(got, right)
-        self.assertRaisesRegex(ValueError, 'the table "quote"', sluice.store(self.folder / "day").table, "book")
+        query = blocks("Trades with their quotes")[1]
+        for name, capture in ("tops", "20180127_IEXTP1_TOPS1.6.pcap.gz"), ("deep", "DEEP10.first-7884.pcap.gz"):
+            store = self.folder / name
+            run("feed", "arbitrate", DATA / "iex" / capture, "--out", store)
+            last_run = sluice.store(store).streams[-1].key
+            for table in "trades", "book":
+                flags = "--stream", last_run, "--partial", "--force", "--out", self.folder / f"{table}.parquet"
+                run("store", "export", store, "--table", table, *flags)
 
-    def test_the_join_in_sql_finds_the_same_quotes(self) -> None:
-        run("feed", "arbitrate", DATA / "iex/20180127_IEXTP1_TOPS1.6.pcap.gz", "--out", self.folder / "day")
-        for table in "trade", "quote":
-            run("store", "export", self.folder / "day", "--table", table, "--out", self.folder / f"{table}s.parquet")
-        query = blocks("IEX's trades with their quotes")[1].split('"""')[1]
-        with contextlib.chdir(self.folder), duckdb.connect() as engine:
-            rows = engine.sql(query).select("coalesce(bid * 10000, -1), coalesce(ask * 10000, -1)").fetchall()
-        for got, right in zip(rows, quoted_trades(sluice.store(self.folder / "day")), strict=True):
-            self.assertEqual(got, right[2:])
+            with contextlib.chdir(self.folder), duckdb.connect() as engine, caught():
+                rows = engine.sql(query).select("coalesce(bid_px_00 * 10000, -1), coalesce(ask_px_00 * 10000, -1)")
+                want = [trade[2:] for trade in quoted_trades(sluice.store(store), last_run)]
+                self.assertEqual(rows.fetchall(), want)
+            self.assertTrue(any(bid > 0 for bid, _ in want))

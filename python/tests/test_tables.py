@@ -92,7 +92,7 @@ class Tables(Case):
         with caught() as warnings:
             self.assertEqual(store.table("trade").num_rows, 35)
             store.scan("trade")
-        self.assertEqual(['view "trades"' in str(warning.message) for warning in warnings], [True, True])
+        self.assertEqual(['table "trades"' in str(warning.message) for warning in warnings], [True, True])
 
     def test_accepted_gaps_warn_and_damage_raises(self) -> None:
         with caught() as warnings:

@@ -183,7 +183,7 @@ impl Venue {
             Venue::DeepPlus => vec![bytes![[b'S', code], [0; 8]]],
             Venue::Pitch => vec![of_pitch(if code == b'O' { 0x97 } else { 0x2d }, 0, &[])],
             Venue::Pillar if code == b'O' => (0..SYMBOLS.len()).map(|stock| mapping(stock, SCALES[stock])).collect(),
-            Venue::Pillar => Vec::new(),
+            Venue::Pillar => pillar(Event::Clear, OPEN + events.len() as i64 * STEP_NS),
         };
 
         let mut all = Vec::from_iter(system_event(b'O').into_iter().map(|message| (OPEN - SECOND, message)));
@@ -351,6 +351,12 @@ fn each_row_of_a_flow_with_losses_is_equal_or_marked() {
             is_early && levels.concat().is_empty()
         };
         assert_eq!(check_book(&model, &rows), model.books.len() - model.books.iter().filter(is_early).count());
+
+        for (name, column) in [("trades", 2), ("book", 6)] {
+            let mut rows = table(folder, 0, &format!("whole --table {name}"));
+            rows.retain(|row| row[column] == SYMBOLS[1]);
+            assert_eq!(table(folder, 0, &format!("whole --table {name} --symbol {}", SYMBOLS[1])), rows);
+        }
 
         // A packet has the messages of one time.
         let mut random = rand_pcg::Pcg64Mcg::seed_from_u64(seed);

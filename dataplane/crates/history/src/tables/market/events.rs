@@ -247,6 +247,12 @@ impl Market {
         Ok(())
     }
 
+    /// A new order of an instrument that is not followed, at a venue whose later messages name only the order. It joins no level.
+    #[inline(always)]
+    pub fn keep(&mut self, index: usize, id: u64, size: u32) -> Result<(), StoreError> {
+        self.insert(index, id, None, 0, size).map(drop)
+    }
+
     /// Changes an order of the instrument that the message has `named`, if it names one. Returns its instrument and its last state.
     #[inline(always)]
     pub fn change(

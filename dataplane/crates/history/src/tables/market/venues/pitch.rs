@@ -153,6 +153,7 @@ impl Pitch {
                 _ => (number(15), long(27) as i64, 35),
             };
             return match kind {
+                ADD_SHORT | ADD_LONG | ADD_EXPANDED if !market.is_followed(index) => market.keep(index, long(6), size),
                 ADD_SHORT | ADD_LONG | ADD_EXPANDED => market.add(index, long(6), Side::of(message[14]), price, size),
                 // Its side is always `B`.
                 _ => market.trade(Some(index), trade(long(end), Some(price), size)),
