@@ -20,6 +20,9 @@ const BATCHES_AHEAD: usize = 4;
 /// A batch is in the cache of the other thread's CPU. This is about 40 messages.
 const PREFETCH_BYTES: usize = 1_280;
 
+/// The start of a message, with the ids and the side of each venue's orders.
+pub(super) type Peeked = [u8; 40];
+
 #[derive(Clone, Copy)]
 pub(super) struct Head {
     pub sequence: u64,
@@ -73,15 +76,29 @@ impl Batch {
 
 /// The schema of a venue whose rules read plain bytes. Its check of lengths and values would take a quarter of the first thread's time.
 pub(super) struct Check {
-    pub stream: Stream,
-    pub layout: Arc<Layout>,
+    stream: Stream,
+    layout: Arc<Layout>,
+    /// By the type byte: a length that has passed, if the length alone decides for that type.
+    passed: [usize; 256],
 }
 
 impl Check {
-    fn mark(&self, batch: &mut Batch) {
+    pub fn new(stream: Stream, layout: Arc<Layout>) -> Check {
+        Check { stream, layout, passed: [0; 256] }
+    }
+
+    fn mark(&mut self, batch: &mut Batch) {
         for head in &mut batch.heads {
             let body = &batch.bodies[head.start as usize..head.end as usize];
-            head.is_checked = self.stream.is_message(&self.layout, body);
+            let Some(passed) = body.first().map(|kind| &mut self.passed[usize::from(*kind)]) else { continue };
+            head.is_checked = *passed == body.len();
+            if !head.is_checked && self.stream.is_message(&self.layout, body) {
+                head.is_checked = true;
+                let block = self.stream.by_type(&self.layout, body).map(|(template, _)| &template.block);
+                if block.is_some_and(|block| block.limits.is_empty() && block.tail.is_empty()) {
+                    *passed = body.len();
+                }
+            }
         }
     }
 }
@@ -113,7 +130,7 @@ impl ReadAhead {
         store: &Path,
         reader: Arc<Mutex<Answer>>,
         key: &str,
-        check: Option<Check>,
+        mut check: Option<Check>,
     ) -> Result<ReadAhead, StoreError> {
         let mut answer = reader.lock().expect("no reader has panicked");
         answer.select(&Selection::of_stream(key))?;
@@ -126,7 +143,7 @@ impl ReadAhead {
                 let heads = Vec::with_capacity(BATCH_MESSAGES);
                 let mut batch = Batch { heads, bodies: Vec::with_capacity(2 * BATCH_BYTES), last: None };
                 read_store(&mut reader.lock().expect("no reader has panicked"), &mut batch);
-                if let Some(check) = &check {
+                if let Some(check) = &mut check {
                     check.mark(&mut batch);
                 }
                 let is_last = matches!(batch.last, Some(Ok(Item::End)));
@@ -140,10 +157,11 @@ impl ReadAhead {
         Ok(ReadAhead { batches: Mutex::new(batches), batch: Batch::default(), next: 0, _thread: Joined(Some(thread)) })
     }
 
-    /// The message that comes so many steps after the next one, if it is in the same batch.
+    /// The bytes from the start of the message that comes so many steps after the next one, if they are in the same batch.
+    /// They can be more than the message, so that no branch depends on its length.
     #[inline(always)]
-    pub fn peek(&self, steps: usize) -> Option<&[u8]> {
-        self.batch.heads.get(self.next + steps).map(|head| self.batch.body(head))
+    pub fn peek(&self, steps: usize) -> Option<&Peeked> {
+        self.batch.bodies.get(self.batch.heads.get(self.next + steps)?.start as usize..)?.first_chunk()
     }
 
     /// It must not be called after [`Item::End`].

@@ -264,7 +264,7 @@ impl MarketAnswer {
             current.replay.end(&mut self.market);
             return self.end_session();
         };
-        let check = || Check { stream: current.stream.clone(), layout: self.streams.layout.clone() };
+        let check = || Check::new(current.stream.clone(), self.streams.layout.clone());
         let check = current.replay.venue.needs_check().then(check);
         current.run = Some(ReadAhead::start(&self.store, self.reader.clone(), &run.key, check)?);
         current.stream.run = name_and_run(&run.key).1;

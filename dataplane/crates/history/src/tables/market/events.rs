@@ -218,19 +218,27 @@ impl Market {
         }
 
         let Consumer::Book(books) = &self.consumer else { return };
-        let book = |hint: &Hint| {
-            let of_order = || Some(self.generations[self.orders.get(hint.id)?.generation()] as usize);
-            hint.instrument.or_else(of_order).filter(|index| is_followed(*index)).map(|index| &books.all[index])
-        };
-        if let Some(book) = ahead(BOOK_AHEAD).as_ref().and_then(book) {
-            book.sides.iter().for_each(|levels| prefetch_after(levels, 0));
+        if let Some(hint) = ahead(BOOK_AHEAD)
+            && let Some(index) = self.hinted(&hint)
+        {
+            books.all[index].sides.iter().for_each(|levels| prefetch_after(levels, 0));
         }
         if let Some(hint) = ahead(LEVELS_AHEAD)
-            && let Some(book) = book(&hint)
+            && let Some(index) = self.hinted(&hint)
         {
             let side = self.orders.get(hint.id).and_then(Order::side);
-            book.prefetch_levels(side.unwrap_or(if hint.is_buy { Side::Bid } else { Side::Ask }));
+            books.all[index].prefetch_levels(side.unwrap_or(if hint.is_buy { Side::Bid } else { Side::Ask }));
         }
+    }
+
+    /// The instrument of a later message, if it is followed.
+    #[inline(always)]
+    fn hinted(&self, hint: &Hint) -> Option<usize> {
+        let index = match hint.instrument {
+            Some(index) => index,
+            None => self.generations[self.orders.get(hint.id)?.generation()] as usize,
+        };
+        self.instruments.get(index)?.is_followed.then_some(index)
     }
 
     /// A new order.

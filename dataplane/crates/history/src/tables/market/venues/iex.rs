@@ -2,6 +2,7 @@
 
 use super::field;
 use crate::store::StoreError;
+use crate::tables::market::ahead::Peeked;
 use crate::tables::market::events::{Change, Hint, Market};
 use crate::tables::market::levels::Side;
 use crate::tables::market::trades::Trade;
@@ -19,8 +20,8 @@ pub(in super::super) enum Iex {
 }
 
 #[inline(always)]
-pub(super) fn hint(message: &[u8], market: &Market) -> Option<Hint> {
-    let id = u64::from_le_bytes(*message.get(18..)?.first_chunk()?);
+pub(super) fn hint(message: &Peeked, market: &Market) -> Option<Hint> {
+    let id = u64::from_le_bytes(field(message, 18));
     let instrument = Some(market.find(i64::from_le_bytes(field(message, 10)))?);
     Some(Hint { instrument, id, new_id: None, is_buy: message[1] == b'8' })
 }

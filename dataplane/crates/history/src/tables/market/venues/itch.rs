@@ -4,6 +4,7 @@
 
 use super::field;
 use crate::store::StoreError;
+use crate::tables::market::ahead::Peeked;
 use crate::tables::market::calendar::Calendar;
 use crate::tables::market::events::{Change, Hint, Market};
 use crate::tables::market::levels::{Side, symbol_text};
@@ -17,11 +18,10 @@ pub(in super::super) struct Itch {
 }
 
 #[inline(always)]
-pub(super) fn hint(message: &[u8]) -> Option<Hint> {
-    let id = u64::from_be_bytes(*message.get(11..)?.first_chunk()?);
-    let new_id = message[19..].first_chunk().filter(|_| message[0] == b'U').map(|id| u64::from_be_bytes(*id));
+pub(super) fn hint(message: &Peeked) -> Hint {
+    let [id, new_id] = [11, 19].map(|at| u64::from_be_bytes(field(message, at)));
     let instrument = Some(u16::from_be_bytes(field(message, 1)).into());
-    Some(Hint { instrument, id, new_id, is_buy: message.get(19) == Some(&b'B') })
+    Hint { instrument, id, new_id: (message[0] == b'U').then_some(new_id), is_buy: message[19] == b'B' }
 }
 
 impl Itch {
@@ -36,6 +36,9 @@ impl Itch {
         let stock = usize::from(u16::from_be_bytes(field(message, 1)));
         if self.symbols.len() <= stock {
             self.add_stocks(stock, market)?;
+        }
+        if !market.is_followed(stock) && !matches!(message[0], b'P' | b'Q') {
+            return Ok(());
         }
 
         let long = |at| u64::from_be_bytes(field(message, at));

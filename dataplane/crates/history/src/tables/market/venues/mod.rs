@@ -154,9 +154,12 @@ impl Venue {
     #[inline(always)]
     pub fn prefetch(&self, run: &ReadAhead, market: &Market) {
         match self {
-            Venue::Itch(_) => market.prefetch(|steps| itch::hint(run.peek(steps)?)),
+            Venue::Itch(_) => market.prefetch(
+                #[inline(always)]
+                |steps| run.peek(steps).map(itch::hint),
+            ),
             Venue::Iex(Iex::Orders) => market.prefetch(|steps| iex::hint(run.peek(steps)?, market)),
-            Venue::Pitch(_) => market.prefetch(|steps| pitch::hint(run.peek(steps)?, market)),
+            Venue::Pitch(_) => market.prefetch(|steps| Some(pitch::hint(run.peek(steps)?, market))),
             Venue::Pillar(_) => market.prefetch(|steps| pillar::hint(run.peek(steps)?, market)),
             Venue::Iex(_) | Venue::Cme(_) => {}
         }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::field;
 use super::plain::Class;
 use crate::store::StoreError;
+use crate::tables::market::ahead::Peeked;
 use crate::tables::market::calendar::nearest_second;
 use crate::tables::market::definitions::Definitions;
 use crate::tables::market::events::{Change, Hint, Market};
@@ -96,12 +97,15 @@ pub(super) fn amends(message: &[u8]) -> bool {
 }
 
 #[inline(always)]
-pub(super) fn hint(message: &[u8], market: &Market) -> Option<Hint> {
-    let id = u64::from_le_bytes(*message.get(16..)?.first_chunk()?);
-    let new_id =
-        message[24..].first_chunk().filter(|_| kind(message) == Some(REPLACE)).map(|id| u64::from_le_bytes(*id));
+pub(super) fn hint(message: &Peeked, market: &Market) -> Option<Hint> {
+    let [id, new_id] = [16, 24].map(|at| u64::from_le_bytes(field(message, at)));
     let instrument = Some(market.find(u32::from_le_bytes(field(message, 8)).into())?);
-    Some(Hint { instrument, id, new_id, is_buy: message.get(32) == Some(&b'B') })
+    Some(Hint {
+        instrument,
+        id,
+        new_id: (kind(message) == Some(REPLACE)).then_some(new_id),
+        is_buy: message[32] == b'B',
+    })
 }
 
 impl Pillar {

@@ -5,6 +5,7 @@
 use super::field;
 use super::plain::Class;
 use crate::store::StoreError;
+use crate::tables::market::ahead::Peeked;
 use crate::tables::market::calendar::{Calendar, nearest_second};
 use crate::tables::market::events::{Change, Hint, Market};
 use crate::tables::market::levels::Side;
@@ -94,10 +95,10 @@ fn padded(symbol: &[u8]) -> [u8; 8] {
 }
 
 #[inline(always)]
-pub(super) fn hint(message: &[u8], market: &Market) -> Option<Hint> {
-    let id = u64::from_le_bytes(*message.get(6..)?.first_chunk()?);
+pub(super) fn hint(message: &Peeked, market: &Market) -> Hint {
+    let id = u64::from_le_bytes(field(message, 6));
     let instrument = symbol(message).and_then(|symbol| market.find(i64::from_le_bytes(padded(symbol))));
-    Some(Hint { instrument, id, new_id: None, is_buy: message.get(14) == Some(&b'B') })
+    Hint { instrument, id, new_id: None, is_buy: message[14] == b'B' }
 }
 
 /// The first of an execution id's nine digits in base 36 tells a match from a routed trade or an auction.
