@@ -111,8 +111,8 @@ class Tables(Case):
 
     def test_wrong_arguments_are_refused(self) -> None:
         store = sluice.store(whole())
-        with self.assertRaisesRegex(ValueError, "SQL view"):
-            store.table("trades")
+        with self.assertRaisesRegex(ValueError, "did you mean quote"):
+            store.table("quotes")
         with self.assertRaisesRegex(ValueError, "is empty"):
             store.table("trade", symbol=[])
         with self.assertRaisesRegex(ValueError, "line 1: this is not XML"):

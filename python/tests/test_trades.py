@@ -146,7 +146,7 @@ class Trades(Case):
         variables["SLUICE_PYTHON"] = sys.executable
         variables["PATH"] = os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"]])
         for script in "venues/cases.py", "evaluate/trades_of_a_symbol.py":
-            words = [sys.executable, CASES.parents[1] / script]
+            words = [sys.executable, str(CASES.parents[1] / script)]
             ended = subprocess.run(words, env=variables, capture_output=True, text=True, timeout=PATIENCE)
             self.assertEqual(ended.returncode, 0, ended.stdout + ended.stderr)
 

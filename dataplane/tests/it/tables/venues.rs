@@ -115,6 +115,32 @@ fn a_break_of_nyse_holds_across_a_failover_but_not_on_the_next_day() {
 }
 
 #[test]
+fn a_break_does_not_remove_a_later_trade_with_its_id() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let events = [EVENTS[0], EVENTS[1], EVENTS[5], Event::Execute(ORDER, 5, 11)];
+    Venue::Pillar.store(folder.path(), "store", &Venue::Pillar.messages(&events), &BTreeSet::new());
+    assert_eq!(numbers(&rows(folder.path(), 0, "store --table trades"), "size"), [5]);
+}
+
+#[test]
+fn orders_and_price_scales_do_not_outlive_a_gap_over_midnight() {
+    for (venue, want) in [(Venue::Pitch, json!([null, null])), (Venue::Pillar, json!([null, 70_000]))] {
+        let folder = tempfile::tempdir().expect("a folder");
+        let messages = venue.messages(&EVENTS[..3]);
+        let next_day = OPEN + 2 * STEP_NS;
+        let numbered = (1..).zip(messages).filter(|(_, (ns, _))| *ns <= next_day).map(|(sequence, (ns, body))| {
+            if ns == next_day { (sequence + 5_000, ns + 15 * 3_600 * SECOND, body) } else { (sequence, ns, body) }
+        });
+        add_segment(&folder.path().join("store"), venue.key(), numbered);
+
+        let rows = rows(folder.path(), 3, "store --table trades");
+        assert_eq!(json!([rows[0]["price"], rows[1]["price"]]), json!([10.0, null]));
+        assert_eq!(json!([rows[1]["symbol"], rows[1]["instrument"]]), want);
+        assert!(run(folder.path(), 3, "store query store --table book").0.contains("stale"));
+    }
+}
+
+#[test]
 fn a_mapping_of_nyse_holds_only_for_its_session() {
     let folder = tempfile::tempdir().expect("a folder");
     let folder = folder.path();

@@ -169,10 +169,11 @@ impl Layout {
         if let Some(place) = self.tables.iter().position(|table| Some(&table.name) == name) {
             return Ok(place);
         }
+        if [BOOK, TRADES].contains(&wanted) {
+            let what = format!("the table {wanted} has rows, but no records: choose CSV, JSON, Parquet or Arrow");
+            return Err(StoreError::Unsupported(what));
+        }
         let next = match near(wanted, &names) {
-            _ if [BOOK, TRADES].contains(&wanted) => {
-                format!("the table {wanted} has rows, but no records: choose CSV, JSON, Parquet or Arrow")
-            }
             _ if loose(wanted) == "trade" => format!("did you mean {TRADES}?"),
             _ if self.families.is_empty() => {
                 format!("sluice knows no message of this feed: {}", self.how_to_describe())

@@ -23,7 +23,6 @@ const PREFETCH_BYTES: usize = 1_280;
 /// The start of a message, with the ids and the side of each venue's orders.
 pub(super) type Peeked = [u8; 40];
 
-#[derive(Clone, Copy)]
 pub(super) struct Head {
     pub sequence: u64,
     pub capture_ns: i64,
@@ -37,7 +36,7 @@ pub(super) struct Head {
 }
 
 pub(super) enum Item<'a> {
-    Message(Head, &'a [u8]),
+    Message(&'a Head, &'a [u8]),
     Damage(Box<Damage>),
     End,
 }
@@ -78,13 +77,14 @@ impl Batch {
 pub(super) struct Check {
     stream: Stream,
     layout: Arc<Layout>,
-    /// By the type byte: a length that has passed, if the length alone decides for that type.
+    /// The type bytes whose values can all be used, and for each of them a length that has passed.
+    any_values: &'static [u8],
     passed: [usize; 256],
 }
 
 impl Check {
-    pub fn new(stream: Stream, layout: Arc<Layout>) -> Check {
-        Check { stream, layout, passed: [0; 256] }
+    pub fn new(stream: Stream, layout: Arc<Layout>, any_values: &'static [u8]) -> Check {
+        Check { stream, layout, any_values, passed: [0; 256] }
     }
 
     fn mark(&mut self, batch: &mut Batch) {
@@ -94,8 +94,7 @@ impl Check {
             head.is_checked = *passed == body.len();
             if !head.is_checked && self.stream.is_message(&self.layout, body) {
                 head.is_checked = true;
-                let block = self.stream.by_type(&self.layout, body).map(|(template, _)| &template.block);
-                if block.is_some_and(|block| block.limits.is_empty() && block.tail.is_empty()) {
+                if self.any_values.contains(&body[0]) {
                     *passed = body.len();
                 }
             }
@@ -179,7 +178,7 @@ impl ReadAhead {
         prefetch_after(head, PREFETCH_BYTES);
         prefetch_after(body, PREFETCH_BYTES);
         self.next += 1;
-        Ok(Item::Message(*head, body))
+        Ok(Item::Message(head, body))
     }
 }
 

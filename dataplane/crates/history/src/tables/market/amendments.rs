@@ -30,8 +30,8 @@ pub(super) struct Terms {
 
 #[derive(Clone, Copy)]
 pub(super) enum Amendment {
-    /// It removes each trade with its key.
-    Break,
+    /// It removes each trade with its key among so many earlier ones. A later trade can have the id again.
+    Break(u64),
     /// CME's cancellation names one of the entries that share an id, by size and price.
     Cancel(Terms),
     Correct(Terms),
@@ -39,7 +39,7 @@ pub(super) enum Amendment {
 
 #[derive(Default)]
 struct Amended {
-    is_broken: bool,
+    broken_before: u64,
     /// The lowest and the highest cancelled price.
     cancelled: Option<(Option<i64>, Option<i64>)>,
     last_correction: Option<Terms>,
@@ -59,9 +59,12 @@ impl Amendments {
 
     pub fn add(&mut self, key: Key, amendment: Amendment) -> Result<(), StoreError> {
         check_room(self.0.len(), OPEN_MAX, "breaks and corrections")?;
-        let (Amendment::Cancel(terms) | Amendment::Correct(terms)) = amendment else {
-            self.0.entry((key, None)).or_default().is_broken = true;
-            return Ok(());
+        let terms = match amendment {
+            Amendment::Cancel(terms) | Amendment::Correct(terms) => terms,
+            Amendment::Break(earlier) => {
+                self.0.entry((key, None)).or_default().broken_before = earlier;
+                return Ok(());
+            }
         };
 
         for size in [None, Some(terms.size)] {
@@ -85,14 +88,14 @@ impl Amendments {
         }
     }
 
-    /// What is left of a trade. A correction is a trade only if it is the last one of a trade that the source lacks.
+    /// What is left of the trade at a place. A correction is a trade only if it is the last one of a trade that the source lacks.
     #[inline]
-    pub fn apply(&self, key: Option<Key>, terms: Terms, is_correction: bool) -> Option<Terms> {
+    pub fn apply(&self, key: Option<Key>, place: u64, terms: Terms, is_correction: bool) -> Option<Terms> {
         let Some((key, of_id)) = key.and_then(|key| Some((key, self.0.get(&(key, None))?))) else {
             return (!is_correction).then_some(terms);
         };
         let stands_in = of_id.trades == 0 && of_id.last_correction.is_some_and(|last| last.turn == terms.turn);
-        if of_id.is_broken || (is_correction && !stands_in) {
+        if place < of_id.broken_before || (is_correction && !stands_in) {
             return None;
         }
 

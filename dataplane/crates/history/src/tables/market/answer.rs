@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
-use super::ahead::{Check, Item, ReadAhead};
+use super::ahead::{Item, ReadAhead};
 use super::calendar::Calendar;
 use super::definition_files::DefinitionFiles;
 use super::definitions::Definitions;
@@ -241,6 +241,12 @@ impl MarketAnswer {
             match run.step()? {
                 Item::Message(head, body) => {
                     records += 1;
+                    if replay.can_be_next_day(head, stream, &self.market) {
+                        replay.end_day(head, &mut self.market);
+                        self.doubts.end_session(replay, &self.market, &self.definitions);
+                        self.market.end_session();
+                        replay.venue.forget();
+                    }
                     let (layout, tally) = (&self.streams.layout, &mut self.doubts.tally);
                     if !replay.apply(head, body, stream, layout, &mut self.market, tally)? {
                         self.end_session()?;
@@ -264,8 +270,7 @@ impl MarketAnswer {
             current.replay.end(&mut self.market);
             return self.end_session();
         };
-        let check = || Check::new(current.stream.clone(), self.streams.layout.clone());
-        let check = current.replay.venue.needs_check().then(check);
+        let check = current.replay.venue.check(&current.stream, &self.streams.layout);
         current.run = Some(ReadAhead::start(&self.store, self.reader.clone(), &run.key, check)?);
         current.stream.run = name_and_run(&run.key).1;
         Ok(())

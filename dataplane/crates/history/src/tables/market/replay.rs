@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::ahead::{Head, ReadAhead};
+use super::calendar::Calendar;
 use super::events::{Consumer, Market};
 use super::rows::Moment;
 use super::sessions::{Session, Window};
@@ -70,11 +71,25 @@ impl Replay {
         }
     }
 
+    /// Whether a gap before this message can hide the start of a day, after which ids and price scales mean something else.
+    #[inline(always)]
+    pub fn can_be_next_day(&self, head: &Head, stream: &Stream, market: &Market) -> bool {
+        let is_after_gap = self.next.is_some_and(|next| head.sequence > next);
+        let date = |ns| Calendar::new(false).date(ns);
+        is_after_gap && !stream.has_session && !self.venue.is_cme() && date(head.sent_ns) > date(market.now.sent_ns)
+    }
+
+    /// Ends the books at that gap. The next message then comes as a late start.
+    pub fn end_day(&mut self, head: &Head, market: &mut Market) {
+        let next = self.next.take().expect("a message is before the gap");
+        self.lose_after_last(self.gap_cause(next, head.sequence - 1), market);
+    }
+
     /// Applies a record. False if no later one is needed.
     #[inline]
     pub fn apply(
         &mut self,
-        head: Head,
+        head: &Head,
         body: &[u8],
         stream: &Stream,
         layout: &Layout,
@@ -117,7 +132,7 @@ impl Replay {
         };
 
         let before_ns = self.next.map_or(head.capture_ns, |_| market.now.capture_ns);
-        let Head { sequence, capture_ns, sent_ns, .. } = head;
+        let Head { sequence, capture_ns, sent_ns, .. } = *head;
         market.now = Moment { run: stream.run, sequence, capture_ns, sent_ns, ..market.now };
         self.next = Some(sequence.saturating_add(1));
         self.is_after_damage = false;

@@ -129,8 +129,9 @@ pub(super) struct Trades {
     of_unknown: u32,
     amendments: Amendments,
     spool: Spool,
-    /// The trades in the file that are not yet read.
+    /// The trades in the file, and those of them that are read.
     stored: u64,
+    read: u64,
     /// The trading date of the last selected trade in the file.
     last_date: Option<i32>,
     /// The newest message is a selected one.
@@ -154,6 +155,7 @@ impl Trades {
             amendments: Amendments::default(),
             spool: Spool::Empty,
             stored: 0,
+            read: 0,
             last_date: None,
             is_selected: false,
             without_row: wanted,
@@ -252,7 +254,7 @@ impl Trades {
         let date = self.calendar.date(now.sent_ns);
         let key = Key { scope: self.origin.scope, date, instrument, id, is_auction: size.is_some() };
         let corrected = |size: u32| Amendment::Correct(Terms { price: None, size: size.into(), turn: 0 });
-        self.amendments.add(key, size.map_or(Amendment::Break, corrected))
+        self.amendments.add(key, size.map_or(Amendment::Break(self.stored), corrected))
     }
 
     #[inline]
@@ -296,23 +298,25 @@ impl Trades {
     /// Adds released trades to `rows`, up to a number of rows.
     pub fn write(&mut self, rows: &mut Rows, rows_max: u64) -> Result<(), StoreError> {
         let Spool::Reading(file) = &mut self.spool else { return Ok(()) };
-        let last = self.stored.saturating_sub(STEP_TRADES);
-        while self.stored > last && (rows.len() as u64) < rows_max {
+        let end = self.stored.min(self.read + STEP_TRADES);
+        while self.read < end && (rows.len() as u64) < rows_max {
             let stored = read(file)?;
-            self.stored -= 1;
+            let place = self.read;
+            self.read += 1;
             let subject = &self.subjects[stored.subject as usize];
             if !stored.is_selected || !subject.is_wanted {
                 continue;
             }
 
-            let terms = self.amendments.apply(subject.key(&stored), stored.terms(), stored.kind == Kind::Correction);
+            let terms =
+                self.amendments.apply(subject.key(&stored), place, stored.terms(), stored.kind == Kind::Correction);
             let Some(terms) = terms.filter(|terms| terms.size > 0 || stored.kind != Kind::Auction) else { continue };
             subject.name.symbol.as_ref().inspect(|symbol| _ = self.without_row.remove(*symbol));
             self.without_price += u64::from(terms.price.is_none());
             subject.write(&stored, terms, &mut rows.cells);
         }
 
-        if self.stored == 0 {
+        if self.read == self.stored {
             self.forget();
         }
         Ok(())
@@ -320,6 +324,8 @@ impl Trades {
 
     fn forget(&mut self) {
         self.spool = Spool::Empty;
+        self.stored = 0;
+        self.read = 0;
         self.subjects.clear();
         self.amendments = Amendments::default();
         self.last_date = None;

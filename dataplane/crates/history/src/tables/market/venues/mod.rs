@@ -17,7 +17,7 @@ use self::pillar::Pillar;
 use self::pitch::Pitch;
 pub(super) use self::plain::Fit;
 pub(crate) use self::plain::Plain;
-use super::ahead::ReadAhead;
+use super::ahead::{Check, ReadAhead};
 use super::definitions::Definitions;
 use super::events::Market;
 use super::prices::{CME_SCALE, STOCK_SCALE};
@@ -75,9 +75,15 @@ impl Venue {
         matches!(self, Venue::Cme(_))
     }
 
-    /// Whether its rules read plain bytes, which a built-in schema checks first.
-    pub fn needs_check(&self) -> bool {
-        matches!(self, Venue::Itch(_) | Venue::Iex(_))
+    /// The check of a venue whose rules read the plain bytes of a built-in schema.
+    pub fn check(&self, stream: &Stream, layout: &Arc<Layout>) -> Option<Check> {
+        // No column gets the id of an order, so the limit of its schema does not matter.
+        let any_values = match self {
+            Venue::Itch(_) => &b"AFDUX"[..],
+            Venue::Iex(_) => b"",
+            _ => return None,
+        };
+        Some(Check::new(stream.clone(), layout.clone(), any_values))
     }
 
     /// Whether only a definition gives the symbol and the unit of an instrument's number.
@@ -174,6 +180,15 @@ impl Venue {
             Venue::Pitch(pitch) => pitch.apply(message, market),
             Venue::Pillar(pillar) => pillar.apply(message, market),
             _ => Ok(false),
+        }
+    }
+
+    /// Begins again without instruments.
+    pub fn forget(&mut self) {
+        match self {
+            Venue::Itch(itch) => *itch = Itch::new(),
+            Venue::Pillar(pillar) => *pillar = Pillar::new(pillar.definitions.clone()),
+            Venue::Iex(_) | Venue::Pitch(_) | Venue::Cme(_) => {}
         }
     }
 

@@ -51,7 +51,7 @@ struct Stock {
 }
 
 pub(in super::super) struct Pillar {
-    definitions: Arc<Definitions>,
+    pub definitions: Arc<Definitions>,
     partitions: Vec<Partition>,
     /// By the index of their instrument.
     stocks: Vec<Stock>,
