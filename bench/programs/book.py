@@ -1,6 +1,6 @@
-"""Time and memory for the best bid and offer of a day file, in turns with PyPI's itch-book.
+"""Time and memory for the best bid and offer of a day file, or its trades, in turns with PyPI's itch-book.
 
-    python3 bench/programs/book.py PROGRAM DAYFILE [--runs N]
+    python3 bench/programs/book.py PROGRAM DAYFILE [--runs N] [--table trades]
 
 `itch2parquet` must be in the PATH: `pip install 'itch-book[cli]'`. Both programs write Parquet, and must write as many rows.
 """
@@ -15,6 +15,7 @@ import tempfile
 import time
 from pathlib import Path
 
+PEER_TABLES = {"book": "bbo", "trades": "trades"}
 UNITS = {"elapsed": "s", "cpu": "s", "memory": "MiB"}
 
 
@@ -38,7 +39,7 @@ def figure(name: str, unit: str, samples: list[float]) -> None:
     """Print a figure."""
     median = round(statistics.median(samples), 2)
     rounded = [round(sample, 2) for sample in samples]
-    print("figure", json.dumps({"name": f"book/{name}", "unit": unit, "median": median, "samples": rounded}))
+    print("figure", json.dumps({"name": name, "unit": unit, "median": median, "samples": rounded}))
 
 
 def main() -> None:
@@ -47,12 +48,13 @@ def main() -> None:
     parser.add_argument("program")
     parser.add_argument("day_file")
     parser.add_argument("--runs", type=int, default=7)
+    parser.add_argument("--table", choices=PEER_TABLES, default="book")
     args = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder:
         out = str(Path(folder, "book.parquet"))
         commands = {
-            "sluice": [args.program, "store", "export", args.day_file, "--table", "book", "--force", "--out", out],
-            "itch_book": ["itch2parquet", "convert", "--tables", "bbo", args.day_file, folder],
+            "sluice": [args.program, "store", "export", args.day_file, "--table", args.table, "--force", "--out", out],
+            "itch_book": ["itch2parquet", "convert", "--tables", PEER_TABLES[args.table], args.day_file, folder],
         }
         runs: dict[str, list[dict[str, float]]] = {name: [] for name in commands}
         for turn in range(args.runs + 1):
@@ -65,9 +67,9 @@ def main() -> None:
     for kind, unit in UNITS.items():
         own = [run[kind] for run in runs["sluice"][1:]]
         other = [run[kind] for run in runs["itch_book"][1:]]
-        figure(f"sluice/{kind}", unit, own)
-        figure(f"itch_book/{kind}", unit, other)
-        figure(f"ratio/{kind}", "x", [a / b for a, b in zip(own, other, strict=True)])
+        figure(f"{args.table}/sluice/{kind}", unit, own)
+        figure(f"{args.table}/itch_book/{kind}", unit, other)
+        figure(f"{args.table}/ratio/{kind}", "x", [a / b for a, b in zip(own, other, strict=True)])
 
 
 if __name__ == "__main__":
