@@ -34,7 +34,7 @@ pub(crate) fn site_hours(path: &str) -> Result<SiteHours, String> {
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct QuestionArgs {
-    /// Check only this range of capture times, written as in `store query`. A date means that whole day in UTC. Without this flag, each
+    /// Check only this range of capture times, written as in `store query`, such as "2026-07-15 09:30 America/New_York..10:00". A date means that whole day in UTC. Without this flag, each
     /// session must be complete from its start to its end.
     #[arg(long, value_name = "A..B", value_parser = time_range, allow_hyphen_values = true)]
     time: Option<TimeRange>,

@@ -27,7 +27,7 @@ impl Help {
 
 /// A command without a row has its example in its own `after_help`.
 pub(super) const COMMANDS: &[Help] = &[
-    help("sluice", &["# What is in this capture, and is it complete?\nsluice day.pcap.gz", "# Write a configuration for this feed on this host.\nsluice init day.pcap.gz --interface eth1 --out site.toml", "# Capture the feed.\nsluice run site.toml"]).usage("sluice <FILE>\nsluice <COMMAND>"),
+    help("sluice", &["# What is in this capture, and is it complete?\nsluice day.pcap.gz", "# Show its trades, or another table of decoded messages.\nsluice store query day.pcap.gz --table trades --symbol AAPL", "# Write a configuration for this feed on this host.\nsluice init day.pcap.gz --interface eth1 --out site.toml", "# Capture the feed.\nsluice run site.toml"]).usage("sluice <FILE>\nsluice <COMMAND>"),
     help("sluice run", &["sluice run site.toml", "sluice run site.toml --for 10s --report status.json"]).rare("force"),
     help("sluice check", &["sluice check site.toml --here"]).rare("schema as"),
     help("sluice doctor", &["sluice doctor site.toml"]).rare("from capture trial-bind as"),

@@ -26,6 +26,8 @@ pub struct Records {
     ///
     /// `A..B`, `A..`, `..B`, or one time. Write a time as RFC 3339, as a date and a time in UTC, or as seconds, ms, us or ns since
     /// 1970. A date, a month or a year alone means that whole period. If B has no date, it takes the date of A.
+    ///
+    /// For local time, add the name of a zone: "2026-07-15 09:30 America/New_York..10:00".
     #[arg(long, value_name = "A..B", value_parser = time_range, allow_hyphen_values = true)]
     pub time: Option<TimeRange>,
     #[command(flatten)]

@@ -113,6 +113,7 @@ fn each_example_states_the_needs_of_its_host() {
         "ring-hub",
         "ring-mirror",
         "ring-source",
+        "two-venues",
     ];
     assert_eq!(names, sites);
     for ((path, text), name) in files.iter().zip(&names) {

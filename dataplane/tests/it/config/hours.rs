@@ -107,6 +107,28 @@ fn a_date_needs_no_quotes_and_a_feed_without_sides_is_named() {
 }
 
 #[test]
+fn hours_can_be_written_as_on_a_web_page() {
+    let open = |open: &str, closed: &str| {
+        let config = sluice::internal::config::parse(&config("UTC", open, closed)).expect("parses");
+        config.feeds[0].hours.as_ref().expect("hours").open_between(0, 14 * 86_400_000_000_000)
+    };
+    let plain = open("['Mon-Fri 09:30-16:00']", "['1970-01-02 09:45-24:00']");
+    for dash in ["-", "\u{2010}", "\u{2011}", " \u{2013} ", "\u{2014}", "\u{2212}"] {
+        let written = format!("['Monday{dash}friday\u{a0}9:30{dash}16:00']");
+        assert_eq!(open(&written, &format!("['1970-01-02 9:45{dash}24:00']")), plain, "{written}");
+    }
+}
+
+#[test]
+fn a_file_of_hours_names_a_character_that_only_looks_right() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let text_of_hours = "[feed.hours]\nzone =\u{a0}'UTC'\nopen = ['Mon 9:30-16:00']";
+    std::fs::write(folder.path().join("hours.toml"), text_of_hours).expect("writable");
+    let told = text(&sluice_in(folder.path(), &["feed", "gaps", "a.pcap", "--hours", "hours.toml"]).stderr);
+    assert!(told.contains("line 2, column 7: there is a no-break space"), "{told}");
+}
+
+#[test]
 fn a_wrong_value_is_refused_once_with_its_line() {
     let (folder, day) = (tempfile::tempdir().expect("a folder"), "['Mon-Fri 09:30-16:00']");
     let many = format!("[{}]", "'2026-12-25',".repeat(1_025));
@@ -116,7 +138,7 @@ fn a_wrong_value_is_refused_once_with_its_line() {
         ("UTC", "[]", "[]", 9, "1 to 63 sessions"),
         ("UTC", "['09:30-16:00']", "[]", 9, "needs weekdays and times"),
         ("UTC", "['Mo-Fr 09:30-16:00']", "[]", 9, "\"Mo\" is not a weekday"),
-        ("UTC", "['Mon 09:30–16:00']", "[]", 9, "not two times of day"),
+        ("UTC", "['Mon 09:30 to 16:00']", "[]", 9, "not two times of day"),
         ("UTC", "['Mon 09:30-25:00']", "[]", 9, "\"25:00\" is not a time of day"),
         ("UTC", day, "[\n'2026-12-25',\n'2026-02-29']", 12, "\"2026-02-29\" is not a date"),
         ("UTC", day, "['2026-11-27T13:00']", 10, "is not a date"),

@@ -41,9 +41,11 @@ impl FromStr for TimeOfDay {
     type Err = String;
 
     fn from_str(text: &str) -> Result<TimeOfDay, String> {
-        let digits = |part: &str| part.len() == 2 && part.bytes().all(|byte| byte.is_ascii_digit());
-        let two = |part: &str| digits(part).then(|| part.parse::<u32>().ok()).flatten();
-        let parts = text.split_once(':').and_then(|(hours, minutes)| Some((two(hours)?, two(minutes)?)));
+        let number = |part: &str, digits_min: usize| {
+            let is_number = (digits_min..=2).contains(&part.len()) && part.bytes().all(|byte| byte.is_ascii_digit());
+            part.parse::<u32>().ok().filter(|_| is_number)
+        };
+        let parts = text.split_once(':').and_then(|(hours, minutes)| Some((number(hours, 1)?, number(minutes, 2)?)));
         match parts {
             Some((hours @ 0..24, minutes @ 0..60)) => Ok(TimeOfDay { seconds: hours * 3_600 + minutes * 60 }),
             _ => Err(format!(
@@ -95,7 +97,7 @@ mod tests {
             let time: TimeOfDay = text.parse().expect("a time");
             assert_eq!((time.seconds, time.to_string().as_str()), (seconds, text));
         }
-        for wrong in ["", "24:00", "12:60", "7:00", "07:00:00", "-1:00", "+1:00", "noon"] {
+        for wrong in ["", "24:00", "12:60", "7:0", "07:00:00", "-1:00", "+1:00", "noon"] {
             assert!(wrong.parse::<TimeOfDay>().is_err(), "{wrong}");
         }
     }

@@ -75,7 +75,8 @@ impl Serialize for Linger {
 pub struct Serve {
     /// Its name in metrics and reports.
     pub name: String,
-    /// The worker's core.
+    /// The worker's core. Required with several `[[core]]`.
+    #[serde(default)]
     pub core: String,
     /// The ring's file. It need not exist yet, and its producer may replace it while it is served.
     #[serde(deserialize_with = "fields::path")]
@@ -296,7 +297,8 @@ impl Serialize for MirrorStart {
 pub struct Mirror {
     /// Its name in metrics and reports.
     pub name: String,
-    /// The worker's core.
+    /// The worker's core. Required with several `[[core]]`.
+    #[serde(default)]
     pub core: String,
     /// The source's address and port, or name and port.
     pub source: String,

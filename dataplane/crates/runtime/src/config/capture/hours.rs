@@ -28,7 +28,10 @@ const DAY_S: u32 = 86_400;
 const DAY_NS: i64 = DAY_S as i64 * NANOS_PER_SECOND;
 /// How far back the opening is searched. A feed that closes once a week has opened within this time.
 const OPEN_NS_MAX: i64 = 8 * DAY_NS;
-const WEEKDAYS: [&str; 7] = ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"];
+const WEEKDAYS: [&str; 7] = ["Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday"];
+/// The hyphen, and the dashes and the minus that a venue's web page or a word processor puts in its place.
+const DASHES: [char; 9] =
+    ['-', '\u{2010}', '\u{2011}', '\u{2012}', '\u{2013}', '\u{2014}', '\u{2015}', '\u{2212}', '\u{ff0d}'];
 
 /// `[feed.hours]`: the trading hours of a feed. Outside them silence is healthy. sluice captures at all times.
 #[derive(Clone, PartialEq, Debug, Deserialize, Serialize)]
@@ -38,7 +41,7 @@ pub struct Hours {
     /// The IANA time zone of all times and dates here, such as `"America/Chicago"`.
     #[cfg_attr(feature = "cli", schemars(with = "String"))]
     zone: Written<TimeZone>,
-    /// The sessions, such as `"Mon-Fri 09:30-16:00"`. The weekdays are those on which a session begins.
+    /// The sessions, such as `"Mon-Fri 09:30-16:00"` or `"Monday-Friday 9:30-16:00"`. The weekdays are those on which a session begins.
     /// `"Sun-Thu 17:00-16:00"` ends on the next day. At most 63.
     #[serde(deserialize_with = "sessions")]
     #[cfg_attr(feature = "cli", schemars(with = "Vec<String>"))]
@@ -181,8 +184,10 @@ impl Parse for Times {
 impl Parse for Weekday {
     fn parse(name: &str) -> Result<Weekday, String> {
         let mut days = Weekday::Monday.cycle_forward().zip(WEEKDAYS);
-        let day = days.find_map(|(day, known)| known.eq_ignore_ascii_case(name.trim()).then_some(day));
-        day.ok_or_else(|| format!("{:?} is not a weekday: write one of {}", name.trim(), WEEKDAYS.join(", ")))
+        let name = name.trim();
+        let is_named = |known: &str| [known, &known[..3]].iter().any(|known| known.eq_ignore_ascii_case(name));
+        let day = days.find_map(|(day, known)| is_named(known).then_some(day));
+        day.ok_or_else(|| format!("{name:?} is not a weekday: write for example Mon or Monday"))
     }
 }
 
@@ -207,7 +212,7 @@ impl Parse for Session {
 
 impl Parse for Holiday {
     fn parse(text: &str) -> Result<Holiday, String> {
-        let (day, times) = text.split_once(' ').map_or((text, None), |(day, times)| (day, Some(times)));
+        let (day, times) = text.split_once(char::is_whitespace).map_or((text, None), |(day, times)| (day, Some(times)));
         // The library also takes a date with a time, and ignores the time.
         let date = day.parse().ok().filter(|date: &Date| date.to_string() == day).ok_or_else(|| {
             format!("{day:?} is not a date: write for example \"2026-12-25\" or \"2026-11-27 13:00-24:00\"")
@@ -225,7 +230,7 @@ struct Written<T> {
 
 impl<T: Parse> Parse for Written<T> {
     fn parse(text: &str) -> Result<Written<T>, String> {
-        Ok(Written { text: text.into(), value: T::parse(text.trim())? })
+        Ok(Written { text: text.into(), value: T::parse(&text.trim().replace(DASHES, "-"))? })
     }
 }
 

@@ -213,7 +213,8 @@ pub struct Interface {
     /// How it is captured.
     #[serde(default = "Interface::through_default")]
     pub through: Through,
-    /// Cores that serve its receive queues: queue *i* runs on core *i* modulo the number of cores.
+    /// Cores that serve its receive queues: queue *i* runs on core *i* modulo the number of cores. Required with several `[[core]]`.
+    #[serde(default)]
     pub cores: Vec<String>,
     /// The number of receive queues to open, from queue 0 on; 0: all queues of the interface. With fewer, a steering rule must send each
     /// group to one of them (`sluice steer` prints the rules).
@@ -337,7 +338,7 @@ pub struct Feed {
     pub name: String,
     /// The protocol of its packets: a name that `sluice feed protocols` lists, or the name of a `[[protocol]]`.
     pub protocol: FeedProtocol,
-    /// The arbiter's core. A feed has either `core` or `cores`.
+    /// The arbiter's core. With several `[[core]]`, a feed needs either `core` or `cores`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub core: String,
     /// Several cores for a live feed of many groups. Group *i* of each side goes to core *i* modulo the number of cores. Each core

@@ -35,7 +35,7 @@ pub struct Side {
     /// With `source = "file"`: the capture file.
     #[serde(default, deserialize_with = "fields::some_path", skip_serializing_if = "Option::is_none")]
     pub file: Option<PathBuf>,
-    /// With `source = "file"`: the core that reads the file.
+    /// With `source = "file"`: the core that reads the file. Required with several `[[core]]`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub core: Option<String>,
     /// The tap or switch that wrote the capture time into each frame of `file`. That time replaces the file's own timestamp.

@@ -30,7 +30,7 @@ pub struct Store {
     /// The directory.
     #[serde(deserialize_with = "fields::path")]
     pub path: PathBuf,
-    /// The store worker's core. The store of a feed with `cores` has none: each of these cores writes a part.
+    /// The store worker's core, which is required with several `[[core]]`. The store of a feed with `cores` has none: each of these cores writes a part.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub core: String,
     /// Bytes of a segment, preallocated.

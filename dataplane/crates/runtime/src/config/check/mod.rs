@@ -80,7 +80,9 @@ impl Findings {
     }
 
     fn core(&mut self, config: &Config, key: String, core: &str) {
-        if !config.cores.iter().any(|c| c.name == core) {
+        if core.is_empty() {
+            self.add(key, "is missing: name the core of this worker");
+        } else if !config.cores.iter().any(|c| c.name == core) {
             let known: Vec<&str> = config.cores.iter().map(|c| c.name.as_str()).collect();
             self.add(key, format!("no [[core]] is named \"{core}\"; there are {known:?}"));
         }
@@ -135,7 +137,7 @@ fn check_name(kind: &str, name: &str, findings: &mut Findings) {
 fn check_interface(config: &Config, interface: &Interface, findings: &mut Findings) {
     let key = |field: &str| format!("interface \"{}\": {field}", interface.name);
     if interface.cores.is_empty() {
-        findings.add(key("cores"), "is empty: name the core that serves each receive queue");
+        findings.add(key("cores"), "is missing: name the core that serves each receive queue");
     }
     for core in &interface.cores {
         findings.core(config, key("cores"), core);

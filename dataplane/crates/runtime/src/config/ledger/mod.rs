@@ -193,7 +193,7 @@ as_text!(LedgerSync);
 #[cfg_attr(feature = "cli", command(mut_args = flags::flag_of_key()))]
 #[serde(deny_unknown_fields, default)]
 pub struct LedgerServe {
-    /// The core of the fan-out, which sends to the subscribers.
+    /// The core of the fan-out, which sends to the subscribers. Required with several `[[core]]`.
     #[cfg_attr(feature = "cli", arg(skip))]
     pub core: String,
     /// The core of the source. Without it the source runs on `core`.

@@ -84,7 +84,9 @@ impl SiteHours {
             Unread::Io(error) => error.to_string(),
             Unread::Encoding(finding) => finding.to_string(),
         })?;
+        // The parser would name only the effect of a wrong character.
         SiteHours::parse(&text)
+            .map_err(|error| text::foreign(&text).first().map_or(error, |(_, found)| found.to_string()))
     }
 }
 
@@ -94,6 +96,7 @@ impl SiteHours {
 /// As the parser says, unknown keys included.
 pub fn parse(text: &str) -> Result<Config, toml::de::Error> {
     let mut config: Config = toml::from_str(text)?;
+    config.use_only_core();
     config.choose_idle(text)?;
     super::write_buffers::choose(&mut config, text)?;
     Ok(config)
