@@ -7,7 +7,6 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use super::layout::Layout;
-use super::market::Plain;
 use super::message::unpadded;
 use super::streams::{Lookup, Streams, is_unnumbered};
 use crate::store::{Selection, StoreError, StreamInfo};
@@ -91,6 +90,9 @@ pub fn spelling_hint(symbols: &[String]) -> String {
     hint
 }
 
+/// Returns the padded symbol that a message without a schema names.
+pub(super) type SymbolOf = fn(&[u8]) -> Option<&[u8]>;
+
 /// The `symbols` that no message of a store names. They must be in order. It stops reading when it has found all.
 pub(super) fn unknown_in(
     mut lookup: Lookup,
@@ -98,19 +100,20 @@ pub(super) fn unknown_in(
     layout: &Arc<Layout>,
     selected_from_ns: i64,
     mut symbols: Vec<String>,
+    reader_of_key: fn(&str) -> Option<SymbolOf>,
 ) -> Result<Vec<String>, StoreError> {
     let near_ns = selected_from_ns.saturating_sub(DAY_NS).max(i64::MIN + 1);
     let unnumbered = infos.iter().filter(|info| is_unnumbered(&info.key)).map(|info| Selection::of_stream(&info.key));
     let by_time = [Selection::between(near_ns, i64::MAX), Selection::between(i64::MIN, near_ns - 1)];
 
-    let plain = Vec::from_iter(infos.iter().map(|info| Plain::of(&info.key)));
+    let plain = Vec::from_iter(infos.iter().map(|info| reader_of_key(&info.key)));
     for selection in unnumbered.chain(by_time) {
         if symbols.is_empty() {
             break;
         }
         let mut streams = Streams::new(lookup.again(), layout.clone());
         lookup.scan(&selection, |infos, found| {
-            let symbol = plain.get(found.stream).and_then(|plain| plain.as_ref()?.symbol(found.body));
+            let symbol = plain.get(found.stream).and_then(|plain| plain.as_ref()?(found.body));
             if let Some(place) = symbol.and_then(|symbol| place_of(&symbols, unpadded(symbol))) {
                 symbols.remove(place);
             }

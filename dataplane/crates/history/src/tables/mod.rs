@@ -10,6 +10,7 @@ mod cells;
 mod collector;
 mod columns;
 mod decoder;
+mod definition_files;
 mod fields;
 pub mod filter;
 pub mod formats;

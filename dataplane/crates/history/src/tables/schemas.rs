@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
 
-use super::market::DefinitionFiles;
+use super::definition_files::DefinitionFiles;
 use super::schema::{self, Rules, Schema};
 use crate::store::{StoreError, StreamInfo, parse_key};
 use crate::sys::file::read_small;

@@ -159,7 +159,7 @@ impl Symbols {
         let is_defined = |place: usize| self.definitions.values().any(|all| all.found[place].is_some());
         let places = (0..self.wanted.len()).filter(|&place| !self.has_row[place] && !is_defined(place));
         let unseen = places.map(|place| self.wanted[place].clone()).collect();
-        unknown_in(self.lookup.again(), infos, &self.streams.layout, self.selected.0, unseen)
+        unknown_in(self.lookup.again(), infos, &self.streams.layout, self.selected.0, unseen, |_| None)
     }
 
     /// Whether a message of this template can change the symbol of a number. `block` begins behind its header.

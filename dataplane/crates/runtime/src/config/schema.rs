@@ -67,10 +67,6 @@ pub fn schema() -> Value {
         json!("The configuration of sluice: one TOML for capture, rings, ledgers and control."),
     );
     plain(&mut schema);
-    // It has a default only so that the struct can be created without a value.
-    let ledger = &mut schema["definitions"]["LedgerServe"];
-    ledger["required"] = json!(["core"]);
-    ledger["properties"]["core"].as_object_mut().expect("a key").remove("default");
     schema["definitions"]["Interface"]["properties"]["frame_bytes"]["enum"] = json!(super::umem::FRAME_BYTES);
     for limit in LIMITS {
         set_limit(&mut schema, limit);

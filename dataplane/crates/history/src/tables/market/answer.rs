@@ -6,23 +6,22 @@ use std::sync::{Arc, Mutex};
 
 use super::ahead::{Item, ReadAhead};
 use super::calendar::Calendar;
-use super::definition_files::DefinitionFiles;
 use super::definitions::Definitions;
 use super::doubts::Doubts;
 use super::events::{Consumer, Market};
 use super::levels::Books;
-use super::prices;
 use super::replay::Replay;
 use super::rows::{self, LEVELS_MAX, Output};
 use super::sessions::{self, Run, Session};
 use super::trades::{self, Origin, Trades};
-use super::venues::{Fit, Plain, VENUES, Venue, is_cme};
+use super::venues::{Fit, Plain, VENUES, Venue, book_price, is_cme};
 use crate::store::coverage::{ALL_TIMES, Span};
 use crate::store::scan::Damage;
 use crate::store::{Answer, Selection, StoreError, StreamInfo, whole_file};
 use crate::tables::absent::{AbsentSymbols, Reading, unknown_in};
 use crate::tables::cells::Rows;
 use crate::tables::columns::{BOOK, TRADES, Table};
+use crate::tables::definition_files::DefinitionFiles;
 use crate::tables::layout::Layout;
 use crate::tables::schemas::loose;
 use crate::tables::stream::{Stream, name_and_run};
@@ -82,7 +81,7 @@ pub(crate) struct MarketAnswer {
 
 impl MarketAnswer {
     /// `asked` has this `selection`.
-    pub fn open(
+    pub(in crate::tables) fn open(
         selection: &Selection,
         asked: &Answer,
         layout: Arc<Layout>,
@@ -95,7 +94,7 @@ impl MarketAnswer {
         let (table, consumer) = match kind {
             MarketTable::Trades => (trades::table(), Consumer::Trades(Trades::new(wanted.clone()))),
             MarketTable::Book(levels @ 1..=LEVELS_MAX) => {
-                let table = rows::table(levels, &prices::of_book(has_cme, asked.streams()));
+                let table = rows::table(levels, &book_price(has_cme, asked.streams()));
                 let books = Books::new(levels, wanted.clone(), Output::new(&table));
                 (table, Consumer::Book(books))
             }
@@ -376,6 +375,13 @@ impl MarketAnswer {
 
     fn unknown_symbols(&self) -> Result<Vec<String>, StoreError> {
         let unseen = Vec::from_iter(self.without_row().intersection(&self.market.unseen).cloned());
-        unknown_in(self.streams.lookup.again(), &self.infos, &self.streams.layout, self.selected_from_ns, unseen)
+        unknown_in(
+            self.streams.lookup.again(),
+            &self.infos,
+            &self.streams.layout,
+            self.selected_from_ns,
+            unseen,
+            Plain::symbols_of,
+        )
     }
 }

@@ -7,13 +7,11 @@ use std::sync::Arc;
 
 use foldhash::HashMap;
 
-use super::definition_files::DefinitionFiles;
-use super::levels::{INSTRUMENTS_MAX, check_room, symbol_text};
-use super::prices::AS_SENT;
-use super::rows::LEVELS_MAX;
-use super::venues::tags::{Tag, Tags};
+use super::levels::{check_room, symbol_text};
+use super::tags::{Tag, Tags};
 use crate::store::scan::Damage;
 use crate::store::{Selection, StoreError, StreamInfo};
+use crate::tables::definition_files::{Definition, DefinitionFiles, INSTRUMENTS_MAX};
 use crate::tables::layout::Layout;
 use crate::tables::message::Message;
 use crate::tables::streams::{Lookup, Streams, is_unnumbered};
@@ -24,40 +22,22 @@ const WEEK_NS: i64 = 7 * 86_400 * NANOS_PER_SECOND;
 /// The `MDFeedType` of the book of real orders, in CME's schema. `GBI` has the implied prices.
 const REAL_BOOK: &[u8] = b"GBX";
 
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Definition {
-    pub symbol: String,
-    /// It turns a price as sent into the quoted one. See [`AS_SENT`].
-    pub factor: Option<i64>,
-    /// The levels that CME sends of each side: tag 264, `MarketDepth` (MDP 3.0, "Multiple Depth Book").
-    pub depth: Option<usize>,
-}
-
-impl Definition {
-    /// The `DisplayFactor` does not apply to a product whose prices have fractions.
-    pub fn of_cme(symbol: String, factor: Option<i64>, main_fraction: Option<i64>, depth: Option<i64>) -> Definition {
-        let factor = if main_fraction > Some(0) { Some(AS_SENT) } else { factor };
-        let depth = depth.filter(|depth| *depth > 0).map(|depth| depth.min(LEVELS_MAX as i64) as usize);
-        Definition { symbol, factor, depth }
-    }
-
-    /// With its instrument. `None` for a request for a quote, which names instruments only in its entries.
-    fn read(message: &Message<'_>, tags: &mut Tags) -> Option<(i64, Definition)> {
-        let mut named = None;
-        let mut factor = None;
-        let mut fraction = None;
-        let mut depth = None;
-        tags.read(message, |fields| {
-            if !fields.is_entry {
-                named = fields.number(Tag::Instrument).zip(fields.text(Tag::Symbol).map(symbol_text));
-                factor = fields.decimal(Tag::DisplayFactor);
-                fraction = fields.number(Tag::MainFraction);
-            } else if fields.text(Tag::FeedType) == Some(REAL_BOOK) {
-                depth = fields.number(Tag::Depth);
-            }
-        });
-        named.map(|(instrument, symbol)| (instrument, Definition::of_cme(symbol, factor, fraction, depth)))
-    }
+/// A definition, with its instrument. `None` for a request for a quote, which names instruments only in its entries.
+fn read_definition(message: &Message<'_>, tags: &mut Tags) -> Option<(i64, Definition)> {
+    let mut named = None;
+    let mut factor = None;
+    let mut fraction = None;
+    let mut depth = None;
+    tags.read(message, |fields| {
+        if !fields.is_entry {
+            named = fields.number(Tag::Instrument).zip(fields.text(Tag::Symbol).map(symbol_text));
+            factor = fields.decimal(Tag::DisplayFactor);
+            fraction = fields.number(Tag::MainFraction);
+        } else if fields.text(Tag::FeedType) == Some(REAL_BOOK) {
+            depth = fields.number(Tag::Depth);
+        }
+    });
+    named.map(|(instrument, symbol)| (instrument, Definition::of_cme(symbol, factor, fraction, depth)))
 }
 
 pub(super) struct Definitions {
@@ -91,7 +71,7 @@ impl Definitions {
                 let (stream, layout) = streams.get(found.stream, infos)?;
                 stream.parts(layout, found.header.kind, found.body, |part| {
                     let Some(message) = part.message.ok().filter(|message| message.template.defines) else { return };
-                    if let Some((instrument, definition)) = Definition::read(&message, &mut tags) {
+                    if let Some((instrument, definition)) = read_definition(&message, &mut tags) {
                         count += usize::from(self.add(instrument, found.header.capture_ns, definition));
                     }
                 });

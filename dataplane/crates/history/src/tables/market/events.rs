@@ -7,13 +7,13 @@ use std::sync::Arc;
 
 use foldhash::HashMap;
 
-use super::levels::{Books, INSTRUMENTS_MAX, OPEN_MAX, Side, check_room, symbol_text};
+use super::levels::{Books, OPEN_MAX, Side, check_room, symbol_text};
 use super::orders::{Order, Orders};
-use super::prices::AS_SENT;
-use super::rows::{Level, Moment, State};
+use super::rows::{Level, Moment, Name, State};
 use super::trades::{Trade, Trades};
 use crate::store::StoreError;
 use crate::sync::prefetch::prefetch_after;
+use crate::tables::definition_files::{AS_SENT, INSTRUMENTS_MAX};
 
 /// The messages between a prefetch and its use. An order leads to its book, and the book to its levels.
 const ORDER_AHEAD: usize = 16;
@@ -25,17 +25,6 @@ const CLEARED: u32 = u32::MAX;
 pub(super) enum Consumer {
     Book(Books),
     Trades(Trades),
-}
-
-/// What a user knows an instrument by.
-#[derive(Clone, Default)]
-pub(super) struct Name {
-    /// What the venue's messages call it: its number, or the bytes of its symbol.
-    pub key: i64,
-    pub has_number: bool,
-    pub symbol: Option<String>,
-    /// It turns a price as sent into the quoted one. See [`AS_SENT`].
-    pub factor: Option<i64>,
 }
 
 #[derive(Default)]

@@ -4,15 +4,12 @@ use std::collections::BTreeSet;
 use std::mem::discriminant;
 use std::sync::Arc;
 
-use super::events::Name;
-use super::rows::{Level, Moment, Output, Row, State};
+use super::rows::{Level, Moment, Name, Output, Row, State};
 use crate::store::StoreError;
 use crate::sync::prefetch::prefetch_after;
 
 /// Most orders, or levels of DEEP, that are open at one time. The table of orders is full at a power of two.
 pub(super) const OPEN_MAX: usize = 1 << 25;
-/// Most instruments of a session, and most definitions.
-pub(super) const INSTRUMENTS_MAX: usize = 4_000_000;
 /// Most levels of one side. A new level moves all better ones, so this limits the time of a message.
 const SIDE_LEVELS_MAX: usize = 100_000;
 /// The best levels, which are searched one by one. In Nasdaq's real day of ARL, nine of ten changes are among the best 18.

@@ -7,7 +7,6 @@ mod ahead;
 mod amendments;
 mod answer;
 mod calendar;
-mod definition_files;
 mod definitions;
 mod doubts;
 mod events;
@@ -17,11 +16,10 @@ mod prices;
 mod replay;
 mod rows;
 mod sessions;
+mod tags;
 mod trades;
 mod venues;
 
 pub(super) use answer::{MarketAnswer, MarketTable};
-pub(super) use definition_files::DefinitionFiles;
-pub(super) use venues::Plain;
 #[cfg(feature = "cli")]
 pub(super) use {prices::RAW_PRICE, trades::COLUMNS as TRADES_COLUMNS};

@@ -3,9 +3,10 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::prices::{AS_SENT, Conversion};
+use super::prices::Conversion;
 use crate::tables::cells::Rows;
 use crate::tables::columns::{BOOK, Column, Role, Table, Type};
+use crate::tables::definition_files::AS_SENT;
 
 pub(super) const LEVELS_MAX: usize = 50;
 /// The columns before those of the levels, and the place of the symbol among them.
@@ -41,6 +42,17 @@ impl State {
             State::Stale(_) => "stale",
         }
     }
+}
+
+/// What a user knows an instrument by.
+#[derive(Clone, Default)]
+pub(super) struct Name {
+    /// What the venue's messages call it: its number, or the bytes of its symbol.
+    pub key: i64,
+    pub has_number: bool,
+    pub symbol: Option<String>,
+    /// It turns a price as sent into the quoted one. It is in billionths.
+    pub factor: Option<i64>,
 }
 
 /// The position of a message, or of a loss.

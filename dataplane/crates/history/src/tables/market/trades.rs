@@ -9,14 +9,14 @@ use zerocopy::{Immutable, IntoBytes, TryFromBytes};
 
 use super::amendments::{Amendment, Amendments, Key, Terms};
 use super::calendar::Calendar;
-use super::events::Name;
 use super::levels::Side;
-use super::prices::{AS_SENT, Conversion, PRICE, RAW_PRICE};
-use super::rows::Moment;
+use super::prices::{Conversion, PRICE, RAW_PRICE};
+use super::rows::{Moment, Name};
 use crate::store::StoreError;
 use crate::sys::file::create_nameless;
 use crate::tables::cells::{Cells, Rows};
 use crate::tables::columns::{Column, Role, TRADES, Table, Type};
+use crate::tables::definition_files::AS_SENT;
 
 /// The columns of the table, and of the SQL view.
 pub(crate) const COLUMNS: [(&str, Type, Role); 13] = [
@@ -249,7 +249,7 @@ impl Trades {
         self.store(&stored).map_err(failed)
     }
 
-    /// See [`super::events::Market::amend`].
+    /// The venue breaks a trade. With `size`, it corrects an auction.
     pub fn amend(&mut self, instrument: i64, id: i64, size: Option<u32>, now: &Moment) -> Result<(), StoreError> {
         let date = self.calendar.date(now.sent_ns);
         let key = Key { scope: self.origin.scope, date, instrument, id, is_auction: size.is_some() };

@@ -5,13 +5,13 @@
 
 use std::sync::Arc;
 
-use super::tags::{Tag, Tagged, Tags};
 use crate::store::StoreError;
 use crate::tables::layout::CME_TRADES;
 use crate::tables::market::definitions::Definitions;
 use crate::tables::market::events::{Consumer, Market};
 use crate::tables::market::levels::{Books, Side};
 use crate::tables::market::rows::{LEVELS_MAX, Level, Moment, State};
+use crate::tables::market::tags::{Tag, Tagged, Tags};
 use crate::tables::market::trades::{Kind, Trade};
 use crate::tables::message::Message;
 
@@ -172,7 +172,7 @@ impl Cme {
         let Some(definition) = definition else { return Ok(index) };
         market.define(index, Some(definition.symbol.clone()), definition.factor);
         if let (Some(depth), Consumer::Book(books)) = (definition.depth, &mut market.consumer) {
-            instrument.depth = depth;
+            instrument.depth = depth.min(LEVELS_MAX);
             for levels in &mut books.all[index].sides {
                 levels.drain(..levels.len().saturating_sub(depth));
             }

@@ -4,11 +4,11 @@
 
 use super::field;
 use crate::store::StoreError;
+use crate::tables::definition_files::AS_SENT;
 use crate::tables::market::ahead::Peeked;
 use crate::tables::market::calendar::Calendar;
 use crate::tables::market::events::{Change, Hint, Market};
 use crate::tables::market::levels::{Side, symbol_text};
-use crate::tables::market::prices::AS_SENT;
 use crate::tables::market::trades::Trade;
 
 pub(in super::super) struct Itch {

@@ -1,12 +1,12 @@
 //! The feeds that have a book and trades. Each turns its messages into events, and holds only its clock and its instruments.
 
+mod class;
 mod cme;
 mod iex;
 mod itch;
 mod pillar;
 mod pitch;
 mod plain;
-pub(super) mod tags;
 
 use std::sync::Arc;
 
@@ -15,13 +15,14 @@ use self::iex::Iex;
 use self::itch::Itch;
 use self::pillar::Pillar;
 use self::pitch::Pitch;
-pub(super) use self::plain::Fit;
-pub(crate) use self::plain::Plain;
+pub(super) use self::plain::{Fit, Plain};
 use super::ahead::{Check, ReadAhead};
 use super::definitions::Definitions;
 use super::events::Market;
-use super::prices::{CME_SCALE, STOCK_SCALE};
-use crate::store::{StoreError, parse_key};
+use super::prices::{CME_SCALE, PRICE, STOCK_SCALE};
+use crate::store::{StoreError, StreamInfo, parse_key};
+use crate::tables::columns::{SHORT_DIGITS, Type};
+use crate::tables::definition_files::NYSE_SCALE;
 use crate::tables::layout::{Family, Layout, Source};
 use crate::tables::schemas::BuiltIn;
 use crate::tables::stream::Stream;
@@ -39,6 +40,20 @@ pub(super) enum Venue {
 
 pub(super) fn is_cme(family: &Family) -> bool {
     family.templates().any(|template| template.name.starts_with("MDIncrementalRefreshBook"))
+}
+
+/// The type of a book's prices. It has as many decimals as the venues of these streams need.
+pub(super) fn book_price(has_cme: bool, streams: &[StreamInfo]) -> Type {
+    let has_nyse = streams.iter().any(|stream| Plain::of(&stream.key) == Some(Plain::Pillar));
+    let has_iex = streams.iter().any(|stream| BuiltIn::of(&stream.key) == Some(BuiltIn::Iex));
+    match () {
+        () if has_cme => PRICE,
+        () if has_nyse && has_iex => {
+            Type::Decimal { digits: SHORT_DIGITS - STOCK_SCALE + NYSE_SCALE, scale: NYSE_SCALE }
+        }
+        () if has_nyse => Type::Decimal { digits: SHORT_DIGITS, scale: NYSE_SCALE },
+        () => Type::Decimal { digits: SHORT_DIGITS, scale: STOCK_SCALE },
+    }
 }
 
 /// The bytes of a field. The length of the message is checked.

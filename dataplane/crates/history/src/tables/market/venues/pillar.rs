@@ -4,15 +4,15 @@
 
 use std::sync::Arc;
 
+use super::class::Class;
 use super::field;
-use super::plain::Class;
 use crate::store::StoreError;
+use crate::tables::definition_files::nyse_factor;
 use crate::tables::market::ahead::Peeked;
 use crate::tables::market::calendar::nearest_second;
 use crate::tables::market::definitions::Definitions;
 use crate::tables::market::events::{Change, Hint, Market};
 use crate::tables::market::levels::{Side, symbol_text};
-use crate::tables::market::prices::nyse_factor;
 use crate::tables::market::trades::{Kind, Trade};
 use crate::units::NANOS_PER_SECOND;
 

@@ -2,8 +2,8 @@
 //!
 //! Cboe appends fields and adds types without notice. So a message can be longer, and an unknown type is skipped.
 
+use super::class::Class;
 use super::field;
-use super::plain::Class;
 use crate::store::StoreError;
 use crate::tables::market::ahead::Peeked;
 use crate::tables::market::calendar::{Calendar, nearest_second};

@@ -2,29 +2,19 @@
 
 use std::ops::ControlFlow;
 
+use super::class::Class;
 use super::{pillar, pitch};
 use crate::store::{RecordKind, Selection, StoreError, parse_key};
+use crate::tables::absent::SymbolOf;
 use crate::tables::streams::Lookup;
 
 /// The first messages of known types that show a stream's layout.
 const SAMPLED: u32 = 256;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Plain {
+pub(in super::super) enum Plain {
     Pitch,
     Pillar,
-}
-
-/// The kinds of messages. Another feed can share one kind, so each is judged alone.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Class {
-    /// Times, definitions and states.
-    Frame,
-    Add,
-    /// The other messages of orders, and those of trades.
-    Change,
-    /// A type that only the venue's other feeds have.
-    Foreign,
 }
 
 pub(in super::super) enum Fit {
@@ -43,20 +33,13 @@ impl Plain {
         }
     }
 
-    /// The padded symbol that a message names.
-    pub fn symbol(self, message: &[u8]) -> Option<&[u8]> {
-        match self {
-            Plain::Pitch => pitch::symbol(message),
-            Plain::Pillar => pillar::symbol(message),
-        }
+    /// Finds the symbols in the messages of the stream with this key.
+    pub fn symbols_of(key: &str) -> Option<SymbolOf> {
+        Plain::of(key).map(|plain| if plain == Plain::Pitch { pitch::symbol } else { pillar::symbol as SymbolOf })
     }
 
     /// Judges the runs of a session by their first messages.
-    pub(in super::super) fn fit<'a>(
-        self,
-        lookup: &mut Lookup,
-        keys: impl Iterator<Item = &'a str>,
-    ) -> Result<Fit, StoreError> {
+    pub fn fit<'a>(self, lookup: &mut Lookup, keys: impl Iterator<Item = &'a str>) -> Result<Fit, StoreError> {
         // For each class: the valid messages less the others.
         let mut balances = [0i64; 4];
         let mut sampled = 0;
@@ -87,7 +70,7 @@ impl Plain {
     }
 
     /// Why a stream that does not fit has no book and no trades.
-    pub(in super::super) fn refusal(self, fit: &Fit) -> String {
+    pub fn refusal(self, fit: &Fit) -> String {
         let (feed, others) = match self {
             Plain::Pitch => ("PITCH of Cboe's US equities", "Cboe's futures, or Direct Edge before 2015"),
             Plain::Pillar => {

@@ -2,13 +2,13 @@
 
 use foldhash::HashMap;
 
-use crate::tables::market::prices::CME_SCALE;
+use super::prices::CME_SCALE;
 use crate::tables::message::Message;
 use crate::tables::schema::{Block, Encoding, Field};
 
 /// An index of [`NAMES`].
 #[derive(Clone, Copy)]
-pub(in super::super) enum Tag {
+pub(super) enum Tag {
     Time,
     Event,
     Instrument,
@@ -53,7 +53,7 @@ type Indexes = [Option<usize>; NAMES.len()];
 
 /// By the address of the block. It serves the messages of one layout, whose blocks never move.
 #[derive(Default)]
-pub(in super::super) struct Tags(HashMap<usize, Indexes>);
+pub(super) struct Tags(HashMap<usize, Indexes>);
 
 impl Tags {
     /// Calls `each` with the fields of a message, and then with those of each entry.
@@ -68,7 +68,7 @@ impl Tags {
     }
 }
 
-pub(in super::super) struct Tagged<'a> {
+pub(super) struct Tagged<'a> {
     block: &'a Block,
     bytes: &'a [u8],
     indexes: &'a Indexes,

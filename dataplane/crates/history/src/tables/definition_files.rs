@@ -7,11 +7,15 @@ use std::path::Path;
 use flate2::bufread::MultiGzDecoder;
 use foldhash::HashMap;
 
-use super::definitions::Definition;
-use super::levels::INSTRUMENTS_MAX;
-use super::prices::{FACTOR_SCALE, nyse_factor};
 use crate::text_file;
 
+/// The digits after the point in NYSE's quoted prices.
+pub(super) const NYSE_SCALE: u8 = 6;
+/// An instrument's factor is in billionths. With this one, its prices are quoted as they are sent.
+pub(super) const AS_SENT: i64 = 10i64.pow(FACTOR_SCALE as u32);
+pub(super) const FACTOR_SCALE: u8 = 9;
+/// Most instruments of a session, and most definitions.
+pub(super) const INSTRUMENTS_MAX: usize = 4_000_000;
 /// Most bytes of a file without its compression. A line of CME's file has about 700 bytes, so this is three million instruments.
 const BYTES_MAX: u64 = 2 << 30;
 /// RFC 1952, §2.3.1.
@@ -19,11 +23,34 @@ const GZIP: [u8; 2] = [0x1f, 0x8b];
 /// It ends each field of FIX. Viewers show it as `|`.
 const SOH: char = '\u{1}';
 
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Definition {
+    pub symbol: String,
+    /// It turns a price as sent into the quoted one. See [`AS_SENT`].
+    pub factor: Option<i64>,
+    /// The levels that CME sends of each side: tag 264, `MarketDepth` (MDP 3.0, "Multiple Depth Book").
+    pub depth: Option<usize>,
+}
+
+impl Definition {
+    /// The `DisplayFactor` does not apply to a product whose prices have fractions.
+    pub fn of_cme(symbol: String, factor: Option<i64>, main_fraction: Option<i64>, depth: Option<i64>) -> Definition {
+        let factor = if main_fraction > Some(0) { Some(AS_SENT) } else { factor };
+        let depth = depth.filter(|depth| *depth > 0).and_then(|depth| depth.try_into().ok());
+        Definition { symbol, factor, depth }
+    }
+}
+
+/// The factor of NYSE's `PriceScaleCode`. `None` above the codes of its equities.
+pub(super) fn nyse_factor(code: u8) -> Option<i64> {
+    (code <= NYSE_SCALE).then(|| AS_SENT / 10i64.pow(code.into()))
+}
+
 /// By CME's `SecurityID`, and by NYSE's symbol index.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct DefinitionFiles {
-    pub(super) cme: HashMap<i64, Definition>,
-    pub(super) nyse: HashMap<i64, Definition>,
+pub(super) struct DefinitionFiles {
+    pub cme: HashMap<i64, Definition>,
+    pub nyse: HashMap<i64, Definition>,
 }
 
 impl DefinitionFiles {
@@ -36,7 +63,7 @@ impl DefinitionFiles {
         self.add(&text_file::decode(&bytes).lossy())
     }
 
-    pub fn add(&mut self, text: &str) -> Result<(), String> {
+    fn add(&mut self, text: &str) -> Result<(), String> {
         if text.trim().is_empty() {
             return Err("it has no instrument".into());
         }
@@ -62,7 +89,7 @@ impl DefinitionFiles {
         Ok(())
     }
 
-    pub(super) fn symbols(&self) -> impl Iterator<Item = &String> {
+    pub fn symbols(&self) -> impl Iterator<Item = &String> {
         self.cme.values().chain(self.nyse.values()).map(|definition| &definition.symbol)
     }
 }
