@@ -16,7 +16,11 @@ use crate::{docs, shell, surface};
 /// The changelog of the next version must have the last word of each. A release empties this list.
 const CHANGED: &[&str] = &[
     "flag sluice ledger serve --retention",
+    "key interface[].cores",
+    "key ledger.serve.core",
     "key ledger.serve.retention",
+    "key ring.mirror[].core",
+    "key ring.serve[].core",
     "key store[].block",
     "key store[].upload_manifest",
 ];
