@@ -173,16 +173,14 @@ impl Layout {
             let what = format!("the table {wanted} has rows, but no records: choose CSV, JSON, Parquet or Arrow");
             return Err(StoreError::Unsupported(what));
         }
+        let also = format!("IEX, ITCH, CME, Cboe and NYSE also have {TRADES} and {BOOK}");
         let next = match near(wanted, &names) {
-            _ if loose(wanted) == "trade" => format!("did you mean {TRADES}?"),
             _ if self.families.is_empty() => {
-                format!("sluice knows no message of this feed: {}", self.how_to_describe())
+                format!("sluice knows no message of this feed: {}; {also}", self.how_to_describe())
             }
+            _ if loose(wanted) == "trade" => format!("did you mean {TRADES}?"),
             Some(near) => format!("did you mean {near}?"),
-            None => format!(
-                "the tables are {}; IEX, ITCH, CME, Cboe and NYSE also have {TRADES} and {BOOK}",
-                names.join(", ")
-            ),
+            None => format!("the tables are {}; {also}", names.join(", ")),
         };
         Err(StoreError::Unsupported(format!("there is no table \"{}\": {next}", wanted.escape_debug())))
     }
