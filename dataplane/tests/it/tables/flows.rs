@@ -10,14 +10,14 @@ use rand::{RngExt, SeedableRng};
 use super::*;
 
 /// 2024-03-15, 09:30 in New York.
-pub const OPEN: i64 = MIDNIGHT + (13 * 3_600 + 1_800) * SECOND;
+pub(super) const OPEN: i64 = MIDNIGHT + (13 * 3_600 + 1_800) * SECOND;
 const NEW_YORK_MIDNIGHT: i64 = MIDNIGHT + 4 * 3_600 * SECOND;
-pub const SYMBOLS: [&str; 3] = ["AAA", "BRK.A", "LONGNAME"];
+pub(super) const SYMBOLS: [&str; 3] = ["AAA", "BRK.A", "LONGNAME"];
 /// The time between two events.
-pub const STEP_NS: i64 = 300_000_007;
+pub(super) const STEP_NS: i64 = 300_000_007;
 
 #[derive(Clone, Copy, Debug)]
-pub struct Order {
+pub(super) struct Order {
     pub id: u64,
     pub stock: usize,
     pub is_buy: bool,
@@ -27,7 +27,7 @@ pub struct Order {
 
 /// An event with an order has it as it was before.
 #[derive(Clone, Copy, Debug)]
-pub enum Event {
+pub(super) enum Event {
     Add(Order),
     Replace(Order, Order),
     Reduce(Order, u32),
@@ -42,7 +42,7 @@ pub enum Event {
 }
 
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub enum Venue {
+pub(super) enum Venue {
     Itch,
     DeepPlus,
     Pitch,
@@ -95,7 +95,7 @@ fn deep_plus(event: Event, ns: i64) -> Vec<Vec<u8>> {
     }]
 }
 
-pub fn of_pitch(kind: u8, time: i64, rest: &[u8]) -> Vec<u8> {
+pub(super) fn of_pitch(kind: u8, time: i64, rest: &[u8]) -> Vec<u8> {
     bytes![[6 + rest.len() as u8, kind], (time as u32).to_le_bytes(), rest]
 }
 
@@ -134,20 +134,20 @@ fn pitch(event: Event, ns: i64) -> Vec<u8> {
     of_pitch(kind, ns % SECOND, &rest)
 }
 
-pub fn of_pillar(kind: u16, numbers: &[u32], rest: &[u8]) -> Vec<u8> {
+pub(super) fn of_pillar(kind: u16, numbers: &[u32], rest: &[u8]) -> Vec<u8> {
     let numbers = numbers.iter().flat_map(|number| number.to_le_bytes()).collect::<Vec<_>>();
     bytes![((4 + numbers.len() + rest.len()) as u16).to_le_bytes(), kind.to_le_bytes(), numbers, rest]
 }
 
 /// Each stock has another price scale, and the symbol index 70,000 and more.
-pub const SCALES: [u8; 3] = [6, 4, 3];
+pub(super) const SCALES: [u8; 3] = [6, 4, 3];
 
-pub fn mapping(stock: usize, scale: u8) -> Vec<u8> {
+pub(super) fn mapping(stock: usize, scale: u8) -> Vec<u8> {
     let rest = bytes![format!("{:\0<12}", SYMBOLS[stock]).as_bytes(), [1, 0, 7, b'N', scale], [0; 19]];
     of_pillar(3, &[70_000 + stock as u32], &rest)
 }
 
-pub fn pillar(event: Event, ns: i64) -> Vec<Vec<u8>> {
+pub(super) fn pillar(event: Event, ns: i64) -> Vec<Vec<u8>> {
     let (second, nanos) = ((ns / SECOND) as u32, (ns % SECOND) as u32);
     let own = |kind, stock: usize, rest: Vec<u8>| of_pillar(kind, &[nanos, 70_000 + stock as u32, 0], &rest);
     let terms = |it: Order, size: u32| {

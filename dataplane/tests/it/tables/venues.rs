@@ -218,6 +218,20 @@ fn another_feed_in_the_same_packets_is_refused() {
 }
 
 #[test]
+fn trades_are_incomplete_if_a_venue_in_the_selection_cannot_be_read() {
+    for (key, message) in
+        [("cme-mdp3/r0", vec![10, 0, 0, 0, 48, 0, 1, 0, 9, 0]), ("nyse-pillar/r0", of_pillar(220, &[0; 8], &[]))]
+    {
+        let folder = stored(Venue::Itch, |_| false);
+        let folder = folder.path();
+        add_segment(&folder.join("store"), key, [(1, OPEN, message)]);
+        let (_, told) = run(folder, 3, "store query store --table trades");
+        assert!(told.contains(&format!("cannot read the trades of {key}")), "{told}");
+        assert_eq!(ids(folder, 0, "--stream moldudp64"), [13, 15]);
+    }
+}
+
+#[test]
 fn single_real_packets_of_nyse_and_cboe_have_their_values_or_are_refused() {
     let Some(data) = support::data() else { return };
     let folder = data.join("framings");

@@ -16,7 +16,7 @@ pub(super) const AS_SENT: i64 = 10i64.pow(FACTOR_SCALE as u32);
 pub(super) const FACTOR_SCALE: u8 = 9;
 /// Most instruments of a session, and most definitions.
 pub(super) const INSTRUMENTS_MAX: usize = 4_000_000;
-/// Most bytes of a file without its compression. A line of CME's file has about 700 bytes, so this is three million instruments.
+/// Most bytes of a file without its compression. The whole file is read into memory.
 const BYTES_MAX: u64 = 2 << 30;
 /// RFC 1952, §2.3.1.
 const GZIP: [u8; 2] = [0x1f, 0x8b];
@@ -138,7 +138,7 @@ fn billionths(text: &str) -> Option<i64> {
     format!("{whole}{fraction:0<digits$}").parse().ok().filter(|factor| *factor > 0 && fraction.len() <= digits)
 }
 
-/// Pillar Common Client 2.4p, "Symbol Index Mapping File".
+/// A line of NYSE's symbol mapping has the symbol, the index and the price scale as its fields 1, 3 and 8.
 fn of_nyse(line: &str) -> Result<(i64, Definition), String> {
     let fields = Vec::from_iter(line.split('|').map(str::trim).take(9));
     let [symbol, _, index, _, _, _, _, scale, _] = fields[..] else {

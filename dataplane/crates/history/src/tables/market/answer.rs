@@ -17,7 +17,7 @@ use super::trades::{self, Origin, Trades};
 use super::venues::{Fit, Plain, VENUES, Venue, book_price, is_cme};
 use crate::store::coverage::{ALL_TIMES, Span};
 use crate::store::scan::Damage;
-use crate::store::{Answer, Selection, StoreError, StreamInfo, whole_file};
+use crate::store::{Answer, Selection, StoreError, StreamInfo, parse_key, whole_file};
 use crate::tables::absent::{AbsentSymbols, Reading, unknown_in};
 use crate::tables::cells::Rows;
 use crate::tables::columns::{BOOK, TRADES, Table};
@@ -143,10 +143,15 @@ impl MarketAnswer {
     /// Keeps the sessions of known venues, and refuses a selection with only others. `told` are the selection's own losses.
     fn choose(&mut self, sessions: Vec<Session>, told: &[Span]) -> Result<(), StoreError> {
         let mut idle = Vec::new();
+        // A stream in the protocol of one of the venues, whose messages sluice cannot read.
+        let mut unread = None;
         for session in sessions {
             let key = session.runs[0].key.clone();
             let Some((venue, _)) = self.venue_of(&session)? else {
-                self.doubts.left_out = Some((key, VENUES.into()));
+                self.doubts.left_out = Some((key.clone(), VENUES.into()));
+                if parse_key(&key).is_some_and(|(session, _)| session.protocol.name() == "cme-mdp3") {
+                    unread = Some(key);
+                }
                 continue;
             };
             if let Some(plain) = Plain::of(&key) {
@@ -154,7 +159,10 @@ impl MarketAnswer {
                 match fit {
                     Fit::Yes => {}
                     Fit::Idle => idle.push((key, plain.refusal(&fit))),
-                    Fit::Foreign => self.doubts.left_out = Some((key, plain.refusal(&fit))),
+                    Fit::Foreign => {
+                        self.doubts.left_out = Some((key.clone(), plain.refusal(&fit)));
+                        unread = Some(key);
+                    }
                 }
                 if !matches!(fit, Fit::Yes) {
                     continue;
@@ -171,6 +179,16 @@ impl MarketAnswer {
                 _ => {}
             }
             self.sessions.push_back(session);
+        }
+
+        // A sum over the trades of the other streams would look complete.
+        if let (Some(key), Consumer::Trades(_)) = (unread, &self.market.consumer) {
+            let next = "give --schema if it is CME's, or select another stream with --stream";
+            self.note(whole_file(
+                &self.store,
+                0,
+                format!("sluice cannot read the trades of {}: {next}", key.escape_debug()),
+            ));
         }
 
         // NYSE can begin its numbers several times before the first order.

@@ -147,7 +147,7 @@ impl Books {
         }
     }
 
-    /// Names the next instrument, or a known one anew. Its rows then begin again.
+    /// Sets the symbol and the factor of an instrument, and adds a book for a new one. Its last row is forgotten.
     pub fn name(&mut self, index: usize, name: &Name, is_wanted: bool) {
         self.all.resize_with(self.all.len().max(index + 1), Book::default);
         let book = &mut self.all[index];

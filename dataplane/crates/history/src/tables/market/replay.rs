@@ -79,7 +79,7 @@ impl Replay {
         is_after_gap && !stream.has_session && !self.venue.is_cme() && date(head.sent_ns) > date(market.now.sent_ns)
     }
 
-    /// Ends the books at that gap. The next message then comes as a late start.
+    /// Marks the books as stale at the gap before `head`. That message is then applied as if the capture began with it.
     pub fn end_day(&mut self, head: &Head, market: &mut Market) {
         let next = self.next.take().expect("a message is before the gap");
         self.lose_after_last(self.gap_cause(next, head.sequence - 1), market);

@@ -34,6 +34,7 @@ pub(crate) const COLUMNS: [(&str, Type, Role); 13] = [
     ("turn", Type::Int64, Role::None),
     ("flags", Type::Int32, Role::None),
 ];
+/// About a thousand trades for each system call.
 const FILE_BUFFER_BYTES: usize = 64 << 10;
 /// The trades that one step reads from the file at most, also if none is wanted.
 const STEP_TRADES: u64 = 1 << 20;
@@ -175,7 +176,9 @@ impl Trades {
         self.is_selected = false;
     }
 
-    /// Names the next instrument, or a known one anew. Its first symbol also holds for its earlier trades, but its factor does not.
+    /// Sets the symbol and the factor for an instrument's later trades.
+    ///
+    /// Earlier trades without a symbol get this symbol too. They keep their factor, because a price scale can change.
     pub fn name(&mut self, index: usize, name: &Name, is_wanted: bool) {
         if let Some(known) = self.of_instruments.get(index).map(|subject| &mut self.subjects[*subject as usize])
             && known.name.symbol.is_none()
