@@ -12,9 +12,9 @@ pub use sluice_base::units;
 #[cfg(any(feature = "ring", feature = "runtime", feature = "ledger-client"))]
 pub use sluice_base::{sys, wire};
 #[cfg(feature = "capture")]
-pub use sluice_capture::capture;
+pub use sluice_capture as capture;
 #[cfg(feature = "capture")]
-pub use sluice_feed::feed;
+pub use sluice_feed as feed;
 #[cfg(all(feature = "ring", feature = "store"))]
 pub use sluice_history::history;
 #[cfg(feature = "cli")]
@@ -22,9 +22,9 @@ pub use sluice_history::tables;
 #[cfg(feature = "cli")]
 pub use sluice_host::{doctor, needs};
 #[cfg(feature = "ledger-client")]
-pub use sluice_ledger::ledger;
+pub use sluice_ledger as ledger;
 #[cfg(feature = "ring")]
-pub use sluice_ring::ring;
+pub use sluice_ring as ring;
 #[cfg(feature = "cli")]
 pub use sluice_runtime::access;
 #[cfg(any(feature = "ledger", feature = "store"))]
@@ -32,4 +32,4 @@ pub use sluice_runtime::disk;
 #[cfg(feature = "runtime")]
 pub use sluice_runtime::{config, metrics, runtime, values};
 #[cfg(feature = "store")]
-pub use sluice_store::store;
+pub use sluice_store as store;

@@ -20,19 +20,19 @@ pub mod feed {
 
     /// Merges the sides of a feed into one stream that has each message once.
     pub mod arbiter {
-        pub use sluice_feed::feed::arbiter::{
+        pub use sluice_feed::arbiter::{
             Arbiter, ArbiterReport, ArbiterSettings, Arrival, SideReport, Sink, StreamReport,
         };
     }
 
     /// Finds the missing sequence numbers of one side.
     pub mod gap {
-        pub use sluice_feed::feed::gap::{GapScanner, GapSettings, StreamGaps};
+        pub use sluice_feed::gap::{GapScanner, GapSettings, StreamGaps};
     }
 
     /// Generates the packets of a feed, for tests.
     pub mod generate {
-        pub use sluice_feed::feed::generate::{
+        pub use sluice_feed::generate::{
             GenerateError, Generator, OwnedPacket, Packet, Product, Settings, SideAddresses,
         };
     }
@@ -52,33 +52,31 @@ pub mod history {
 #[cfg(feature = "ledger-client")]
 pub mod ledger {
     #[cfg(feature = "ledger-events")]
-    pub use sluice_ledger::ledger::{Event, EventError, EventFilter, EventId, Events};
+    pub use sluice_ledger::{Event, EventError, EventFilter, EventId, Events};
 
     /// Receives ledgers from a server, and verifies each one.
     pub mod client {
-        pub use sluice_ledger::ledger::client::{ClientError, Truncated};
+        pub use sluice_ledger::client::{ClientError, Truncated};
 
         /// A received ledger, and the limits for receiving it.
         pub mod assemble {
-            pub use sluice_ledger::ledger::client::assemble::{AssemblyError, Gap, Ledger, Limits, StreamError};
+            pub use sluice_ledger::client::assemble::{AssemblyError, Gap, Ledger, Limits, StreamError};
         }
 
         /// The blocking client.
         pub mod follow {
-            pub use sluice_ledger::ledger::client::follow::{
-                Cancel, FollowError, FollowSettings, Follower, Notice, Received,
-            };
+            pub use sluice_ledger::client::follow::{Cancel, FollowError, FollowSettings, Follower, Notice, Received};
         }
 
         /// The ledgers that a client asks for.
         pub mod query {
-            pub use sluice_ledger::ledger::client::query::{QueryError, Range};
+            pub use sluice_ledger::client::query::{QueryError, Range};
         }
 
         /// The client for async programs.
         #[cfg(feature = "ledger-async")]
         pub mod stream {
-            pub use sluice_ledger::ledger::client::stream::{LedgerStream, OwnedLedger};
+            pub use sluice_ledger::client::stream::{LedgerStream, OwnedLedger};
         }
     }
 }
@@ -87,7 +85,7 @@ pub mod ledger {
 #[cfg(feature = "ring")]
 pub mod ring {
     pub use sluice_base::wire::ring::Stride;
-    pub use sluice_ring::ring::{
+    pub use sluice_ring::{
         BlobConsumer, BlobProducer, BlobRecord, BlobView, ConsumerSettings, FeedFollower, FeedMeta, FeedRecord,
         Followed, InlineSender, Producer, Received, Record, RingConsumer, RingError, RingProducer, RingSettings,
         StampOrigin, StartAt, Wait, fills_lines,
@@ -95,12 +93,12 @@ pub mod ring {
 
     /// The arguments and errors of a blob ring's methods that avoid a copy.
     pub mod blob {
-        pub use sluice_ring::ring::blob::{BlobWriter, Lapped};
+        pub use sluice_ring::blob::{BlobWriter, Lapped};
     }
 
     /// Shows the state of a ring, without becoming its reader.
     pub mod inspect {
-        pub use sluice_ring::ring::inspect::{Inspected, ReaderStatus, inspect};
+        pub use sluice_ring::inspect::{Inspected, ReaderStatus, inspect};
     }
 
     /// Copies of a ring on other hosts.
@@ -108,12 +106,12 @@ pub mod ring {
     pub mod replication {
         /// Lets a producer send its datagrams itself.
         pub mod inline {
-            pub use sluice_ring::ring::replication::inline::InlineUdp;
+            pub use sluice_ring::replication::inline::InlineUdp;
         }
 
         /// A server and a mirror that run on the caller's thread.
         pub mod step {
-            pub use sluice_ring::ring::replication::step::{Mirror, Server, StepError};
+            pub use sluice_ring::replication::step::{Mirror, Server, StepError};
         }
     }
 }
@@ -121,19 +119,19 @@ pub mod ring {
 /// Reads a store by stream and sequence or by time, and writes one without a capture.
 #[cfg(feature = "store")]
 pub mod store {
-    pub use sluice_store::store::{
+    pub use sluice_store::{
         Answer, Closed, Codec, FoundRecord, LossRange, LostCause, QueryResult, RecordKind, RecordMeta, Selection,
         StampSource, StoreError, StreamInfo, SyncPolicy, SyncSettings, SyncStore,
     };
 
     /// The limits of a store's size and age.
     pub mod retention {
-        pub use sluice_store::store::retention::Retention;
+        pub use sluice_store::retention::Retention;
     }
 
     /// The damage that a reader has found.
     pub mod scan {
-        pub use sluice_store::store::scan::Damage;
+        pub use sluice_store::scan::Damage;
     }
 }
 

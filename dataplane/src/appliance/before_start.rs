@@ -9,19 +9,19 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use sluice_base::sys::clock;
+use sluice_base::sys::process::background;
+use sluice_base::units::{NANOS_PER_SECOND, counted};
+use sluice_base::wire::framing::marks::Marks;
+use sluice_runtime::config::capture::hours::Hours;
+use sluice_runtime::config::{self, Config};
+use sluice_runtime::metrics::before_start::BeforeStart;
+use sluice_runtime::metrics::table::{Sample, Source};
+use sluice_runtime::values::day::DAY_NS;
+use sluice_store::StoreError;
+use sluice_store::coverage::{self, Cause, Channel, Question, Span};
 
 use super::exit::Failure;
-use crate::config::capture::hours::Hours;
-use crate::config::{self, Config};
-use crate::metrics::before_start::BeforeStart;
-use crate::metrics::table::{Sample, Source};
-use crate::store::StoreError;
-use crate::store::coverage::{self, Cause, Channel, Question, Span};
-use crate::sys::clock;
-use crate::sys::process::background;
-use crate::units::{NANOS_PER_SECOND, counted};
-use crate::values::day::DAY_NS;
-use crate::wire::framing::marks::Marks;
 
 /// A repair or a new day ends a loss, and a channel's first packet can reveal one. So a store is asked again, at first more often.
 const CHECK_EVERY_MIN: Duration = Duration::from_secs(2);
@@ -233,8 +233,9 @@ impl Source for BeforeStartWatch {
 
 #[cfg(test)]
 mod tests {
+    use sluice_base::wire::framing::marks::Point;
+
     use super::*;
-    use crate::wire::framing::marks::Point;
 
     #[test]
     fn a_day_lasts_until_the_next_opening_or_for_24_hours() {

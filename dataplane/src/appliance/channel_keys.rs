@@ -8,15 +8,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
+use sluice_base::wire::framing::segment::Protocol;
+use sluice_capture::file_worker::claims::{Claims, FeedClaims, Record};
+use sluice_capture::plan::channels::{AllChannels, FeedChannels, of_config};
+use sluice_feed::channels::known::{GroupSet, Known, KnownChannel, Numbered};
+use sluice_runtime::config::{Config, Finding, Store};
+use sluice_store::read::known_channels;
+use sluice_store::streams::channels;
+
 use self::owners::Owners;
 use crate::appliance::exit::Failure;
-use crate::capture::file_worker::claims::{Claims, FeedClaims, Record};
-use crate::capture::plan::channels::{AllChannels, FeedChannels, of_config};
-use crate::config::{Config, Finding, Store};
-use crate::feed::channels::known::{GroupSet, Known, KnownChannel, Numbered};
-use crate::store::read::known_channels;
-use crate::store::streams::channels;
-use crate::wire::framing::segment::Protocol;
 
 /// The channels of a start.
 pub struct ChannelKeys {

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use sluice_base::units::{NANOS_PER_MILLI, NANOS_PER_SECOND, quoted};
+use sluice_runtime::values::day::DAY_NS;
+use sluice_store::coverage::{Cause, Channel, HOW_TO_GIVE_HOURS, Reason, Report, Span, addresses};
+
 use super::coverage_times::range_text;
-use crate::store::coverage::{Cause, Channel, HOW_TO_GIVE_HOURS, Reason, Report, Span, addresses};
-use crate::units::{NANOS_PER_MILLI, NANOS_PER_SECOND, quoted};
-use crate::values::day::DAY_NS;
 
 pub(super) const REPAIR: &str = "\"sluice store repair STORE SOURCE\" adds the messages from another host or a capture";
 const MORE_FILES: &str = "add the missing files, or those of another side";

@@ -5,11 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
+use sluice_base::units::counted;
+use sluice_store::coverage::{Cause, NO_CAPTURE, Report, Span, State};
 
 use super::coverage_advice::{self, REPAIR, Subject};
 use super::coverage_times::{is_known, range_text};
-use crate::store::coverage::{Cause, NO_CAPTURE, Report, Span, State};
-use crate::units::counted;
 
 /// Most spans of one cause, and most warnings, in the text. With these, a bad day of 100 channels fits on a screen.
 const LINES_MAX: usize = 5;

@@ -12,22 +12,22 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 use serde_json::{Value, json};
+use sluice_base::sys::durable::{AtomicFile, Durability};
+use sluice_base::sys::{clock, file, modes};
+use sluice_capture::nic_clocks::NicClocks;
+use sluice_capture::quality::clock_errors::ClockErrors;
+use sluice_capture::quality::lost_here::LossRecorder;
+use sluice_capture::quality::{
+    ClockTerms, Day, DayCoverage, DayReport, PartEnd, QualityCounters, Recorder, RecorderSettings,
+};
+use sluice_capture::status::CaptureStatus;
+use sluice_runtime::config::{Config, Feed, Stamp};
+use sluice_runtime::metrics::process::ProcessMetrics;
+use sluice_runtime::metrics::table::{Metric, Sample, Source, Sources};
 
 use crate::appliance::exit::Failure;
 use crate::appliance::report_verdicts::LiveStores;
 use crate::appliance::time_limit::TimeLimit;
-use crate::capture::nic_clocks::NicClocks;
-use crate::capture::quality::clock_errors::ClockErrors;
-use crate::capture::quality::lost_here::LossRecorder;
-use crate::capture::quality::{
-    ClockTerms, Day, DayCoverage, DayReport, PartEnd, QualityCounters, Recorder, RecorderSettings,
-};
-use crate::capture::status::CaptureStatus;
-use crate::config::{Config, Feed, Stamp};
-use crate::metrics::process::ProcessMetrics;
-use crate::metrics::table::{Metric, Sample, Source, Sources};
-use crate::sys::durable::{AtomicFile, Durability};
-use crate::sys::{clock, file, modes};
 
 /// How often the thread checks the date, and the first message of each feed.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -468,7 +468,7 @@ mod tests {
 
     fn report(day: &str) -> DayReport {
         let started = format!("{day}T12:00:00.000000000Z");
-        let started_ns = crate::values::time(&started).expect("a moment");
+        let started_ns = sluice_runtime::values::time(&started).expect("a moment");
         let settings = RecorderSettings { day_begins_s: 0, stamps: Vec::new(), pid: 1, started_ns };
         Recorder::new(settings).report(&QualityCounters::default(), started_ns + 5, PartEnd::Running)
     }

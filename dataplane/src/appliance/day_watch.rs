@@ -7,18 +7,18 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use sluice_base::sys::clock;
+use sluice_base::sys::process::background;
+use sluice_base::units::NANOS_PER_SECOND;
+use sluice_runtime::config::{self, Config};
+use sluice_runtime::metrics::last_day::{LastDay, Verdict};
+use sluice_runtime::metrics::table::{Metric, Sample, Source};
+use sluice_runtime::values::day::Day;
+use sluice_store::StoreError;
+use sluice_store::coverage::{self, AskedDay, Cause, Question, Reason, Report, Span, State};
 
 use super::coverage_summary::Summary;
 use super::exit::Failure;
-use crate::config::{self, Config};
-use crate::metrics::last_day::{LastDay, Verdict};
-use crate::metrics::table::{Metric, Sample, Source};
-use crate::store::StoreError;
-use crate::store::coverage::{self, AskedDay, Cause, Question, Reason, Report, Span, State};
-use crate::sys::clock;
-use crate::sys::process::background;
-use crate::units::NANOS_PER_SECOND;
-use crate::values::day::Day;
 
 pub(crate) const AGE: Metric = Metric::gauge(
     "sluice_store_last_day_age_seconds",

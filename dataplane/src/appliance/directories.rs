@@ -5,12 +5,12 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use crate::config::{Config, Finding, LedgerSource};
-use crate::sys::file;
-use crate::sys::process::privilege;
-use crate::sys::process::privilege::{Barrier, Identity, Rights};
-use crate::units::quoted_path;
-use crate::wire::parts::parse_ring_name;
+use sluice_base::sys::file;
+use sluice_base::sys::process::privilege;
+use sluice_base::sys::process::privilege::{Barrier, Identity, Rights};
+use sluice_base::units::quoted_path;
+use sluice_base::wire::parts::parse_ring_name;
+use sluice_runtime::config::{Config, Finding, LedgerSource};
 
 /// `User=` of sluice.service.
 pub(crate) const SERVICE_USER: &str = "sluice";
@@ -262,8 +262,9 @@ pub(super) fn give_access(user: &str, owner: &str, flags: &str, rights: &str) ->
 mod tests {
     use std::os::unix::fs::PermissionsExt;
 
+    use sluice_runtime::config;
+
     use super::*;
-    use crate::config;
 
     fn stores(folder: &Path, paths: &[&str]) -> Config {
         let cores = (0..paths.len()).map(|at| format!("[[core]]\nname = \"c{at}\"\ncpu = {at}\n"));

@@ -6,13 +6,14 @@ pub(crate) mod rate;
 
 use std::fmt::Write;
 
+use sluice_base::units::size_text;
+use sluice_base::wire::url_secrets::url_without_secrets;
+use sluice_ring::feed::publish_worker::LinkSize;
+use sluice_runtime::config::{self, Config, Feed, Idle, LedgerSource, Record, SourceKind, Through};
+use sluice_runtime::metrics::fields::counted;
+
 use super::resources;
 use super::resources::{Kind, Links};
-use crate::config::{self, Config, Feed, Idle, LedgerSource, Record, SourceKind, Through};
-use crate::metrics::fields::counted;
-use crate::ring::feed::publish_worker::LinkSize;
-use crate::units::size_text;
-use crate::wire::url_secrets::url_without_secrets;
 
 pub fn explain(config: &Config) -> String {
     let (mut text, in_parts) = (String::new(), config.in_parts());
@@ -236,7 +237,7 @@ fn links(config: &Config) -> Vec<String> {
         let frames = links.sized(config, interface).frames;
         lines.push(format!("arbiters, stores -> rx {} (each queue): {frames} free frames back, each", interface.name));
         if let Some((count, config::Interface { name, frames, .. })) = links.spare(interface) {
-            let queues = crate::units::counted(count, "spare queue");
+            let queues = sluice_base::units::counted(count, "spare queue");
             lines.push(format!("arbiters, stores -> rx {name} ({queues}): only {frames} free frames back, each"));
         }
     }
@@ -274,13 +275,13 @@ fn ring_links(config: &Config) -> Vec<String> {
 fn ledger_links(config: &Config) -> Vec<String> {
     let mut lines = Vec::new();
     let Some(serve) = &config.ledger.serve else { return lines };
-    let items = crate::ledger::plan::order_capacity(serve);
+    let items = sluice_ledger::plan::order_capacity(serve);
     let from = if serve.source == LedgerSource::Follow { "relay" } else { "source" };
     lines.push(format!("ledger {from} -> fan-out: {items} items, in order"));
     for (index, core) in serve.encoder_cores().iter().enumerate() {
         lines.push(format!(
             "ledger source -> encoder {index} ({core}): {} chunks, more are sent uncompressed; -> fan-out: {items} items",
-            crate::ledger::source::source_worker::encoder_queue(serve.chunk_size.0.max(1) as usize)
+            sluice_ledger::source::source_worker::encoder_queue(serve.chunk_size.0.max(1) as usize)
         ));
     }
     lines
@@ -386,7 +387,8 @@ mod tests {
         let package = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
         for entry in std::fs::read_dir(package.join("../config")).expect("config/") {
             let path = entry.expect("an entry").path();
-            let config = crate::config::parse(&std::fs::read_to_string(&path).expect("reads")).expect("parses");
+            let config =
+                sluice_runtime::config::parse(&std::fs::read_to_string(&path).expect("reads")).expect("parses");
             let drawing = explain(&config);
 
             let golden = package.join("fixtures/explain").join(path.file_name().expect("a name")).with_extension("txt");

@@ -7,8 +7,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use crate::config::Transport;
-use crate::sys::process::privilege;
+use sluice_base::sys::process::privilege;
+use sluice_runtime::config::Transport;
 
 /// A process that uses a socket or a lock.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -183,7 +183,7 @@ mod tests {
     fn who_locks_is_found_by_file() {
         let folder = tempfile::tempdir().expect("a folder");
         assert_eq!(of_lock(folder.path()), None);
-        let _lock = crate::sys::file::lock_exclusive(folder.path()).expect("locks").expect("free");
+        let _lock = sluice_base::sys::file::lock_exclusive(folder.path()).expect("locks").expect("free");
         assert_eq!(of_lock(folder.path()).map(|holder| holder.process), Some(std::process::id()));
     }
 }

@@ -6,13 +6,12 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use sluice_base::units::NANOS_PER_SECOND;
+use sluice_capture::source::file::{FilePacket, FileSource};
+use sluice_runtime::config::Trailer;
+use sluice_store::coverage::{Import, Notes};
+use sluice_store::{Reader, StoreError};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64, xxh3_64_with_seed};
-
-use crate::capture::source::file::{FilePacket, FileSource};
-use crate::config::Trailer;
-use crate::store::coverage::{Import, Notes};
-use crate::store::{Reader, StoreError};
-use crate::units::NANOS_PER_SECOND;
 
 /// A hash covers so many evenly spread pieces of a file. Each has timestamps, so the start need not read a whole day.
 const PIECES: u64 = 64;

@@ -4,11 +4,12 @@
 use std::io::{self, ErrorKind, Write};
 use std::time::Duration;
 
+use sluice_base::sys::process::background;
+use sluice_base::sys::process::signal::{self, Signals, exit_now};
+use sluice_runtime::disk::output;
+use sluice_runtime::disk::output::OutputError;
+
 use crate::appliance::exit::{Exit, Failure, Outcome};
-use crate::disk::output;
-use crate::disk::output::OutputError;
-use crate::sys::process::background;
-use crate::sys::process::signal::{self, Signals, exit_now};
 
 /// How long one wait for a signal takes.
 const WAIT: Duration = Duration::from_secs(3_600);
@@ -49,7 +50,7 @@ pub(crate) fn end_when_blocked() -> Result<(), Failure> {
     let watch = || {
         let mut blocked = 0;
         while blocked < BLOCKED_CHECKS {
-            crate::sys::clock::sleep(CHECK_EVERY);
+            sluice_base::sys::clock::sleep(CHECK_EVERY);
             blocked = if signal::stop_has_come() && signal::is_blocked(io::stdout()) { blocked + 1 } else { 0 };
         }
         output::abandon();

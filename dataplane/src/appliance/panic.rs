@@ -5,9 +5,10 @@ use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io::Write;
 use std::panic::PanicHookInfo;
 
+use sluice_base::sys::process::signal;
+
 use super::{log, output};
 use crate::appliance::exit::{Exit, Outcome};
-use crate::sys::process::signal;
 
 /// Makes every panic end the process.
 pub fn install() {

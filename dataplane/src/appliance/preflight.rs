@@ -2,15 +2,15 @@
 
 use std::path::Path;
 
+use sluice_base::sys::process::privilege;
+use sluice_runtime::config::{self, Config, Finding};
+
 use super::host_check;
 use super::host_check::Before;
 use super::host_check::service::{Service, UNIT};
 use super::host_check::start::Start;
 use super::{delivery, directories};
 use crate::appliance::exit::{Exit, Failure};
-use crate::config::{self, Config, Finding};
-use crate::sys::process::privilege;
-use crate::{capture, ledger, ring};
 
 /// Problems of a configuration, and of the files that it names.
 #[derive(Default)]
@@ -101,15 +101,15 @@ pub(crate) fn look_at_file(config: &Config) -> Checked {
 fn check_file_for(config: &Config, start: &Start) -> Checked {
     let (service, cpus) = (start.service(), &start.used_cpus(config));
     let mut checked = Checked { findings: config::check(config), ..Checked::default() };
-    checked.findings.extend(capture::plan::check_files(config));
-    checked.findings.extend(ring::replication::plan::check_files(config));
-    checked.findings.extend(ledger::preflight::check_files(config));
+    checked.findings.extend(sluice_capture::plan::check_files(config));
+    checked.findings.extend(sluice_ring::replication::plan::check_files(config));
+    checked.findings.extend(sluice_ledger::preflight::check_files(config));
     checked.findings.extend(config.stores.iter().flat_map(delivery::refused));
     check_places(config, service, &mut checked);
     checked.warnings.extend(config::warn(config, cpus.len()));
     checked.warnings.extend(config::warn_whole(config, cpus));
-    checked.warnings.extend(ring::replication::plan::warn_files(config));
-    checked.warnings.extend(ledger::preflight::warn_files(config));
+    checked.warnings.extend(sluice_ring::replication::plan::warn_files(config));
+    checked.warnings.extend(sluice_ledger::preflight::warn_files(config));
     checked
 }
 
@@ -137,5 +137,5 @@ fn check_places(config: &Config, service: Option<&Service>, checked: &mut Checke
         (None, None) => checked.here.extend(denied.into_iter().map(|finding| (finding, Exit::Host))),
         (None, Some(_)) => {}
     }
-    checked.findings.extend(ledger::preflight::check_kept(config));
+    checked.findings.extend(sluice_ledger::preflight::check_kept(config));
 }

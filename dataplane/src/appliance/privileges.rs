@@ -3,13 +3,14 @@
 
 use std::time::Duration;
 
+use sluice_base::sys::clock;
+use sluice_base::sys::process::privilege;
+use sluice_base::sys::process::privilege::Identity;
+use sluice_base::units::NANOS_PER_SECOND;
+use sluice_runtime::config::Config;
+
 use super::{directories, log};
 use crate::appliance::exit::Failure;
-use crate::config::Config;
-use crate::sys::clock;
-use crate::sys::process::privilege;
-use crate::sys::process::privilege::Identity;
-use crate::units::NANOS_PER_SECOND;
 
 /// Each thread gives up its capabilities when it first runs. On a busy host, it can wait long for a CPU.
 const THREADS_START_NS_MAX: i64 = 20 * NANOS_PER_SECOND;

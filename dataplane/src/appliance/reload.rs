@@ -4,14 +4,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use sluice_base::wire::url_secrets::without_secrets;
+use sluice_ledger::reload::Reload;
+use sluice_runtime::config::{self, Change, Config};
+use sluice_runtime::metrics::health_sign::{HealthReason, Sign, SignRule};
+use sluice_store::plan::StoreView;
+
 use super::time_limit::TimeLimit;
 use super::{directories, host_check, log, preflight};
-use crate::config::{self, Change, Config};
-use crate::ledger::reload::Reload;
-use crate::metrics::health_sign::{HealthReason, Sign, SignRule};
-use crate::store::plan::StoreView;
-use crate::wire::url_secrets::without_secrets;
-use crate::{ledger, store};
 
 /// Time for the check of the file and its directories: half of the unit's `WatchdogSec`.
 const READ_LIMIT: Duration = Duration::from_secs(15);
@@ -214,7 +214,7 @@ impl Reloader {
             let Some(now) = config.stores.iter().find(|store| store.name == running.name) else { continue };
             (running.retain, running.retain_age, running.free_min) = (now.retain, now.retain_age, now.free_min);
             for view in stores.iter().filter(|view| view.name() == running.name) {
-                view.set_retention(store::plan::retention(running));
+                view.set_retention(sluice_store::plan::retention(running));
             }
         }
     }
@@ -225,7 +225,7 @@ impl Reloader {
         running.retention_bytes = now.retention_bytes;
         running.retention_age = now.retention_age;
         if let Some(ledger) = ledger {
-            ledger.set_bounds(ledger::plan::bounds(running));
+            ledger.set_bounds(sluice_ledger::plan::bounds(running));
         }
     }
 }

@@ -2,13 +2,14 @@
 
 use std::path::PathBuf;
 
+use sluice_base::units::NANOS_PER_SECOND;
+use sluice_capture::quality::{Day, DayCoverage};
+use sluice_runtime::config::Config;
+use sluice_runtime::values::day::DAY_NS;
+use sluice_store::StoreError;
+use sluice_store::coverage::{self, AskedDay, Question, Report};
+
 use super::coverage_summary::Summary;
-use crate::capture::quality::{Day, DayCoverage};
-use crate::config::Config;
-use crate::store::StoreError;
-use crate::store::coverage::{self, AskedDay, Question, Report};
-use crate::units::NANOS_PER_SECOND;
-use crate::values::day::DAY_NS;
 
 /// The stores of live feeds. The times of capture files are not those of the day.
 #[derive(Default)]

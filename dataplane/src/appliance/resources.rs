@@ -1,11 +1,9 @@
 //! The memory and descriptors that a configuration needs on this host, also as JSON.
 
 use serde_json::{Value, json};
-
-pub use crate::needs::*;
-
-use crate::config::Config;
-use crate::needs;
+use sluice_host::needs;
+pub use sluice_host::needs::*;
+use sluice_runtime::config::Config;
 
 /// Memory of each worker, with the number of queues that this host has.
 pub fn memory(config: &Config) -> Vec<Memory> {
@@ -41,9 +39,10 @@ pub fn json(config: &Config) -> Value {
 
 #[cfg(test)]
 mod tests {
+    use sluice_base::sys::xdp::drivers::DriverFacts;
+    use sluice_runtime::config;
+
     use super::*;
-    use crate::config;
-    use crate::sys::xdp::drivers::DriverFacts;
 
     #[test]
     fn the_annotated_file_is_summed() {

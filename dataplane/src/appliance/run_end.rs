@@ -6,15 +6,15 @@
 use std::path::PathBuf;
 
 use serde_json::Value;
+use sluice_base::units::quoted_path;
+use sluice_capture::plan::files_of;
+use sluice_runtime::config::{Config, Record};
+use sluice_runtime::metrics::fields::{counted, items, number, word};
+use sluice_runtime::metrics::loss::{Effect, Loss};
+use sluice_runtime::metrics::number_text::grouped;
 
 use super::Ending;
 use crate::appliance::exit::{Exit, Failure, Outcome};
-use crate::capture::plan::files_of;
-use crate::config::{Config, Record};
-use crate::metrics::fields::{counted, items, number, word};
-use crate::metrics::loss::{Effect, Loss};
-use crate::metrics::number_text::grouped;
-use crate::units::quoted_path;
 
 /// A feed that reads files.
 pub struct FileFeed {
@@ -33,7 +33,7 @@ impl FileFeed {
             return Vec::new();
         }
         let feeds = config.feeds.iter().filter(|feed| feed.is_files());
-        let of = |feed: &crate::config::Feed| FileFeed {
+        let of = |feed: &sluice_runtime::config::Feed| FileFeed {
             name: feed.name.clone(),
             file: feed.sides.iter().find_map(|side| side.file.clone()).unwrap_or_default(),
             only_frames: feed.record == Record::Raw && feed.store.is_some(),
@@ -199,12 +199,13 @@ fn nothing_found(status: &Value, asked: &FileFeed) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::capture::quality::lost_here::LossRecorder;
-    use crate::metrics::health_sign::{Level, Sign};
-    use crate::metrics::loss::{self, LossKind};
-    use crate::metrics::table::{Sample, Source, Sources};
     use serde_json::json;
+    use sluice_capture::quality::lost_here::LossRecorder;
+    use sluice_runtime::metrics::health_sign::{Level, Sign};
+    use sluice_runtime::metrics::loss::{self, LossKind};
+    use sluice_runtime::metrics::table::{Sample, Source, Sources};
+
+    use super::*;
 
     fn ends(status: &Value, ending: &Ending, files: bool) -> (Exit, String) {
         let file = FileFeed { name: "deep".into(), file: "day.pcap".into(), only_frames: false };

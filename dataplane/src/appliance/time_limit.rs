@@ -3,7 +3,7 @@
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use crate::sys::process::{privilege, signal};
+use sluice_base::sys::process::{privilege, signal};
 
 /// Runs one piece of work at a time, on a thread of its own.
 #[derive(Default)]

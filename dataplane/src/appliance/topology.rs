@@ -5,14 +5,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-
-use crate::capture::plan::QueueCounts;
-use crate::config::{Config, LedgerSource, SourceKind};
-use crate::metrics::health::core_signs;
-use crate::metrics::health_sign::Sign;
-use crate::metrics::loop_counter::LoopCounter;
-use crate::metrics::table::{Sample, Source};
-use crate::sys::clock;
+use sluice_base::sys::clock;
+use sluice_capture::plan::QueueCounts;
+use sluice_runtime::config::{Config, LedgerSource, SourceKind};
+use sluice_runtime::metrics::health::core_signs;
+use sluice_runtime::metrics::health_sign::Sign;
+use sluice_runtime::metrics::loop_counter::LoopCounter;
+use sluice_runtime::metrics::table::{Sample, Source};
 
 /// The part of the status for the process, and the health of its cores.
 pub struct Topology {
@@ -163,8 +162,9 @@ impl Graph {
 
 #[cfg(test)]
 mod tests {
+    use sluice_runtime::config;
+
     use super::*;
-    use crate::config;
 
     #[test]
     fn what_flows_where_is_told_from_the_configuration() {

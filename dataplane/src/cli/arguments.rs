@@ -11,13 +11,13 @@ use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, CommandFactory, Error, FromArgMatches};
+use sluice_base::units::quoted;
+use sluice_base::wire::url_secrets::without_secrets;
+use sluice_runtime::values;
 
 use super::{Program, help, next_step};
 use crate::offline::folder::common_folder;
 use crate::offline::path_kind::Kind;
-use crate::units::quoted;
-use crate::values;
-use crate::wire::url_secrets::without_secrets;
 
 /// Characters into which word processors and web pages change `--`.
 const TYPOGRAPHIC: [char; 3] = ['\u{2013}', '\u{2014}', '\u{2212}'];
@@ -248,8 +248,9 @@ fn full_command(error: &Error) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::ffi::OsStr;
+
+    use super::*;
 
     fn split(line: &str) -> Vec<OsString> {
         line.split(' ').map(OsString::from).collect()

@@ -3,6 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
+use sluice_base::units::size_text;
+use sluice_host::needs::Links;
+use sluice_runtime::config::{self, Config, Finding};
+use sluice_runtime::metrics::fields::counted;
 
 use super::start_flag::{self, As, from_stdin};
 use super::{Exit, Failure, Outcome, group_lines};
@@ -11,17 +15,13 @@ use crate::appliance::host_check::{group_access, ledger_node};
 use crate::appliance::preflight::Checked;
 use crate::appliance::resources::Kind;
 use crate::appliance::{explain, output, preflight, resources};
-use crate::config::{self, Config, Finding};
-use crate::metrics::fields::counted;
-use crate::needs::Links;
 use crate::offline::{folder, path_kind};
-use crate::units::size_text;
 
 /// Arguments of `sluice check`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// The configuration file; `-` reads standard input.
-    #[arg(required_unless_present = "schema", value_parser = crate::values::path_argument())]
+    #[arg(required_unless_present = "schema", value_parser = sluice_runtime::values::path_argument())]
     pub config: Option<PathBuf>,
     /// One JSON object instead of lines.
     #[arg(long)]

@@ -6,19 +6,19 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use serde_json::json;
+use sluice_base::units::{quoted, quoted_path};
+use sluice_base::wire::url_secrets::without_secrets;
+use sluice_host::doctor::findings::{judge, with_start};
+use sluice_host::doctor::text::{Summary, text};
+use sluice_host::doctor::{Finding, HostRequests, HostSnapshot, HostState, Level, SyscallData, read};
+use sluice_runtime::config::{self, Config};
+use sluice_runtime::values;
 
 use super::start_flag::{self, As};
 use super::{Exit, Failure, Outcome};
 use crate::appliance::host_check::service::{self, Service};
 use crate::appliance::host_check::start::Start;
 use crate::appliance::{output, preflight};
-use crate::config::{self, Config};
-use crate::doctor::findings::{judge, with_start};
-use crate::doctor::text::{Summary, text};
-use crate::doctor::{Finding, HostRequests, HostSnapshot, HostState, Level, SyscallData, read};
-use crate::units::{quoted, quoted_path};
-use crate::values;
-use crate::wire::url_secrets::without_secrets;
 
 /// The name of the configuration in a captured host.
 const CAPTURED_CONFIG: &str = "sluice.toml";
@@ -156,7 +156,7 @@ fn copy_config(from: &Path, to: &Path) -> std::io::Result<()> {
     if !metadata.is_file() {
         return Err(std::io::Error::other(format!("{} cannot be read twice: name a regular file", from.display())));
     }
-    let text = without_secrets(&crate::text_file::read(from)?);
+    let text = without_secrets(&sluice_base::text_file::read(from)?);
     File::options().write(true).create_new(true).mode(metadata.mode() & 0o666).open(to)?.write_all(text.as_bytes())
 }
 

@@ -4,11 +4,11 @@ use std::ffi::OsString;
 use std::path::Path;
 
 use clap::CommandFactory;
+use sluice_runtime::values::is_archive_url;
 
 use super::Program;
 use crate::offline::folder::{has_capture_name, has_captures};
 use crate::offline::own_files::is_segment;
-use crate::values::is_archive_url;
 
 /// Puts the command before a path: `store coverage` for a store, `check` for a configuration, and `feed gaps` for all else.
 /// The name of a command is always that command, also if a file has this name.

@@ -3,10 +3,9 @@
 use std::path::Path;
 
 use serde::Deserialize;
+use sluice_runtime::config::read::text;
+use sluice_runtime::config::{self, Finding};
 use toml::Spanned;
-
-use crate::config::read::text;
-use crate::config::{self, Finding};
 
 /// The part of a configuration that leads to the groups.
 #[derive(Deserialize)]

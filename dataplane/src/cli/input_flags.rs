@@ -4,19 +4,19 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::builder::{PathBufValueParser, TypedValueParser};
+use sluice_feed::channels::Named;
+use sluice_runtime::config::Trailer;
 
 use super::Failure;
-use crate::config::Trailer;
-use crate::feed::channels::Named;
 
 /// Reads an argument that is a path without variables.
 pub(crate) fn local_text(text: &str) -> Result<String, String> {
-    crate::values::local(text.to_owned())
+    sluice_runtime::values::local(text.to_owned())
 }
 
 /// The same for a name that need not be UTF-8.
 pub(crate) fn local_path() -> impl TypedValueParser<Value = PathBuf> {
-    PathBufValueParser::new().try_map(crate::values::local::<PathBuf>)
+    PathBufValueParser::new().try_map(sluice_runtime::values::local::<PathBuf>)
 }
 
 /// `--trailer` of the feed commands.

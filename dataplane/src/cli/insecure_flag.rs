@@ -2,8 +2,9 @@
 
 use std::net::SocketAddr;
 
+use sluice_runtime::config::{Guard, KeyNames, Listen, Port};
+
 use super::Failure;
-use crate::config::{Guard, KeyNames, Listen, Port};
 
 /// The permission to listen beyond loopback.
 #[derive(clap::Args, Clone, Copy, Debug)]

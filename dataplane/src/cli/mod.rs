@@ -6,10 +6,10 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
+use sluice_base::sys::process::signal::Signals;
+use sluice_base::wire::url_secrets::without_secrets;
 
 pub use crate::appliance::exit::{Exit, Failure, Outcome};
-use crate::sys::process::signal::Signals;
-use crate::wire::url_secrets::without_secrets;
 
 pub mod arguments;
 pub mod check;
@@ -87,8 +87,8 @@ enum Noun {
 
 /// Reads the arguments, runs the command, and prints its failure. `--version` prints `version`.
 pub fn main(version: &'static str) -> ExitCode {
-    crate::sys::process::signal::end_as_first_process();
-    crate::sys::process::core_dump::obey_limit();
+    sluice_base::sys::process::signal::end_as_first_process();
+    sluice_base::sys::process::core_dump::obey_limit();
     let Program { command } = arguments::parse(version);
     crate::appliance::panic::install();
     crate::appliance::log::start_with(match &command {

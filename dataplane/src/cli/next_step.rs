@@ -3,8 +3,7 @@
 use std::path::Path;
 
 use clap::Command;
-
-use crate::store::coverage::verdict_command;
+use sluice_store::coverage::verdict_command;
 
 /// Commands, their missing flags, and the advice.
 const ADVICE: &[(&[&str], &[&str], &str)] = &[

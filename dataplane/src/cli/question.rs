@@ -3,10 +3,11 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
+use sluice_runtime::config::capture::hours::SiteHours;
+use sluice_runtime::values::{self, TimeRange, time_range};
+use sluice_store::coverage::{AskedDay, Question, State};
+
 use super::Exit;
-use crate::config::capture::hours::SiteHours;
-use crate::store::coverage::{AskedDay, Question, State};
-use crate::values::{self, TimeRange, time_range};
 
 /// The flags that go with each `--time`.
 #[derive(clap::Args, Debug)]

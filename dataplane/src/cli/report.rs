@@ -4,12 +4,13 @@ use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use sluice_capture::quality::{Day, DayReport};
+use sluice_runtime::metrics::server::NO_REPORT;
+use sluice_runtime::{config, values};
+
 use super::{Exit, Failure, Outcome};
 use crate::appliance::daily_report;
 use crate::appliance::report_verdicts::LiveStores;
-use crate::capture::quality::{Day, DayReport};
-use crate::metrics::server::NO_REPORT;
-use crate::{config, values};
 
 /// Arguments of `sluice report`.
 #[derive(clap::Args, Debug)]
@@ -85,7 +86,7 @@ fn of_file(day: Day, directory: &Path) -> Result<(String, String), Failure> {
 }
 
 fn of_appliance(address: SocketAddr) -> Result<(String, String), Failure> {
-    let text = crate::metrics::client::get(address, "/report").map_err(|error| match error.kind() {
+    let text = sluice_runtime::metrics::client::get(address, "/report").map_err(|error| match error.kind() {
         ErrorKind::NotFound if error.to_string() == NO_REPORT => {
             Failure::usage(format!("the sluice process at {address} has no feed: reports need a [[feed]] in its configuration"))
         }

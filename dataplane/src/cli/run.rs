@@ -5,6 +5,10 @@ use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
+use sluice_runtime::config::{Config, Span};
+use sluice_runtime::disk::output::Writer;
+use sluice_runtime::metrics::tables;
+use sluice_runtime::values;
 
 use super::ledger::server::StoredRange;
 use super::{Exit, Failure, Outcome, status_text, take_signals};
@@ -16,10 +20,6 @@ use crate::appliance::run_end;
 use crate::appliance::run_end::FileFeed;
 use crate::appliance::{Appliance, Ending};
 use crate::appliance::{explain, log, output, preflight};
-use crate::config::{Config, Span};
-use crate::disk::output::Writer;
-use crate::metrics::tables;
-use crate::values;
 
 /// Arguments of `sluice run`.
 #[derive(clap::Args, Debug)]
@@ -120,7 +120,7 @@ impl Report {
             writer = writer.input(file);
         }
         writer.check(path).map_err(|error| Failure::usage(format!("--report {error}")))?;
-        let file = crate::sys::modes::file_options(path).open(path);
+        let file = sluice_base::sys::modes::file_options(path).open(path);
         let file = file.map_err(|error| failed(path, &error))?;
         Ok(Report { file, path: path.to_path_buf() })
     }

@@ -3,10 +3,11 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use sluice_runtime::metrics::{client, tables};
+use sluice_runtime::{config, values};
+
 use super::{Exit, Failure, Outcome, status_text};
 use crate::appliance::output;
-use crate::metrics::{client, tables};
-use crate::{config, values};
 
 /// Parts of a status. Every status has at least one of them.
 const PARTS: [&str; 4] = ["appliance", "capture", "ring", "ledger"];
@@ -40,7 +41,7 @@ pub struct Args {
 
 pub fn run(args: Args) -> Outcome {
     if let Some(path) = &args.from {
-        let body = crate::text_file::read(path).map_err(|error| {
+        let body = sluice_base::text_file::read(path).map_err(|error| {
             Failure::usage(format!(
                 "--from {}: {error}; give a status file, as written by run --report",
                 path.display()

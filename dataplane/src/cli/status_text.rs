@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use serde_json::Value;
+use sluice_base::units::quoted;
+use sluice_runtime::metrics::fields::items;
+use sluice_runtime::metrics::{summary, tables};
 
 use super::next_step::check_store;
 use crate::appliance::output;
-use crate::metrics::fields::items;
-use crate::metrics::{summary, tables};
-use crate::units::quoted;
 
 const DETAILS: &str = "Add --details to print all counters.";
 

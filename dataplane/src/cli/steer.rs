@@ -5,20 +5,21 @@ use std::fmt::Write as _;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
+use sluice_base::sys::net::interface as nic;
+use sluice_base::sys::net::steering::{FlowRule, NO_RULES, RuleKind};
+use sluice_host::needs::reach::{QueueChoice, useful_queues};
+use sluice_host::needs::steering::{self, Detour, Placed, Remedy};
+use sluice_runtime::config::{self, Config, Interface, Through};
+use sluice_runtime::metrics::fields::counted;
+
 use super::{Exit, Failure, Outcome};
 use crate::appliance::output;
-use crate::config::{self, Config, Interface, Through};
-use crate::metrics::fields::counted;
-use crate::needs::reach::{QueueChoice, useful_queues};
-use crate::needs::steering::{self, Detour, Placed, Remedy};
-use crate::sys::net::interface as nic;
-use crate::sys::net::steering::{FlowRule, NO_RULES, RuleKind};
 
 /// Arguments of `sluice steer`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// The configuration file.
-    #[arg(value_parser = crate::values::path_argument())]
+    #[arg(value_parser = sluice_runtime::values::path_argument())]
     pub config: PathBuf,
 }
 

@@ -2,9 +2,9 @@
 
 use std::os::unix::fs::FileTypeExt;
 
-use crate::capture::source::file::{FilePacket, FileSource, SourceError};
-use crate::config::Trailer;
-use crate::sys::process::stop::{self, Stoppable};
+use sluice_base::sys::process::stop::{self, Stoppable};
+use sluice_capture::source::file::{FilePacket, FileSource, SourceError};
+use sluice_runtime::config::Trailer;
 
 /// Opens a capture file, a pipe, or standard input for `-`. A signal can end the reading.
 ///

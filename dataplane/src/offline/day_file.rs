@@ -5,20 +5,20 @@ use std::path::{Path, PathBuf};
 
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
+use sluice_base::sys::process::stop;
+use sluice_base::units::{NANOS_PER_SECOND, Side, StreamId};
+use sluice_base::wire::framing::marks::{Marks, Point};
+use sluice_capture::source::day_file::DayFile;
+use sluice_capture::source::file::SourceError;
+use sluice_store::scan::Damage;
+use sluice_store::{
+    Answer, Codec, FileMessages, MessageFile, QueryResult, RecordKind, RecordMeta, Selection, StoreError, SyncPolicy,
+    SyncSettings, SyncStore, whole_file,
+};
 
 use super::capture_file::has_cpus;
 use super::shown::failure;
 use super::{Exit, Failure, listen_for_stop, styled_bar};
-use crate::capture::source::day_file::DayFile;
-use crate::capture::source::file::SourceError;
-use crate::store::scan::Damage;
-use crate::store::{
-    Answer, Codec, FileMessages, MessageFile, QueryResult, RecordKind, RecordMeta, Selection, StoreError, SyncPolicy,
-    SyncSettings, SyncStore, whole_file,
-};
-use crate::sys::process::stop;
-use crate::units::{NANOS_PER_SECOND, Side, StreamId};
-use crate::wire::framing::marks::{Marks, Point};
 
 /// The rule of New York since 2007. ITCH 5.0 is younger.
 const NEW_YORK: &str = "EST5EDT,M3.2.0,M11.1.0";
@@ -269,7 +269,7 @@ pub(crate) fn store(path: &Path, out: &Path, zstd: i32) -> Result<Stored, Failur
     let mut day = Day::open(path)?;
     day.show_progress();
     listen_for_stop()?;
-    if crate::store::has_parts(out) {
+    if sluice_store::has_parts(out) {
         return Err(Failure::usage(format!("{} has several parts: give day files their own store", out.display())));
     }
     let mut settings = SyncSettings::default();

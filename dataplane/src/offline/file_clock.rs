@@ -4,12 +4,13 @@
 
 use std::time::Duration;
 
+use sluice_base::units::{NANOS_PER_SECOND, counted};
+use sluice_base::wire::framing::segment::{Protocol, Segment};
+use sluice_base::wire::packet;
+use sluice_capture::source::file::FilePacket;
+use sluice_feed::itch::{Message, NewYorkClock};
+
 use super::protocol::Transport;
-use crate::capture::source::file::FilePacket;
-use crate::feed::itch::{Message, NewYorkClock};
-use crate::units::{NANOS_PER_SECOND, counted};
-use crate::wire::framing::segment::{Protocol, Segment};
-use crate::wire::packet;
 
 const HOUR_NS: i64 = 3_600 * NANOS_PER_SECOND;
 /// No network delays all packets of a file by more than this, and no venue's clock is so far off.

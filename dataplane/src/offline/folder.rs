@@ -8,10 +8,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use sluice_base::units::quoted;
+use sluice_capture::source::file::{FileSource, SourceError};
+
 use super::Failure;
 use super::own_files::is_own_folder;
-use crate::capture::source::file::{FileSource, SourceError};
-use crate::units::quoted;
 
 /// Most entries of a folder and its subfolders. OPRA's 192 groups in files of ten minutes have 580,000 in a month.
 const ENTRIES_MAX: usize = 1_000_000;

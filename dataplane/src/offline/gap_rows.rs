@@ -2,10 +2,11 @@
 
 use std::io::{self, BufWriter, StdoutLock, Write};
 
+use sluice_base::units::counted;
+use sluice_feed::intervals::Range;
+
 use super::Failure;
 use super::shown::time_text;
-use crate::feed::intervals::Range;
-use crate::units::counted;
 
 /// Most gap ranges of a stream in memory, 16 bytes each. A day with a bad connection has fewer. The numbers of gaps and of missing messages
 /// are exact in any case.

@@ -9,6 +9,16 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use sluice_base::sys::process::{privilege, stop};
+use sluice_base::units::NANOS_PER_SECOND;
+use sluice_base::wire::packet;
+use sluice_base::wire::packet::trailer::TrailerFaults;
+use sluice_capture::source::file::cursor::{Cursor, Skipped};
+use sluice_capture::source::file::{FilePacket, FileSource, SourceError};
+use sluice_capture::source::times::WrongTimes;
+use sluice_feed::recognise::Sample;
+use sluice_runtime::config::Trailer;
+
 pub use super::capture_file::is_pipe;
 use super::capture_file::{CaptureFile, FileDamage, has_cpus, print_damage};
 use super::file_clock::{self, FileClock, OtherClock};
@@ -17,15 +27,6 @@ use super::protocol::Transport;
 use super::segments::{self, PROGRESS_PACKETS};
 use super::{Exit, Failure};
 use crate::appliance::import_inputs::ImportInputs;
-use crate::capture::source::file::cursor::{Cursor, Skipped};
-use crate::capture::source::file::{FilePacket, FileSource, SourceError};
-use crate::capture::source::times::WrongTimes;
-use crate::config::Trailer;
-use crate::feed::recognise::Sample;
-use crate::sys::process::{privilege, stop};
-use crate::units::NANOS_PER_SECOND;
-use crate::wire::packet;
-use crate::wire::packet::trailer::TrailerFaults;
 
 /// Most files that are open at the same time. A later file waits until another one ends.
 /// OPRA has 192 groups, and a recorder's next file can begin before the last one has ended.

@@ -4,11 +4,11 @@
 use core::net::IpAddr;
 
 use foldhash::HashMap;
+use sluice_base::wire::framing::segment::{Protocol, Segment, SessionKey};
+use sluice_base::wire::packet::{self, LinkType, UdpView};
+use sluice_capture::source::file::FilePacket;
 
 use super::protocol::Transport;
-use crate::capture::source::file::FilePacket;
-use crate::wire::framing::segment::{Protocol, Segment, SessionKey};
-use crate::wire::packet::{self, LinkType, UdpView};
 
 /// Most paths that are remembered; the largest feeds have some hundred groups. The packets of further ones take the general path.
 const PATHS_MAX: usize = 1 << 14;
@@ -123,9 +123,10 @@ impl<T: Copy> KnownPaths<T> {
 mod tests {
     use core::net::Ipv4Addr;
 
+    use sluice_base::units::CaptureClock;
+    use sluice_base::wire::packet::{UdpHeader, VLAN_NONE};
+
     use super::*;
-    use crate::units::CaptureClock;
-    use crate::wire::packet::{UdpHeader, VLAN_NONE};
 
     /// MoldUDP64 1.00: session, sequence, count, and one message with its length.
     const PAYLOAD: &[u8] = b"SESSION001\0\0\0\0\0\0\0\x07\0\x01\0\x02hi";

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, HashSet};
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
+use sluice_base::wire::framing::marks::{Lag, Marks, Point};
+use sluice_store::coverage::{self, Cause, Question};
+use sluice_store::read::stream_groups;
+use sluice_store::streams::descriptions::Description;
+use sluice_store::{Answer, StoreError};
 
 use crate::appliance::coverage_summary::Summary;
-use crate::store::coverage::{self, Cause, Question};
-use crate::store::read::stream_groups;
-use crate::store::streams::descriptions::Description;
-use crate::store::{Answer, StoreError};
-use crate::wire::framing::marks::{Lag, Marks, Point};
 
 /// The feed had sent all numbers below `next` at this capture time.
 #[derive(Clone, Copy, Serialize, Deserialize)]

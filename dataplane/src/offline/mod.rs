@@ -30,7 +30,7 @@ use crate::appliance::exit::{Exit, Failure};
 
 /// From now on SIGINT and SIGTERM end the input of the command, which then reports what it has read.
 pub fn listen_for_stop() -> Result<(), Failure> {
-    crate::sys::process::stop::listen().map_err(|error| Failure::host(format!("signalfd: {error}")))?;
+    sluice_base::sys::process::stop::listen().map_err(|error| Failure::host(format!("signalfd: {error}")))?;
     static WATCHED: std::sync::OnceLock<()> = std::sync::OnceLock::new();
     if WATCHED.set(()).is_ok() { crate::appliance::output::end_when_blocked() } else { Ok(()) }
 }

@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::store::has_parts;
-use crate::store::retention::{PARTIAL_SUFFIX, SEALED_SUFFIX};
+use sluice_store::has_parts;
+use sluice_store::retention::{PARTIAL_SUFFIX, SEALED_SUFFIX};
 
 const LEDGERS_SUFFIX: &str = ".ledgers";
 

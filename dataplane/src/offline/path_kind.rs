@@ -3,13 +3,14 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use sluice_base::units::quoted_path;
+use sluice_capture::source::day_file::DayFile;
+use sluice_capture::source::file::FileSource;
+use sluice_ring::inspect::inspect;
+
 use super::Failure;
 use super::folder::has_captures;
 use super::own_files::{has_ledgers, is_segment};
-use crate::capture::source::day_file::DayFile;
-use crate::capture::source::file::FileSource;
-use crate::ring::inspect::inspect;
-use crate::units::quoted_path;
 
 /// The kinds of paths that commands distinguish.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -4,18 +4,18 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use indicatif::ProgressBar;
+use sluice_base::wire::framing::cut;
+use sluice_base::wire::framing::segment::{Protocol, Segment, SegmentError};
+use sluice_base::wire::packet::trailer::TrailerFaults;
+use sluice_base::wire::packet::{self, LinkType, PacketReason, UdpView};
+use sluice_feed::arbiter::unplaced::Reason;
+use sluice_feed::channels::{is_routed_group, service};
+use sluice_feed::recognise::Sample;
+use sluice_feed::seen::{Kind, Seen};
+use sluice_runtime::metrics::fields::counted;
 
 use super::protocol::Transport;
 use super::styled_bar;
-use crate::feed::arbiter::unplaced::Reason;
-use crate::feed::channels::{is_routed_group, service};
-use crate::feed::recognise::Sample;
-use crate::feed::seen::{Kind, Seen};
-use crate::metrics::fields::counted;
-use crate::wire::framing::cut;
-use crate::wire::framing::segment::{Protocol, Segment, SegmentError};
-use crate::wire::packet::trailer::TrailerFaults;
-use crate::wire::packet::{self, LinkType, PacketReason, UdpView};
 
 /// Packets between two updates of the progress bar.
 pub const PROGRESS_PACKETS: u64 = 4096;

@@ -2,9 +2,10 @@
 
 use std::path::Path;
 
+use sluice_base::sys::process::privilege::{Rights, user_name};
+use sluice_store::StoreError;
+
 use super::{Exit, Failure};
-use crate::store::StoreError;
-use crate::sys::process::privilege::{Rights, user_name};
 
 /// The failure of a command, with its exit code.
 pub(crate) fn failure(error: StoreError) -> Failure {

@@ -1,11 +1,30 @@
-//! An internal crate of `sluice`: gap detection and A/B arbitration.
+//! Market-data feeds: gap detection, arbitration, splitting, generating, message decoding.
 //!
-//! Programs use the crate `sluice`, which exports a list of these items. The others can change in each release.
+//! Pure: bytes and `now` go in, events come out.
+//! Never does: open a socket or a file, read a clock, start a thread.
+//!
+//! This crate is internal: programs use `sluice`, which exports a list of these items. The others can change in each release.
 #![allow(missing_docs)]
 #![forbid(unsafe_code)]
 // A library for one job does not use all of the shared code.
 #![cfg_attr(not(feature = "cli"), allow(dead_code))]
 
-pub mod feed;
-
-use sluice_base::{measure, sync, units, wire};
+pub mod arbiter;
+pub mod bursts;
+pub mod channels;
+pub mod copies;
+pub mod fingerprint;
+pub mod gap;
+pub mod generate;
+pub mod groups;
+pub mod intervals;
+pub mod itch;
+mod lane;
+pub mod messages;
+pub mod recognise;
+pub mod rows;
+pub mod seen;
+pub mod session_runs;
+pub mod split;
+pub mod truth;
+pub mod twins;

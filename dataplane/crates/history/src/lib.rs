@@ -10,22 +10,3 @@
 pub mod history;
 #[cfg(feature = "tables")]
 pub mod tables;
-
-#[cfg(feature = "tables")]
-use sluice_base::sync;
-// For the examples.
-pub use sluice_base::units;
-#[cfg(feature = "ring")]
-use sluice_base::{sys, text_file, wire};
-#[cfg(feature = "cli")]
-use sluice_feed::feed;
-#[cfg(feature = "ring")]
-use sluice_ring::ring;
-#[cfg(all(feature = "cli", feature = "parquet"))]
-use sluice_runtime::config;
-#[cfg(feature = "cli")]
-use sluice_runtime::disk;
-#[cfg(feature = "tables")]
-use sluice_runtime::values;
-// For the examples.
-pub use sluice_store::store;

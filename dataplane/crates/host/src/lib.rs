@@ -6,11 +6,3 @@
 
 pub mod doctor;
 pub mod needs;
-
-use sluice_base::{sys, units};
-use sluice_capture::capture;
-use sluice_feed::feed;
-use sluice_ledger::ledger;
-use sluice_ring::ring;
-use sluice_runtime::{config, metrics};
-use sluice_store::store;

@@ -15,10 +15,6 @@ pub mod metrics;
 pub mod runtime;
 pub mod values;
 
-#[cfg(feature = "cli")]
-use sluice_base::http_get;
-use sluice_base::{log, measure, sync, sys, text_file, units, wire};
-
 #[cfg(test)]
 #[path = "../../../tests/support/wait.rs"]
 mod test_wait;

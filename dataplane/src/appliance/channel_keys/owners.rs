@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::capture::plan::channels::FeedChannels;
-use crate::config::Finding;
-use crate::feed::channels::known::{Known, KnownChannel};
-use crate::store::session_key;
-use crate::wire::framing::segment::SessionKey;
+use sluice_base::wire::framing::segment::SessionKey;
+use sluice_capture::plan::channels::FeedChannels;
+use sluice_feed::channels::known::{Known, KnownChannel};
+use sluice_runtime::config::Finding;
+use sluice_store::session_key;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Owner {

@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use sluice_capture::packet_cost::{self, AssumedPacket};
+use sluice_host::needs::steering::{self, Flow};
+use sluice_host::needs::{Links, compressor};
+use sluice_runtime::config::{Config, Feed, Interface, Record, Store};
+use sluice_runtime::metrics::fields::counted;
+
 use super::cost;
-use crate::capture::packet_cost::{self, AssumedPacket};
-use crate::config::{Config, Feed, Interface, Record, Store};
-use crate::metrics::fields::counted;
-use crate::needs::steering::{self, Flow};
-use crate::needs::{Links, compressor};
 
 /// The costs were measured with so many sides.
 const MEASURED_SIDES: f64 = 2.0;
@@ -183,9 +184,10 @@ fn has_other_work(config: &Config, feed: &Feed) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use sluice_runtime::config::parse;
+
     use super::cost::*;
     use super::*;
-    use crate::config::parse;
 
     /// The time of each core while 8 packets arrive: 4 channels on two sides.
     fn times(queue_cores: &str, feed: &str, store: &str) -> Vec<(String, u32)> {

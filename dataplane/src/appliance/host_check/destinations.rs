@@ -7,6 +7,14 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use sluice_base::sys::file;
+use sluice_base::sys::process::cpu;
+use sluice_base::wire::url_secrets::without_secrets;
+use sluice_runtime::config::{Config, Finding, SourceKind, Store};
+use sluice_runtime::disk::location::Location;
+use sluice_store::archive::delivery::has_worked;
+use sluice_store::plan::parts::existing;
+
 use super::service::paths::Use;
 use super::start::Start;
 use super::{Before, HostProblems, Writer, files};
@@ -14,13 +22,6 @@ use crate::appliance::delivery;
 use crate::appliance::directories::{self, OutputDirectory};
 use crate::appliance::exit::Exit;
 use crate::appliance::time_limit::TimeLimit;
-use crate::config::{Config, Finding, SourceKind, Store};
-use crate::disk::location::Location;
-use crate::store::archive::delivery::has_worked;
-use crate::store::plan::parts::existing;
-use crate::sys::file;
-use crate::sys::process::cpu;
-use crate::wire::url_secrets::without_secrets;
 
 /// Time for the answer of a new destination.
 pub(super) const ANSWER: Duration = Duration::from_secs(3);
@@ -85,7 +86,7 @@ pub(super) fn check(config: &Config, start: &Start, writer: &Writer, before: Bef
                 // The conversion reads them after the process has given up its privileges.
                 report(
                     "schemas",
-                    files::refused(crate::tables::Schemas::owner_and_file(schema).1, Use::Read, start, writer)
+                    files::refused(sluice_history::tables::Schemas::owner_and_file(schema).1, Use::Read, start, writer)
                         .map(|what| (what, Exit::Host)),
                     false,
                 );

@@ -2,18 +2,19 @@
 
 use std::path::{Path, PathBuf};
 
+use sluice_base::sys::file;
+use sluice_base::sys::process::privilege;
+use sluice_base::units::{quoted_path, size_text};
+use sluice_host::needs;
+use sluice_host::needs::verdict::{self, Disk, DiskSpace};
+use sluice_runtime::config::{Config, Finding, LedgerSource, SourceKind};
+use sluice_runtime::metrics::fields::counted;
+
 use super::service::paths::Use;
 use super::start::Start;
 use super::{HostProblems, Writer, holder};
 use crate::appliance::directories::{self, give_access};
 use crate::appliance::exit::Exit;
-use crate::config::{Config, Finding, LedgerSource, SourceKind};
-use crate::metrics::fields::counted;
-use crate::needs;
-use crate::needs::verdict::{self, Disk, DiskSpace};
-use crate::sys::file;
-use crate::sys::process::privilege;
-use crate::units::{quoted_path, size_text};
 
 /// The most directory entries that are checked.
 pub(super) const ENTRIES_MAX: usize = 100_000;

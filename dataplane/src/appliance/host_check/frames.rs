@@ -1,14 +1,15 @@
 //! Checks the frames of an interface against its driver and its MTU: short rings, lost frames, several buffers, twice the memory.
 
+use sluice_base::sys::net::interface::Interface;
+use sluice_base::sys::xdp::drivers::DriverFacts;
+use sluice_base::sys::xdp::frame_size::{USUAL_MTU, working_mtu};
+use sluice_base::units::size_text;
+use sluice_host::needs::reach::{QueueChoice, Reach, ShortRings, short_rings};
+use sluice_host::needs::{self, SMALL_MTU_MAX};
+use sluice_runtime::config::{self, AttachMode, Config, Finding, UMEM_BYTES_MAX};
+
 use super::HostProblems;
 use crate::appliance::exit::Exit;
-use crate::config::{self, AttachMode, Config, Finding, UMEM_BYTES_MAX};
-use crate::needs::reach::{QueueChoice, Reach, ShortRings, short_rings};
-use crate::needs::{self, SMALL_MTU_MAX};
-use crate::sys::net::interface::Interface;
-use crate::sys::xdp::drivers::DriverFacts;
-use crate::sys::xdp::frame_size::{USUAL_MTU, working_mtu};
-use crate::units::size_text;
 
 pub(super) fn check(
     config: &Config,

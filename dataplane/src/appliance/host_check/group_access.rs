@@ -7,18 +7,19 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use sluice_base::sys::modes::STICKY;
+use sluice_base::sys::process::privilege::{self, Rights};
+use sluice_base::units::quoted_path;
+use sluice_runtime::config::{Config, Finding};
+use sluice_runtime::disk::location::Location;
+use sluice_store::plan::parts::existing;
+
 use super::Writer;
 use super::destinations::ANSWER;
 use super::files::{ENTRIES_MAX, is_lock};
 use super::start::Start;
 use crate::appliance::directories::{self, OutputDirectory, give_access};
 use crate::appliance::time_limit::TimeLimit;
-use crate::config::{Config, Finding};
-use crate::disk::location::Location;
-use crate::store::plan::parts::existing;
-use crate::sys::modes::STICKY;
-use crate::sys::process::privilege::{self, Rights};
-use crate::units::quoted_path;
 
 /// One warning for each such folder of the configuration. A file system that does not answer is not judged.
 pub(crate) fn warnings(config: &Config, start: &Start) -> Vec<Finding> {

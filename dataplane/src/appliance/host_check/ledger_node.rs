@@ -1,9 +1,10 @@
 //! Tries a captive node's configuration. This runs a program that the file names, so only `check --here` does it.
 
+use sluice_base::sys::process::privilege;
+use sluice_ledger::source::captive::{self, CaptiveSettings};
+use sluice_runtime::config::{Config, Finding, LedgerSource};
+
 use super::start::Start;
-use crate::config::{Config, Finding, LedgerSource};
-use crate::ledger::source::captive::{self, CaptiveSettings};
-use crate::sys::process::privilege;
 
 /// Why the node of this start would give no ledgers.
 pub(crate) fn check(config: &Config, start: &Start) -> Vec<Finding> {

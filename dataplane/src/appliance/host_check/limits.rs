@@ -2,21 +2,22 @@
 
 use std::path::PathBuf;
 
+use sluice_base::sys::clock;
+use sluice_base::sys::io_uring::CoreRing;
+use sluice_base::sys::net::interface::Interface;
+use sluice_base::sys::net::nic_time;
+use sluice_base::sys::process::{host, privilege};
+use sluice_base::sys::xdp::program::{is_own_program, lacking_capabilities};
+use sluice_base::units::size_text;
+use sluice_host::doctor::host::ProgramTrial;
+use sluice_host::doctor::syscalls::load_program;
+use sluice_host::needs::verdict::{self, Descriptors, Locking, Memory};
+use sluice_host::needs::{self, Kind, Links, compressor};
+use sluice_runtime::config::{AttachMode, Config, Finding, Stamp, Store, Through, ZeroCopy};
+
 use super::start::Start;
 use super::{Before, HostProblems, Writer, holder};
 use crate::appliance::exit::Exit;
-use crate::config::{AttachMode, Config, Finding, Stamp, Store, Through, ZeroCopy};
-use crate::doctor::host::ProgramTrial;
-use crate::doctor::syscalls::load_program;
-use crate::needs::verdict::{self, Descriptors, Locking, Memory};
-use crate::needs::{self, Kind, Links, compressor};
-use crate::sys::clock;
-use crate::sys::io_uring::CoreRing;
-use crate::sys::net::interface::Interface;
-use crate::sys::net::nic_time;
-use crate::sys::process::{host, privilege};
-use crate::sys::xdp::program::{is_own_program, lacking_capabilities};
-use crate::units::size_text;
 
 /// Entries of the io_uring that is created as a test.
 const TRIAL_ENTRIES: u32 = 8;
@@ -36,7 +37,7 @@ pub(super) fn check(config: &Config, start: &Start, writer: &Writer, before: Bef
 
 /// Loads the program without attaching it, like `doctor`. `run` does not call this, because it loads the program anyway.
 fn program(config: &Config, start: &Start, writer: &Writer, before: Before, problems: &mut HostProblems) {
-    let captured: Vec<&crate::config::Interface> =
+    let captured: Vec<&sluice_runtime::config::Interface> =
         config.interfaces.iter().filter(|interface| interface.through == Through::AfXdp).collect();
     let Some(first) = captured.first() else { return packet_sockets(config, start, problems) };
     let trial = match (lacking_capabilities(), before) {

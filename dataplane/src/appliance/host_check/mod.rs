@@ -16,17 +16,18 @@ pub(crate) mod start;
 
 use std::collections::BTreeMap;
 
+use sluice_base::sys::net::interface::{Interface, NicError};
+use sluice_base::sys::process::privilege::{Identity, Rights};
+use sluice_base::sys::process::{host, privilege};
+use sluice_host::needs::ports::{OnlyGeneric, only_generic};
+use sluice_runtime::config::{self, Config, Finding, Through};
+
 use self::start::Start;
 use super::channel_keys::ChannelKeys;
 use super::groups;
 use super::holder::{self, Holder};
 use super::interface::{queues, vlans};
 use crate::appliance::exit::{Exit, Failure};
-use crate::config::{self, Config, Finding, Through};
-use crate::needs::ports::{OnlyGeneric, only_generic};
-use crate::sys::net::interface::{Interface, NicError};
-use crate::sys::process::privilege::{Identity, Rights};
-use crate::sys::process::{host, privilege};
 
 /// Things that a configuration names and this host does not have.
 #[derive(Default)]
@@ -197,7 +198,7 @@ pub(crate) fn refused_interfaces(config: &Config) -> impl Iterator<Item = Findin
 /// Logs a shortage of memory or CPU time, for a server that has flags instead of a file.
 pub(crate) fn log_shortages(config: &Config) {
     let mut problems = HostProblems::default();
-    limits::room(config, &Start::Caller, &crate::needs::Links::here(config), Before::Start, &mut problems);
+    limits::room(config, &Start::Caller, &sluice_host::needs::Links::here(config), Before::Start, &mut problems);
     limits::cpu_quota(config, &Start::Caller, &mut problems);
     for Finding { key, what } in problems.warnings {
         tracing::warn!("{key}: {what}");

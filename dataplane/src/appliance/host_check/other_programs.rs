@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use serde_json::Value;
+use sluice_base::sys::net::interface::Interface;
+use sluice_runtime::config::{Config, Through, Transport};
+use sluice_runtime::metrics::client;
+use sluice_runtime::metrics::fields::{items, word};
 
 use super::{HostProblems, holder};
 use crate::appliance::groups;
 use crate::appliance::interface::joins::{self, Users};
 use crate::appliance::interface::listeners::{self, Listeners};
-use crate::config::{Config, Through, Transport};
-use crate::metrics::client;
-use crate::metrics::fields::{items, word};
-use crate::sys::net::interface::Interface;
 
 pub(super) fn check(config: &Config, problems: &mut HostProblems) {
     let with_program = config.interfaces.iter().filter(|settings| settings.through == Through::AfXdp);

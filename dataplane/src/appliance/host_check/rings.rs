@@ -4,17 +4,18 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use sluice_base::sys::file;
+use sluice_base::sys::process::privilege;
+use sluice_base::sys::process::privilege::Rights;
+use sluice_base::sys::shared_memory::RingFile;
+use sluice_base::units::{quoted_path, size_text};
+use sluice_host::needs::{self, verdict};
+use sluice_ring::feed::directory;
+use sluice_runtime::config::{Config, Finding};
+
 use super::start::Start;
 use super::{HostProblems, Writer, holder};
 use crate::appliance::exit::Exit;
-use crate::config::{Config, Finding};
-use crate::needs::{self, verdict};
-use crate::ring::feed::directory;
-use crate::sys::file;
-use crate::sys::process::privilege;
-use crate::sys::process::privilege::Rights;
-use crate::sys::shared_memory::RingFile;
-use crate::units::{quoted_path, size_text};
 
 /// Checks who can write or read each ring's file.
 pub(super) fn check(config: &Config, start: &Start, writer: &Writer, problems: &mut HostProblems) {

@@ -3,11 +3,12 @@
 use std::io;
 use std::net::SocketAddr;
 
+use sluice_base::sys::net::tcp;
+use sluice_runtime::config::{self, Config, Finding, Socket, Transport};
+
 use super::start::Start;
 use super::{HostProblems, holder};
 use crate::appliance::exit::Exit;
-use crate::config::{self, Config, Finding, Socket, Transport};
-use crate::sys::net::tcp;
 
 /// Tries to bind each address, without listening. So clients see no difference.
 pub(super) fn check(config: &Config, start: &Start, problems: &mut HostProblems) {

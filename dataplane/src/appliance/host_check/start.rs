@@ -2,12 +2,13 @@
 
 use std::path::Path;
 
+use sluice_base::sys::process::privilege::{self, Limits};
+use sluice_base::sys::process::{cgroup, cpu, host};
+use sluice_host::needs::verdict::{self, Quotas};
+use sluice_host::needs::{Links, MemoryRoom};
+use sluice_runtime::config::{self, Config, ConfigError};
+
 use super::service::{Service, UNIT};
-use crate::config::{self, Config, ConfigError};
-use crate::needs::verdict::{self, Quotas};
-use crate::needs::{Links, MemoryRoom};
-use crate::sys::process::privilege::{self, Limits};
-use crate::sys::process::{cgroup, cpu, host};
 
 /// Who starts `sluice run`.
 pub(crate) enum Start {

@@ -1,13 +1,14 @@
 //! Attaches the XDP program to an interface, and reports its mode: native or generic, with or without copies.
 
+use sluice_base::sys::net::interface::{Interface, XdpAttached};
+use sluice_base::sys::xdp::frame_size::FrameChoice;
+use sluice_base::sys::xdp::program::{BpfError, KeptLinks, XdpMode, XdpProgram, XdpSettings};
+use sluice_capture::source::af_xdp::QueueFacts;
+use sluice_capture::stats::InterfaceMode;
+use sluice_runtime::config::{self, AttachMode, Config, Stamp, ZeroCopy};
+
 use crate::appliance::exit::Failure;
 use crate::appliance::interface::{HostInterface, destinations};
-use crate::capture::source::af_xdp::QueueFacts;
-use crate::capture::stats::InterfaceMode;
-use crate::config::{self, AttachMode, Config, Stamp, ZeroCopy};
-use crate::sys::net::interface::{Interface, XdpAttached};
-use crate::sys::xdp::frame_size::FrameChoice;
-use crate::sys::xdp::program::{BpfError, KeptLinks, XdpMode, XdpProgram, XdpSettings};
 
 /// The settings of an interface's program.
 pub(crate) fn xdp_settings(

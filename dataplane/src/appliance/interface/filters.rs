@@ -1,9 +1,9 @@
 //! The filters of a captured NIC, as this host has set them.
 
-use crate::config::{self, Config, Finding};
-use crate::needs::filters::{FilteredSide, NicFilters, filtered_sides};
-use crate::sys::net::interface::Interface;
-use crate::sys::process::host;
+use sluice_base::sys::net::interface::Interface;
+use sluice_base::sys::process::host;
+use sluice_host::needs::filters::{FilteredSide, NicFilters, filtered_sides};
+use sluice_runtime::config::{self, Config, Finding};
 
 /// The sides whose frames the NIC will drop.
 pub(crate) fn filtered(config: &Config, settings: &config::Interface, interface: &Interface) -> Vec<FilteredSide> {

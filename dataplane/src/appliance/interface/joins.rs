@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::net::IpAddr;
 
+use sluice_base::sys::net::interface::{Interface, NicError};
+use sluice_base::sys::net::multicast::{Joined, LinkEvent, Memberships, SocketError};
+use sluice_base::sys::net::multicast::{igmp, mld};
+use sluice_base::sys::xdp::program::keep_joins;
+use sluice_runtime::config::Config;
+
 use crate::appliance::exit::Failure;
-use crate::config::Config;
-use crate::sys::net::interface::{Interface, NicError};
-use crate::sys::net::multicast::{Joined, LinkEvent, Memberships, SocketError};
-use crate::sys::net::multicast::{igmp, mld};
-use crate::sys::xdp::program::keep_joins;
 
 const SECOND: i64 = 1_000_000_000;
 /// When the groups are announced after a link came up. At first, a switch port with spanning tree forwards nothing: 2 s are enough for the

@@ -5,12 +5,13 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use sluice_base::sys::net::interface::Interface;
+use sluice_base::sys::process::host;
+use sluice_runtime::config::{self, Config, Finding, Through, Transport};
+
 use super::groups;
 use super::joins::{Membership, Users};
 use crate::appliance::holder::{self, BoundSocket};
-use crate::config::{self, Config, Finding, Through, Transport};
-use crate::sys::net::interface::Interface;
-use crate::sys::process::host;
 
 /// The most groups or programs that one message names.
 const NAMED_MAX: usize = 8;

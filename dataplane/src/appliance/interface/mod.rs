@@ -14,13 +14,13 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
-use crate::capture::source::af_xdp::QueueFacts;
-use crate::config::{self, Config, Through};
-use crate::needs::reach::{Reach, lasts};
-use crate::sys::net::interface::{Interface, XdpAttached};
-use crate::sys::net::nic_time::NicTime;
-use crate::sys::xdp::frame_size::{FRAME_OVERHEAD_BYTES, FrameChoice, frame_bytes_max};
-use crate::sys::xdp::program::{Destination, Reason, XdpProgram};
+use sluice_base::sys::net::interface::{Interface, XdpAttached};
+use sluice_base::sys::net::nic_time::NicTime;
+use sluice_base::sys::xdp::frame_size::{FRAME_OVERHEAD_BYTES, FrameChoice, frame_bytes_max};
+use sluice_base::sys::xdp::program::{Destination, Reason, XdpProgram};
+use sluice_capture::source::af_xdp::QueueFacts;
+use sluice_host::needs::reach::{Reach, lasts};
+use sluice_runtime::config::{self, Config, Through};
 
 /// One captured interface, as the kernel reports it.
 pub(crate) struct HostInterface {

@@ -2,22 +2,23 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
+use sluice_base::sys::net::interface::{Interface, NicError};
+use sluice_base::sys::net::multicast::{ReceiveFilter, ReceiveMode};
+use sluice_base::sys::net::nic_time::NicTime;
+use sluice_base::sys::xdp::drivers::DriverFacts;
+use sluice_base::sys::xdp::program::{KeptLinks, XdpProgram};
+use sluice_base::sys::xdp::socket::{BusyPoll, XskSettings, ZeroCopy};
+use sluice_capture::plan::PlannedQueue;
+use sluice_capture::queue_worker::FrameQueue;
+use sluice_capture::source::af_xdp::AfXdpQueue;
+use sluice_host::needs;
+use sluice_host::needs::reach::{QueueChoice, Reach};
+use sluice_runtime::config::{self, Config, Promiscuous, Stamp, Through};
+
 use super::attach::xdp_settings;
 use super::joins::{self, Joins};
 use super::{HostInterface, can_open, groups, queues};
 use crate::appliance::exit::Failure;
-use crate::capture::plan::PlannedQueue;
-use crate::capture::queue_worker::FrameQueue;
-use crate::capture::source::af_xdp::AfXdpQueue;
-use crate::config::{self, Config, Promiscuous, Stamp, Through};
-use crate::needs;
-use crate::needs::reach::{QueueChoice, Reach};
-use crate::sys::net::interface::{Interface, NicError};
-use crate::sys::net::multicast::{ReceiveFilter, ReceiveMode};
-use crate::sys::net::nic_time::NicTime;
-use crate::sys::xdp::drivers::DriverFacts;
-use crate::sys::xdp::program::{KeptLinks, XdpProgram};
-use crate::sys::xdp::socket::{BusyPoll, XskSettings, ZeroCopy};
 
 /// Busy polling of a queue: 64 frames a system call, as in the kernel's own polling (`NAPI_POLL_WEIGHT`).
 const BUSY_POLL: BusyPoll = BusyPoll { microseconds: 20, budget: 64 };
@@ -135,7 +136,7 @@ pub fn open_queue(interfaces: &[HostInterface], queue: &PlannedQueue) -> Result<
 
 #[cfg(feature = "libpcap")]
 fn open_libpcap(host: &HostInterface, queue: &PlannedQueue) -> Result<Box<dyn FrameQueue>, String> {
-    use crate::capture::source::libpcap::LibpcapQueue;
+    use sluice_capture::source::libpcap::LibpcapQueue;
     let promiscuous = queue.interface.promiscuous != Promiscuous::Off;
     let (name, frames, bytes) = (&host.interface.name, queue.interface.frames, host.frames.packet_bytes_max);
     // The kernel takes only the outer VLAN tag out of a frame before it applies the filter.

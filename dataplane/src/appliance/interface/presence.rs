@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use sluice_base::sys::net::interface::Interface;
+use sluice_capture::link_state::Links;
+use sluice_runtime::config::{self, Config};
+use sluice_runtime::metrics::health_sign::{HealthReason, Sign, SignRule};
+
 use super::joins::Joins;
 use super::{HostInterface, can_open, interface_gone};
-use crate::capture::link_state::Links;
-use crate::config::{self, Config};
-use crate::metrics::health_sign::{HealthReason, Sign, SignRule};
-use crate::sys::net::interface::Interface;
 
 /// The interfaces that one side needs.
 struct SideNeeds {

@@ -3,11 +3,11 @@
 use std::io;
 use std::net::SocketAddr;
 
-use crate::config::{Config, Finding, Interface};
-use crate::metrics::fields::counted;
-use crate::needs::steering::{self, Detour, Remedy};
-use crate::sys::net::interface as nic;
-use crate::sys::net::steering::{Astray, FlowRule, astray};
+use sluice_base::sys::net::interface as nic;
+use sluice_base::sys::net::steering::{Astray, FlowRule, astray};
+use sluice_host::needs::steering::{self, Detour, Remedy};
+use sluice_runtime::config::{Config, Finding, Interface};
+use sluice_runtime::metrics::fields::counted;
 
 /// The number of sockets for an interface with `has` receive queues, or what is wrong with `queues`. `adds`: the driver adds
 /// queues with the XDP program, so `ethtool` does not set their number.

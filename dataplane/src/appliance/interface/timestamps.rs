@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use sluice_base::sys::xdp::program as bpf;
+use sluice_capture::status::CaptureStatus;
+
 use crate::appliance::interface::HostInterface;
-use crate::capture::status::CaptureStatus;
-use crate::sys::xdp::program as bpf;
 
 #[derive(Default)]
 pub(crate) struct TimestampWarnings {

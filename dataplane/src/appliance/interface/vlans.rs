@@ -1,8 +1,8 @@
 //! VLANs that separate two sides on one port: their numbers, and whether the NIC leaves the tags in the frames.
 
-use crate::config::{self, Config, Finding, Through};
-use crate::needs::filters::VLANS;
-use crate::sys::net::interface::Interface;
+use sluice_base::sys::net::interface::Interface;
+use sluice_host::needs::filters::VLANS;
+use sluice_runtime::config::{self, Config, Finding, Through};
 
 /// Adds the missing `vlan` of each side that shares a group. The kernel knows the number of the VLAN interface on which the side joins.
 /// If that interface is missing, the side gets a number that no frame has.

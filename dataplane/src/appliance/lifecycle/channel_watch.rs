@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::capture::groups::{ChannelState, GroupWatch};
-use crate::capture::plan::channels::{AllChannels, ListedChannel};
-use crate::config::{Config, Feed, Record};
-use crate::store::coverage::{Expected, Notes, Watched};
-use crate::store::plan::StoreView;
-use crate::store::streams::groups::SideGroups;
+use sluice_capture::groups::{ChannelState, GroupWatch};
+use sluice_capture::plan::channels::{AllChannels, ListedChannel};
+use sluice_runtime::config::{Config, Feed, Record};
+use sluice_store::coverage::{Expected, Notes, Watched};
+use sluice_store::plan::StoreView;
+use sluice_store::streams::groups::SideGroups;
 
 /// The live feeds.
 pub struct ChannelWatch(Vec<WatchedFeed>);

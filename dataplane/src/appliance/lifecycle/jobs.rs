@@ -3,6 +3,27 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
+use sluice_base::sys::process::cpu;
+use sluice_base::sys::xdp::drivers::DriverFacts;
+use sluice_base::wire::framing::segment::SessionKey;
+use sluice_capture::plan::channels::AllChannels;
+use sluice_capture::plan::{CapturePlan, QueueCounts, plan};
+use sluice_feed::arbiter::StoredRuns;
+use sluice_host::needs;
+use sluice_ledger::metrics::LedgerStatus;
+use sluice_ledger::reload::Reload;
+use sluice_ring::feed::directory;
+use sluice_ring::feed::publish::{FirstRun, publisher, publisher_with_runs};
+use sluice_ring::feed::publish_worker::PublishWorker;
+use sluice_ring::replication::metrics::RingStatus;
+use sluice_runtime::config::{self, Config, Record, SourceKind};
+use sluice_runtime::runtime::link::Doorbell;
+use sluice_runtime::runtime::worker::Worker;
+use sluice_store::coverage::FileProgress;
+use sluice_store::plan::parts::{Disks, open_store};
+use sluice_store::plan::{StoreParts, StoreView, start_compressor};
+use sluice_store::{KnownRuns, StampSource, StoreError};
+
 use super::channel_watch::ChannelWatch;
 use crate::appliance::channel_keys::ChannelKeys;
 use crate::appliance::delivery;
@@ -10,26 +31,6 @@ use crate::appliance::exit::Failure;
 use crate::appliance::import_inputs::ImportInputs;
 use crate::appliance::interface::HostInterface;
 use crate::appliance::interface::open::open_queue;
-use crate::capture::plan::channels::AllChannels;
-use crate::capture::plan::{CapturePlan, QueueCounts, plan};
-use crate::config::{self, Config, Record, SourceKind};
-use crate::feed::arbiter::StoredRuns;
-use crate::ledger::metrics::LedgerStatus;
-use crate::ledger::reload::Reload;
-use crate::ring::feed::directory;
-use crate::ring::feed::publish::{FirstRun, publisher, publisher_with_runs};
-use crate::ring::feed::publish_worker::PublishWorker;
-use crate::ring::replication::metrics::RingStatus;
-use crate::runtime::link::Doorbell;
-use crate::runtime::worker::Worker;
-use crate::store::coverage::FileProgress;
-use crate::store::plan::parts::{Disks, open_store};
-use crate::store::plan::{StoreParts, StoreView, start_compressor};
-use crate::store::{KnownRuns, StampSource, StoreError};
-use crate::sys::process::cpu;
-use crate::sys::xdp::drivers::DriverFacts;
-use crate::wire::framing::segment::SessionKey;
-use crate::{ledger, needs, ring};
 
 /// The workers of all jobs, each with the name of its core, and what reports on them.
 pub struct Jobs {
@@ -103,9 +104,9 @@ impl Jobs {
         };
         runs.get_or_init(|| config.feeds.iter().map(known).collect());
         config.feeds.iter().try_for_each(directory::prepare).map_err(Failure::host)?;
-        let rings = ring::replication::plan::plan(config).map_err(Failure::usage)?;
+        let rings = sluice_ring::replication::plan::plan(config).map_err(Failure::usage)?;
         workers.extend(rings.workers);
-        let ledger = ledger::plan::plan(config, doorbells).map_err(Failure::host)?;
+        let ledger = sluice_ledger::plan::plan(config, doorbells).map_err(Failure::host)?;
         let ledger = ledger.map(|planned| {
             workers.extend(planned.workers);
             (planned.status, planned.reload)
@@ -160,7 +161,7 @@ fn plan_stores(
     let mut disks = (config.stores.len() > 1).then(Disks::default);
     for store in &config.stores {
         let store_folder =
-            Arc::new(crate::store::archive::delivery::StoreFolder::new(&store.path, config.writer_cores(store).len()));
+            Arc::new(sluice_store::archive::delivery::StoreFolder::new(&store.path, config.writer_cores(store).len()));
         // A wrong value is a mistake in the configuration, not a fault of the host.
         delivery::destinations(config, store, store, &store_folder)?;
         let writes = |feed: &&config::Feed| feed.store.as_ref() == Some(&store.name);

@@ -2,16 +2,17 @@
 
 use std::sync::MutexGuard;
 
+use sluice_base::sys::net::interface::{Interface, NicError};
+use sluice_base::sys::net::multicast::{LinkEvent, LinkWatcher};
+use sluice_runtime::metrics::health_sign::{HealthReason, Sign, SignRule};
+
 use super::Appliance;
 use crate::appliance::interface::HostInterface;
 use crate::appliance::interface::joins::{Joins, Users};
 use crate::appliance::interface::listeners::{Listeners, Receivers};
-use crate::metrics::health_sign::{HealthReason, Sign, SignRule};
-use crate::sys::net::interface::{Interface, NicError};
-use crate::sys::net::multicast::{LinkEvent, LinkWatcher};
 
 /// Time for the service manager to close the sockets of the earlier process. Until then they would look like another program's.
-const OLD_JOINS_NS: i64 = 5 * crate::units::NANOS_PER_SECOND;
+const OLD_JOINS_NS: i64 = 5 * sluice_base::units::NANOS_PER_SECOND;
 
 /// The other programs on an interface with an XDP program.
 struct OtherPrograms<'a> {

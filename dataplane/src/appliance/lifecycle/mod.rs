@@ -15,20 +15,21 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use sluice_capture::status::CaptureStatus;
+use sluice_ledger::metrics::LedgerStatus;
+use sluice_ledger::reload::Reload;
+use sluice_runtime::metrics::health::HealthBoard;
+use sluice_runtime::metrics::server::ControlServer;
+use sluice_runtime::metrics::table::Sources;
+use sluice_runtime::runtime::launch::Launched;
+use sluice_store::coverage::FileProgress;
+use sluice_store::plan::StoreView;
+
 use self::channel_watch::ChannelWatch;
 use self::monitors::Monitors;
 use super::interface::HostInterface;
 use super::interface::open::InterfaceGuards;
 use super::interface::presence::Presence;
-use crate::capture::status::CaptureStatus;
-use crate::ledger::metrics::LedgerStatus;
-use crate::ledger::reload::Reload;
-use crate::metrics::health::HealthBoard;
-use crate::metrics::server::ControlServer;
-use crate::metrics::table::Sources;
-use crate::runtime::launch::Launched;
-use crate::store::coverage::FileProgress;
-use crate::store::plan::StoreView;
 
 /// The running process.
 pub struct Appliance {

@@ -2,28 +2,29 @@
 
 use std::sync::{Arc, Mutex};
 
+use sluice_base::sys::xdp::program::{Reason, XdpProgram};
+use sluice_capture::host_loss::HostLoss;
+use sluice_capture::link_state::Links;
+use sluice_capture::nic_clocks::{NicClocks, Reading};
+use sluice_capture::plan::CapturePlan;
+use sluice_capture::stats::{InterfaceMode, XdpQueue, XdpReader};
+use sluice_capture::status::CaptureStatus;
+use sluice_host::needs::filters::FilteredSide;
+use sluice_ring::replication::metrics::RingStatus;
+use sluice_ring::replication::readers::RingsWithReaders;
+use sluice_runtime::config::Config;
+use sluice_runtime::metrics::loop_counter::LoopCounter;
+use sluice_runtime::metrics::process::{LogReader, ProcessMetrics};
+use sluice_runtime::metrics::table::Sources;
+use sluice_store::plan::{StoreView, store_books};
+use sluice_store::status::all_parts::Stores;
+
 use super::nic_drops::NicDrops;
 use crate::appliance::daily_report::Reporter;
 use crate::appliance::day_watch::DayWatch;
 use crate::appliance::exit::Failure;
 use crate::appliance::interface::{HostInterface, filters};
 use crate::appliance::log;
-use crate::capture::host_loss::HostLoss;
-use crate::capture::link_state::Links;
-use crate::capture::nic_clocks::{NicClocks, Reading};
-use crate::capture::plan::CapturePlan;
-use crate::capture::stats::{InterfaceMode, XdpQueue, XdpReader};
-use crate::capture::status::CaptureStatus;
-use crate::config::Config;
-use crate::metrics::loop_counter::LoopCounter;
-use crate::metrics::process::{LogReader, ProcessMetrics};
-use crate::metrics::table::Sources;
-use crate::needs::filters::FilteredSide;
-use crate::ring::replication::metrics::RingStatus;
-use crate::ring::replication::readers::RingsWithReaders;
-use crate::store::plan::{StoreView, store_books};
-use crate::store::status::all_parts::Stores;
-use crate::sys::xdp::program::{Reason, XdpProgram};
 
 /// The parts of the status that the control loop updates.
 pub struct Monitors {

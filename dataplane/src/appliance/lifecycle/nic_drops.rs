@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use crate::capture::host_loss::HostLoss;
-use crate::store::plan::StoreView;
+use sluice_capture::host_loss::HostLoss;
+use sluice_store::plan::StoreView;
 
 /// The counts at the last check.
 pub struct NicDrops {

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use sluice_base::sys::net::interface::Interface;
+use sluice_base::units::NANOS_PER_SECOND;
+use sluice_capture::status::CaptureStatus;
+use sluice_runtime::config::{Config, Stamp};
+
 use crate::appliance::reload::Reloader;
-use crate::capture::status::CaptureStatus;
-use crate::config::{Config, Stamp};
-use crate::sys::net::interface::Interface;
-use crate::units::NANOS_PER_SECOND;
 
 /// The frames between two checks, a second apart, that show a feed on an interface. Spanning tree, LLDP and PTP's default
 /// profile together send about three.

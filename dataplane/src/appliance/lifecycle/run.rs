@@ -3,6 +3,10 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use sluice_base::sys::clock;
+use sluice_base::sys::process::signal::{Signal, Signals};
+use sluice_runtime::metrics::loop_counter::LoopCounter;
+
 use super::Appliance;
 use super::links::LinkWatch;
 use super::reopen::Reopen;
@@ -10,9 +14,6 @@ use super::stop::Ending;
 use super::watchdog::{CHECK_EVERY, Watchdog};
 use crate::appliance::interface::timestamps::TimestampWarnings;
 use crate::appliance::reload::Reloader;
-use crate::metrics::loop_counter::LoopCounter;
-use crate::sys::clock;
-use crate::sys::process::signal::{Signal, Signals};
 
 /// How often it checks whether a NIC has changed.
 const NICS_EVERY_NS: i64 = 1_000_000_000;

@@ -3,6 +3,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use sluice_base::sys::process::cpu;
+use sluice_base::sys::xdp::program::KeptLinks;
+use sluice_capture::plan::QueueCounts;
+use sluice_runtime::config::{self, Config};
+use sluice_runtime::metrics::health::HealthBoard;
+use sluice_runtime::metrics::server::ControlServer;
+use sluice_runtime::runtime::launch::{CorePlan, launch};
+use sluice_runtime::runtime::link::Doorbell;
+use sluice_runtime::runtime::worker::Worker;
+
 use super::Appliance;
 use super::jobs::Jobs;
 use super::monitors::{status, watch};
@@ -15,15 +25,6 @@ use crate::appliance::interface::presence::Presence;
 use crate::appliance::interface::{listeners, vlans};
 use crate::appliance::topology::Topology;
 use crate::appliance::{host_check, privileges};
-use crate::capture::plan::QueueCounts;
-use crate::config::{self, Config};
-use crate::metrics::health::HealthBoard;
-use crate::metrics::server::ControlServer;
-use crate::runtime::launch::{CorePlan, launch};
-use crate::runtime::link::Doorbell;
-use crate::runtime::worker::Worker;
-use crate::sys::process::cpu;
-use crate::sys::xdp::program::KeptLinks;
 
 impl Appliance {
     /// Opens everything, starts the cores, attaches the XDP programs, and reports that the process is ready.

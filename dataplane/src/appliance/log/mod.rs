@@ -12,6 +12,10 @@ use std::sync::{LazyLock, OnceLock};
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
+use limit::{Limiter, LogCallSite, WINDOW_MS};
+use sluice_base::sys::clock;
+use sluice_base::sys::process::{privilege, signal};
+use sluice_runtime::config::{Control, LogFormat};
 use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_subscriber::fmt::format::{self, FormatEvent, FormatFields, Writer};
 use tracing_subscriber::fmt::{FmtContext, MakeWriter};
@@ -19,11 +23,6 @@ use tracing_subscriber::layer::{Context, SubscriberExt};
 use tracing_subscriber::registry::{LookupSpan, Registry};
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer, reload};
-
-use crate::config::{Control, LogFormat};
-use crate::sys::clock;
-use crate::sys::process::{privilege, signal};
-use limit::{Limiter, LogCallSite, WINDOW_MS};
 
 mod limit;
 

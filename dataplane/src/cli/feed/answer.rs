@@ -5,18 +5,19 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use sluice_base::sys::clock;
+use sluice_base::sys::net::datagrams::AnsweringSocket;
+use sluice_base::sys::net::tcp;
+use sluice_base::sys::process::signal::Signal;
+use sluice_base::units::counted;
+use sluice_history::history::answer::{Answer, RequestServer};
+use sluice_runtime::values::{self, path_argument};
+use sluice_store::StoreError;
+use sluice_store::scan::Damage;
+
 use crate::cli::insecure_flag::InsecureFlag;
 use crate::cli::{Exit, Failure, Outcome, take_signals};
-use crate::history::answer::{Answer, RequestServer};
 use crate::offline::shown::failure;
-use crate::store::StoreError;
-use crate::store::scan::Damage;
-use crate::sys::clock;
-use crate::sys::net::datagrams::AnsweringSocket;
-use crate::sys::net::tcp;
-use crate::sys::process::signal::Signal;
-use crate::units::counted;
-use crate::values::{self, path_argument};
 
 /// How often it checks for signals.
 const LOOK_EVERY: Duration = Duration::from_millis(50);

@@ -4,21 +4,22 @@ use std::io::{self, IsTerminal, StdoutLock, Write};
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
+use sluice_base::sys::process::stop;
+use sluice_base::units::counted;
+use sluice_base::wire::framing::segment::SegmentError;
+use sluice_base::wire::packet::{LinkType, PacketReason};
+use sluice_capture::source::file::SourceError;
+use sluice_feed::rows::{Decoder, RowFormat};
+use sluice_feed::seen;
+use sluice_runtime::disk::output::{self, Output, OutputError, Writer};
+
 use super::interface as live;
 use super::interface::{LiveArgs, LiveEvent, LiveReport};
-use crate::capture::source::file::SourceError;
 use crate::cli::{Exit, Failure, Outcome};
-use crate::disk::output::{self, Output, OutputError, Writer};
-use crate::feed::rows::{Decoder, RowFormat};
-use crate::feed::seen;
 use crate::offline::folder::CaptureList;
 use crate::offline::inputs::{self, Merge};
 use crate::offline::protocol;
 use crate::offline::protocol::nothing::Nothing;
-use crate::sys::process::stop;
-use crate::units::counted;
-use crate::wire::framing::segment::SegmentError;
-use crate::wire::packet::{LinkType, PacketReason};
 
 /// Rows are written in pieces of about this size, so that some thousand rows need one system call.
 const OUTPUT_BYTES: usize = 256 * 1024;
@@ -44,7 +45,7 @@ pub struct Args {
     /// Write the rows to this file instead of standard output. A name that ends in .gz or .zst is compressed.
     ///
     /// The command replaces only a file that it has written itself.
-    #[arg(long, value_name = "FILE", value_parser = crate::values::path_argument())]
+    #[arg(long, value_name = "FILE", value_parser = sluice_runtime::values::path_argument())]
     out: Option<PathBuf>,
     /// The feed's protocol: a name that `sluice feed protocols` lists, or a file FILE.toml with a [[protocol]]. `auto` detects it from
     /// the first packets.

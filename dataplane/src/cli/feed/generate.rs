@@ -6,22 +6,22 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use flate2::read::GzDecoder;
+use sluice_base::units::{NANOS_PER_SECOND, SIDES_MAX, Side};
+use sluice_base::wire::framing::segment;
+use sluice_base::wire::framing::write::key_of;
+use sluice_base::wire::packet::LinkType;
+use sluice_base::wire::pcap::{InterfaceName, PcapWriter, PcapngWriter};
+use sluice_feed::generate::framed::Framed;
+use sluice_feed::generate::{Generator, MESSAGES_PER_RUN_MIN, Product, Settings, SideAddresses};
+use sluice_runtime::disk::output;
+use sluice_runtime::disk::output::{Output, OutputError, Packing};
+use sluice_runtime::metrics::fields::counted;
+use sluice_runtime::values;
 
 use crate::appliance::output::remove_when_interrupted;
 use crate::cli::{Exit, Failure, Outcome};
-use crate::disk::output;
-use crate::disk::output::{Output, OutputError, Packing};
-use crate::feed::generate::framed::Framed;
-use crate::feed::generate::{Generator, MESSAGES_PER_RUN_MIN, Product, Settings, SideAddresses};
-use crate::metrics::fields::counted;
 use crate::offline::protocol::{self, Transport};
 use crate::offline::styled_bar;
-use crate::units::{NANOS_PER_SECOND, SIDES_MAX, Side};
-use crate::values;
-use crate::wire::framing::segment;
-use crate::wire::framing::write::key_of;
-use crate::wire::packet::LinkType;
-use crate::wire::pcap::{InterfaceName, PcapWriter, PcapngWriter};
 
 /// The command's name on its outputs.
 const COMMAND: &str = "feed generate";

@@ -6,24 +6,24 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use serde::Serialize;
+use sluice_base::sys::clock;
+use sluice_base::sys::net::interface::Interface;
+use sluice_base::sys::net::multicast::{LinkEvent, LinkWatcher, ReceiveFilter, ReceiveMode};
+use sluice_base::sys::process::signal::{Signal, Signals};
+use sluice_base::sys::xdp::drivers::DriverFacts;
+use sluice_base::sys::xdp::frame_size::FrameRequest;
+use sluice_base::sys::xdp::program as bpf;
+use sluice_base::sys::xdp::program::{BpfError, Destination, KeptLinks, Reason, XdpMode, XdpProgram, XdpSettings};
+use sluice_base::sys::xdp::socket::{XskQueue, XskSettings};
+use sluice_base::units::{AreaId, NANOS_PER_MILLI};
+use sluice_base::wire::packet::LinkType;
+use sluice_runtime::config::{self, Span};
+use sluice_runtime::values;
 
 use crate::appliance::interface::attach::possible_mode;
 use crate::appliance::interface::joins::Joins;
 use crate::appliance::interface::listeners::{Listeners, Receivers};
 use crate::cli::{Exit, Failure, take_signals};
-use crate::config::{self, Span};
-use crate::sys::clock;
-use crate::sys::net::interface::Interface;
-use crate::sys::net::multicast::{LinkEvent, LinkWatcher, ReceiveFilter, ReceiveMode};
-use crate::sys::process::signal::{Signal, Signals};
-use crate::sys::xdp::drivers::DriverFacts;
-use crate::sys::xdp::frame_size::FrameRequest;
-use crate::sys::xdp::program as bpf;
-use crate::sys::xdp::program::{BpfError, Destination, KeptLinks, Reason, XdpMode, XdpProgram, XdpSettings};
-use crate::sys::xdp::socket::{XskQueue, XskSettings};
-use crate::units::{AreaId, NANOS_PER_MILLI};
-use crate::values;
-use crate::wire::packet::LinkType;
 
 /// Frames taken from each queue at a time, as in the examples of AF_XDP.
 const BATCH_FRAMES: usize = 64;
@@ -360,7 +360,7 @@ fn read_libpcap(
     watch: &mut Watch,
     take: &mut dyn FnMut(LiveEvent<'_>) -> ControlFlow<()>,
 ) -> Result<LiveReport, Failure> {
-    use crate::capture::source::live::{LiveSettings, LiveSource};
+    use sluice_capture::source::live::{LiveSettings, LiveSource};
 
     let settings =
         LiveSettings { promiscuous: args.promiscuous, filter: filter(&args.groups), ..LiveSettings::default() };

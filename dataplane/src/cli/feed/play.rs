@@ -3,19 +3,20 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::capture::source::file::{FileSource, SourceError};
+use sluice_base::sys::clock;
+use sluice_base::sys::net::interface::Interface;
+use sluice_base::sys::net::packet_socket;
+use sluice_base::sys::net::packet_socket::{Frames, Pace, PacketSender, Played, play};
+use sluice_base::sys::process::signal::{Signal, Signals};
+use sluice_base::units::{NANOS_PER_MILLI, NANOS_PER_SECOND};
+use sluice_base::wire::packet::{ETHERNET_BYTES, LinkType};
+use sluice_capture::source::file::{FileSource, SourceError};
+use sluice_runtime::values::{self, Span};
+
 use crate::cli::{Exit, Failure, Outcome};
 use crate::offline::folder::CaptureList;
 use crate::offline::path_kind::Kind;
 use crate::offline::styled_bar;
-use crate::sys::clock;
-use crate::sys::net::interface::Interface;
-use crate::sys::net::packet_socket;
-use crate::sys::net::packet_socket::{Frames, Pace, PacketSender, Played, play};
-use crate::sys::process::signal::{Signal, Signals};
-use crate::units::{NANOS_PER_MILLI, NANOS_PER_SECOND};
-use crate::values::{self, Span};
-use crate::wire::packet::{ETHERNET_BYTES, LinkType};
 
 /// Most bytes of frames in memory. A full day of a feed fits. A larger capture must be cut first.
 const FRAMES_BYTES_MAX: u64 = 16 << 30;
@@ -113,7 +114,7 @@ pub(super) fn store_among(files: &[String]) -> Option<&String> {
     files.iter().find(|file| {
         let path = std::path::Path::new(file);
         let may_be = path.is_dir() || crate::offline::own_files::is_segment(path);
-        may_be && (crate::store::has_parts(path) || Kind::of(path) == Some(Kind::Store))
+        may_be && (sluice_store::has_parts(path) || Kind::of(path) == Some(Kind::Store))
     })
 }
 
@@ -330,7 +331,7 @@ fn silence(frames: &Frames, pace: Pace, next: usize) -> Option<Span> {
 /// Frames that each interface has dropped since it exists.
 fn dropped(interfaces: &[Interface]) -> Result<Vec<u64>, Failure> {
     let read = |interface: &Interface| Ok(interface.statistics()?.tx_dropped);
-    let read: Result<Vec<u64>, crate::sys::net::interface::NicError> = interfaces.iter().map(read).collect();
+    let read: Result<Vec<u64>, sluice_base::sys::net::interface::NicError> = interfaces.iter().map(read).collect();
     read.map_err(|error| Failure::host(format!("feed play: {error}")))
 }
 

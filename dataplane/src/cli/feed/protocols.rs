@@ -1,8 +1,9 @@
 //! `sluice feed protocols`: lists the known protocols, or prints one as TOML.
 
+use sluice_runtime::config::capture::checked::Checked;
+use sluice_runtime::config::capture::protocols::{ABOUT, About, about_name, built_in, nearest, to_toml};
+
 use crate::cli::{Exit, Failure, Outcome};
-use crate::config::capture::checked::Checked;
-use crate::config::capture::protocols::{ABOUT, About, about_name, built_in, nearest, to_toml};
 
 /// Arguments of `sluice feed protocols`.
 #[derive(clap::Args, Debug)]

@@ -1,19 +1,19 @@
 //! `sluice feed bench`: runs a capture from memory through the stages and measures each of them.
 
 use serde_json::json;
+use sluice_base::measure::percentiles::Percentiles;
+use sluice_base::sys::process::{cpu, stop};
+use sluice_base::units::counted;
+use sluice_base::wire::framing::segment::Protocol;
+use sluice_capture::replay::{CoreReplay, Image, ReplaySettings, StageTimes, replay};
+use sluice_runtime::values;
 
-use crate::capture::replay::{CoreReplay, Image, ReplaySettings, StageTimes, replay};
 use crate::cli::{Exit, Failure, Outcome};
-use crate::measure::percentiles::Percentiles;
 use crate::offline::folder::CaptureList;
 use crate::offline::inputs;
 use crate::offline::protocol::nothing::Nothing;
 use crate::offline::protocol::{self, Transport};
 use crate::offline::segments::Frames;
-use crate::sys::process::{cpu, stop};
-use crate::units::counted;
-use crate::values;
-use crate::wire::framing::segment::Protocol;
 
 /// Arguments of `sluice feed bench`.
 #[derive(clap::Args, Debug)]

@@ -7,26 +7,27 @@ use std::io::{Read, Write};
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
+use sluice_base::units::Side;
+use sluice_base::wire::framing::cut;
+use sluice_base::wire::framing::segment::Segment;
+use sluice_base::wire::packet::LinkType;
+use sluice_base::wire::pcap::{PCAP_HEADER_BYTES, PcapWriter};
+use sluice_capture::source::file::{FilePacket, FileSource};
+use sluice_feed::channels::{Channels, Named, Origin, Survey};
+use sluice_feed::split::{ExpectedLoss, SideSplit, SideTimestamps, Splitter, TRUTH_FORMAT};
+use sluice_runtime::disk::output;
+use sluice_runtime::disk::output::{Output, OutputError};
+use sluice_runtime::metrics::fields::counted;
+use sluice_runtime::values::{self, nanos};
+
 use crate::appliance::output::remove_when_interrupted;
-use crate::capture::source::file::{FilePacket, FileSource};
 use crate::cli::input_flags::TrailerArg;
 use crate::cli::{Exit, Failure, Outcome};
-use crate::disk::output;
-use crate::disk::output::{Output, OutputError};
-use crate::feed::channels::{Channels, Named, Origin, Survey};
-use crate::feed::split::{ExpectedLoss, SideSplit, SideTimestamps, Splitter, TRUTH_FORMAT};
-use crate::metrics::fields::counted;
 use crate::offline::folder::CaptureList;
 use crate::offline::inputs::{self, Merge, is_pipe};
 use crate::offline::protocol::{self, Transport};
 use crate::offline::segments::{Frames, probability};
 use crate::offline::sides;
-use crate::units::Side;
-use crate::values::{self, nanos};
-use crate::wire::framing::cut;
-use crate::wire::framing::segment::Segment;
-use crate::wire::packet::LinkType;
-use crate::wire::pcap::{PCAP_HEADER_BYTES, PcapWriter};
 
 /// The command's name on its outputs.
 const COMMAND: &str = "feed split";
@@ -186,7 +187,7 @@ fn print_summary(frames: &Frames, truth: &ExpectedLoss, path: &Path) {
             side.packets_dropped
         );
     }
-    let residual: u64 = truth.streams.iter().map(|s| crate::feed::intervals::count(&s.residual)).sum();
+    let residual: u64 = truth.streams.iter().map(|s| sluice_feed::intervals::count(&s.residual)).sum();
     let (streams, lost) = (counted(truth.streams.len() as u64, "stream"), counted(residual, "message"));
     println!("{streams}; {lost} lost on every side; truth in {}", path.display());
 }
@@ -207,7 +208,7 @@ fn channels(files: &CaptureList, protocol: Transport) -> Result<Channels, Failur
 
 /// Whether a file without a mark is an output of this command: a truth file, or a side with as many packets as the truth file says.
 fn written_before(path: &Path) -> bool {
-    let truth = crate::text_file::read(&path.with_file_name(TRUTH)).ok();
+    let truth = sluice_base::text_file::read(&path.with_file_name(TRUTH)).ok();
     let truth: Option<ExpectedLoss> = truth.and_then(|text| serde_json::from_str(&text).ok());
     let Some(truth) = truth.filter(|truth| truth.format == TRUTH_FORMAT) else { return false };
     let Some(side) = SIDES.iter().position(|name| path.ends_with(name)) else { return true };

@@ -3,15 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
+use sluice_base::units::Side;
+use sluice_base::wire::framing::segment::{Protocol, SegmentError, SessionKey};
+use sluice_base::wire::packet::VLAN_NONE;
+use sluice_feed::channels::{Named, service};
+use sluice_feed::recognise::{Sample, admits};
+use sluice_runtime::config;
+
 use super::notes::Notes;
 use super::traffic::{Group, Traffic};
-use crate::config;
-use crate::feed::channels::{Named, service};
-use crate::feed::recognise::{Sample, admits};
 use crate::offline::protocol::{self, Transport};
-use crate::units::Side;
-use crate::wire::framing::segment::{Protocol, SegmentError, SessionKey};
-use crate::wire::packet::VLAN_NONE;
 
 pub struct Channel {
     pub protocol: Protocol,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::doctor::HostState;
+use sluice_host::doctor::HostState;
 
 #[derive(Default)]
 pub struct Cpus {

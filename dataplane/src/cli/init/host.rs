@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use sluice_base::sys::net::interface::Interface;
+use sluice_base::sys::process::{host, privilege};
+use sluice_host::doctor::{self, HostRequests, HostSnapshot, SyscallData};
+use sluice_host::needs::verdict::Quotas;
+
 use super::cpus::Cpus;
 use super::notes::Notes;
 use crate::cli::Failure;
-use crate::doctor::{self, HostRequests, HostSnapshot, SyscallData};
-use crate::needs::verdict::Quotas;
-use crate::sys::net::interface::Interface;
-use crate::sys::process::{host, privilege};
 
 pub struct Host {
     /// That of side A, then that of side B if it has its own.

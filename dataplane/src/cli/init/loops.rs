@@ -2,8 +2,8 @@
 //!
 //! No packet proves the end of a loop. So such a group must be `quiet`, or no day would be complete.
 
-use crate::units::NANOS_PER_SECOND;
-use crate::wire::framing::segment::{Segment, SessionKey};
+use sluice_base::units::NANOS_PER_SECOND;
+use sluice_base::wire::framing::segment::{Segment, SessionKey};
 
 /// Fewer restarts can be failovers.
 const LOOPS_MIN: u64 = 3;

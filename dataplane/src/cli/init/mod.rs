@@ -17,6 +17,9 @@ use std::fs::File;
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
+use sluice_base::units::counted;
+use sluice_runtime::{config, values};
+
 use self::host::Host;
 use self::notes::Notes;
 use self::plan::Plan;
@@ -30,8 +33,6 @@ use crate::offline::folder::CaptureList;
 use crate::offline::inputs::is_pipe;
 use crate::offline::protocol::nothing::{Nothing, quoted};
 use crate::offline::protocol::{self, Transport};
-use crate::units::counted;
-use crate::{config, values};
 
 /// Arguments of `sluice init`.
 #[derive(clap::Args, Debug)]

@@ -6,15 +6,16 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use sluice_base::wire::framing::segment::{Protocol, SessionKey};
+use sluice_runtime::config;
+use sluice_runtime::config::limits::STREAMS_MAX;
+
 use super::channels::{Channel, Line};
 use super::host::Host;
 use super::notes::Notes;
 use crate::appliance::explain::cost;
 use crate::cli::Failure;
-use crate::config;
-use crate::config::limits::STREAMS_MAX;
 use crate::offline::sides::listed;
-use crate::wire::framing::segment::{Protocol, SessionKey};
 
 /// Packets a second that leave a core half idle.
 pub const CORE_RATE: u64 = 500_000_000 / (cost::XDP + cost::TOGETHER) as u64;

@@ -1,11 +1,12 @@
 //! Chooses `zstd` and `blocks_in_flight`, from the capture's peak and from what the host has left.
 
+use sluice_host::needs::{self, Kind, Links, MemoryRoom, compressor};
+use sluice_runtime::config::{Config, Store};
+use sluice_store::plan::WAITING_ONE_IN;
+
 use super::host::Host;
 use super::notes::Notes;
 use super::plan::Plan;
-use crate::config::{Config, Store};
-use crate::needs::{self, Kind, Links, MemoryRoom, compressor};
-use crate::store::plan::WAITING_ONE_IN;
 
 /// Most blocks of a store, as in a configuration.
 const BLOCKS_MAX: u64 = 4_096;

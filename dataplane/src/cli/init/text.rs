@@ -2,15 +2,16 @@
 
 use std::cmp::Ordering;
 
+use sluice_base::units::counted;
+use sluice_base::wire::framing::segment::Protocol;
+use sluice_runtime::config::capture::protocols::{about_name, to_toml};
+
 use super::host::{Host, Nic};
 use super::notes::Notes;
 use super::plan::{Feed, Plan, Side, numbered};
 use super::storing::Storing;
 use crate::appliance::explain::rate::Limits;
 use crate::appliance::output::clean;
-use crate::config::capture::protocols::{about_name, to_toml};
-use crate::units::counted;
-use crate::wire::framing::segment::Protocol;
 
 const STORE_NAME: &str = "main";
 
@@ -237,13 +238,14 @@ fn side(text: &mut Text, side: &Side, nic: &Nic) {
 
 #[cfg(test)]
 mod tests {
+    use sluice_runtime::config::capture::protocols::find;
+    use sluice_runtime::config::{self, Config};
+
     use super::*;
     use crate::cli::init::channels::{Channel, Line};
     use crate::cli::init::cpus::Cpus;
     use crate::cli::init::plan::CORE_RATE;
     use crate::cli::init::storing;
-    use crate::config::capture::protocols::find;
-    use crate::config::{self, Config};
 
     /// The records of one packet.
     const PACKET_BYTES: u64 = 100;
@@ -322,7 +324,10 @@ mod tests {
         assert_eq!(blocks(&host(8, 4), 4, 4 * CORE_RATE), blocks(&host(8, 1), 1, CORE_RATE));
 
         let config = written(&host(2, 1), [1, 1], rate).0;
-        let locked = crate::needs::locked(&config, &crate::needs::memory(&config, &crate::needs::Links::here(&config)));
+        let locked = sluice_host::needs::locked(
+            &config,
+            &sluice_host::needs::memory(&config, &sluice_host::needs::Links::here(&config)),
+        );
         assert_eq!(blocks(&Host { lockable_bytes: locked - 1, is_root: false, ..host(2, 1) }, 1, rate), (73, true));
         assert_eq!(blocks(&Host { lockable_bytes: 8 << 20, is_root: false, ..host(2, 1) }, 1, rate), (74, false));
         assert_eq!(blocks(&Host { lockable_bytes: 8 << 20, ..host(2, 1) }, 1, rate), (64, true));

@@ -3,16 +3,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
+use sluice_base::units::{NANOS_PER_SECOND, Side, counted};
+use sluice_base::wire::framing::segment::{Segment, SessionKey};
+use sluice_base::wire::packet::{self, UdpView};
+use sluice_base::wire::tri::RECORD_HEADER_BYTES;
+use sluice_capture::source::file::FilePacket;
+use sluice_feed::channels::{Named, Origin, Survey};
+use sluice_feed::copies::{CopyScanner, Route};
+use sluice_feed::groups::Groups;
+use sluice_feed::recognise::Sample;
+use sluice_feed::seen::Kind;
+use sluice_runtime::config::limits::STREAMS_MAX;
+
 use super::loops::Loops;
 use super::notes::Notes;
-use crate::capture::source::file::FilePacket;
 use crate::cli::{Exit, Failure};
-use crate::config::limits::STREAMS_MAX;
-use crate::feed::channels::{Named, Origin, Survey};
-use crate::feed::copies::{CopyScanner, Route};
-use crate::feed::groups::Groups;
-use crate::feed::recognise::Sample;
-use crate::feed::seen::Kind;
 use crate::offline::capture_file::FileDamage;
 use crate::offline::folder::CaptureList;
 use crate::offline::inputs;
@@ -21,10 +26,6 @@ use crate::offline::protocol::{Transport, is_repeat};
 use crate::offline::segments::Frames;
 use crate::offline::sides::one_file::{self, Sides};
 use crate::offline::sides::{self, route};
-use crate::units::{NANOS_PER_SECOND, Side, counted};
-use crate::wire::framing::segment::{Segment, SessionKey};
-use crate::wire::packet::{self, UdpView};
-use crate::wire::tri::RECORD_HEADER_BYTES;
 
 /// Most multicast groups. The XDP programs of two interfaces take no more.
 const GROUPS_MAX: usize = 8_192;

@@ -2,9 +2,10 @@
 
 use std::os::unix::fs::MetadataExt;
 
+use sluice_base::sys::process::privilege;
+use sluice_runtime::config::Config;
+
 use crate::appliance::directories::{self, SERVICE_USER};
-use crate::config::Config;
-use crate::sys::process::privilege;
 
 /// The user of the service, so that the service can continue the store. In another user's directory, that user if root would fail.
 pub fn choose(config: &Config) -> Option<String> {

@@ -5,10 +5,11 @@ use std::os::fd::AsFd;
 use std::process::{Child, ChildStdin, ExitStatus, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 
+use sluice_base::sys::process::{child as process, spawn};
+use sluice_ledger::client::follow::Cancel;
+use sluice_ledger::meta_stream;
+
 use crate::cli::{Exit, Failure, Outcome};
-use crate::ledger::client::follow::Cancel;
-use crate::ledger::meta_stream;
-use crate::sys::process::{child as process, spawn};
 
 /// Size of the pipe, as a ledger node's reader uses it. It is the kernel's limit without privileges.
 const PIPE_BYTES: usize = 1 << 20;

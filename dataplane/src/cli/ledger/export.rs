@@ -4,21 +4,21 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use serde_json::json;
+use sluice_base::units::counted;
+use sluice_base::wire::url_secrets::without_secrets;
+use sluice_ledger::archive::{ReadError, Reader, Watch, directory_of};
+use sluice_ledger::transfer::export::{
+    ExportError, Exported, Form, Replace, Report, Selection, Settings, export, follow, stream,
+};
+use sluice_ledger::transfer::galexie::{Layout, Manifest};
+use sluice_ledger::transfer::names;
+use sluice_runtime::disk::location::{Location, LocationError, is_same};
+use sluice_runtime::disk::output::Writer;
+use sluice_runtime::values;
 
 use super::{check_directory_name, gaps, progress_bar};
 use crate::appliance::output::remove_when_interrupted;
 use crate::cli::{Exit, Failure, Outcome};
-use crate::disk::location::{Location, LocationError, is_same};
-use crate::disk::output::Writer;
-use crate::ledger::archive::{ReadError, Reader, Watch, directory_of};
-use crate::ledger::transfer::export::{
-    ExportError, Exported, Form, Replace, Report, Selection, Settings, export, follow, stream,
-};
-use crate::ledger::transfer::galexie::{Layout, Manifest};
-use crate::ledger::transfer::names;
-use crate::units::counted;
-use crate::values;
-use crate::wire::url_secrets::without_secrets;
 
 /// The name of the command in messages, and in the marks of its files.
 const COMMAND: &str = "ledger export";

@@ -6,24 +6,24 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde_json::json;
+use sluice_base::sys::file;
+use sluice_ledger::client::ClientError;
+use sluice_ledger::client::assemble::{Ledger, Limits};
+use sluice_ledger::client::files::DumpWriter;
+use sluice_ledger::client::files::resume::Resume;
+use sluice_ledger::client::follow::{FollowError, FollowSettings, Follower, Notice, Received};
+use sluice_ledger::client::query::Range;
+use sluice_ledger::client::reasons::Reasons;
+use sluice_ledger::client::socket::tls::TlsError;
+use sluice_ledger::client::token as bearer;
+use sluice_ledger::meta_stream;
+use sluice_ledger::meta_stream::chain::Link;
+use sluice_ledger::meta_stream::contents::{self, Contents};
+use sluice_runtime::values;
 
 use super::check_directory_name;
 use super::exec::Consumer;
 use crate::cli::{Exit, Failure, Outcome};
-use crate::ledger::client::ClientError;
-use crate::ledger::client::assemble::{Ledger, Limits};
-use crate::ledger::client::files::DumpWriter;
-use crate::ledger::client::files::resume::Resume;
-use crate::ledger::client::follow::{FollowError, FollowSettings, Follower, Notice, Received};
-use crate::ledger::client::query::Range;
-use crate::ledger::client::reasons::Reasons;
-use crate::ledger::client::socket::tls::TlsError;
-use crate::ledger::client::token as bearer;
-use crate::ledger::meta_stream;
-use crate::ledger::meta_stream::chain::Link;
-use crate::ledger::meta_stream::contents::{self, Contents};
-use crate::sys::file;
-use crate::values;
 
 /// Arguments of `sluice ledger follow`.
 ///

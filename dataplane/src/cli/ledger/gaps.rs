@@ -3,22 +3,22 @@
 use std::path::Path;
 
 use serde_json::{Value, json};
+use sluice_base::units::counted;
+use sluice_base::wire::ledger::SEQUENCE_MAX;
+use sluice_base::wire::url_secrets::without_secrets;
+use sluice_ledger::archive::{ReadError, Reader};
+use sluice_ledger::meta_stream::chain::Link;
+use sluice_ledger::ranges::Ranges;
+use sluice_ledger::transfer::import::{self, ImportError};
+use sluice_ledger::transfer::listing::{self, Listing};
+use sluice_ledger::transfer::names::{self, Names};
+use sluice_ledger::transfer::verify::{Holder, NotChecked, Verified, Verifier};
+use sluice_ledger::transfer::verify_files;
+use sluice_runtime::disk::location::{Location, LocationError};
+use sluice_runtime::values;
 
 use super::progress_bar;
 use crate::cli::{Exit, Failure, Outcome};
-use crate::disk::location::{Location, LocationError};
-use crate::ledger::archive::{ReadError, Reader};
-use crate::ledger::meta_stream::chain::Link;
-use crate::ledger::ranges::Ranges;
-use crate::ledger::transfer::import::{self, ImportError};
-use crate::ledger::transfer::listing::{self, Listing};
-use crate::ledger::transfer::names::{self, Names};
-use crate::ledger::transfer::verify::{Holder, NotChecked, Verified, Verifier};
-use crate::ledger::transfer::verify_files;
-use crate::units::counted;
-use crate::values;
-use crate::wire::ledger::SEQUENCE_MAX;
-use crate::wire::url_secrets::without_secrets;
 
 #[derive(clap::Args, Debug)]
 #[command(allow_negative_numbers = true)]

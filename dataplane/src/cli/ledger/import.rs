@@ -4,21 +4,21 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use serde_json::json;
+use sluice_base::units::size_text;
+use sluice_base::wire::url_secrets::without_secrets;
+use sluice_ledger::archive::format::Bounds;
+use sluice_ledger::archive::writer::WriterSettings;
+use sluice_ledger::archive::{ArchiveError, ArchiveSettings, IMPORTED, Opened, Reader, directory_of};
+use sluice_ledger::ranges::Ranges;
+use sluice_ledger::source::network_of;
+use sluice_ledger::transfer::import::{ImportError, ImportSettings, Imported, UnreadRest};
+use sluice_ledger::transfer::recorder::{RecordError, Recorder, Unwritten};
+use sluice_ledger::transfer::{galexie, import, names};
+use sluice_runtime::disk::location::{Location, is_same};
+use sluice_runtime::values;
 
 use super::{gaps, progress_bar};
 use crate::cli::{Exit, Failure, Outcome};
-use crate::disk::location::{Location, is_same};
-use crate::ledger::archive::format::Bounds;
-use crate::ledger::archive::writer::WriterSettings;
-use crate::ledger::archive::{ArchiveError, ArchiveSettings, IMPORTED, Opened, Reader, directory_of};
-use crate::ledger::ranges::Ranges;
-use crate::ledger::source::network_of;
-use crate::ledger::transfer::import::{ImportError, ImportSettings, Imported, UnreadRest};
-use crate::ledger::transfer::recorder::{RecordError, Recorder, Unwritten};
-use crate::ledger::transfer::{galexie, import, names};
-use crate::units::size_text;
-use crate::values;
-use crate::wire::url_secrets::without_secrets;
 
 /// Arguments of `sluice ledger import`.
 ///

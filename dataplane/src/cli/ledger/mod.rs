@@ -4,8 +4,9 @@
 
 use std::path::Path;
 
+use sluice_runtime::disk::output;
+
 use super::{Failure, Outcome};
-use crate::disk::output;
 
 pub mod bench;
 #[cfg(feature = "appliance")]

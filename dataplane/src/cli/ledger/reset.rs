@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use serde_json::json;
+use sluice_base::units::counted;
+use sluice_ledger::archive;
+use sluice_runtime::values;
 
 use crate::cli::{Exit, Failure, Outcome};
-use crate::ledger::archive;
-use crate::units::counted;
-use crate::values;
 
 #[derive(clap::Args, Debug)]
 pub(in crate::cli) struct Args {

@@ -2,17 +2,18 @@
 
 use std::time::Duration;
 
-use super::server::Running;
-use crate::cli::{Exit, Failure, Outcome, take_signals};
-use crate::config::{
+use sluice_base::sys::process::cpu;
+use sluice_base::sys::process::signal::Signal;
+use sluice_ledger::counters::FanoutCounter;
+use sluice_ledger::preflight;
+use sluice_runtime::config::{
     self, Bytes, Compress, Config, Control, Core, KeyNames, Ledger, LedgerServe, LedgerSource, LedgerSpin, Listen, Rpc,
     Span,
 };
-use crate::ledger::counters::FanoutCounter;
-use crate::ledger::preflight;
-use crate::metrics::table::Source;
-use crate::sys::process::cpu;
-use crate::sys::process::signal::Signal;
+use sluice_runtime::metrics::table::Source;
+
+use super::server::Running;
+use crate::cli::{Exit, Failure, Outcome, take_signals};
 
 /// How often the control thread checks for an end.
 const CHECK_EVERY: Duration = Duration::from_millis(20);
@@ -40,7 +41,7 @@ pub struct Args {
     #[command(flatten)]
     pub serve: LedgerServe,
     /// captive, pipe: start the node again when it ends or cannot recover. Without it, the server ends when the node does.
-    #[arg(long, value_name = "BOOL", value_parser = crate::values::truth, help_heading = "Source")]
+    #[arg(long, value_name = "BOOL", value_parser = sluice_runtime::values::truth, help_heading = "Source")]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub node_restart: Option<bool>,
     /// The level of the log: error, warn, info, debug or trace. Any other word means info.
@@ -240,9 +241,9 @@ pub fn run(args: &Args) -> Outcome {
 #[cfg(test)]
 mod tests {
     use clap::Parser;
+    use sluice_runtime::config::LedgerSync;
 
     use super::*;
-    use crate::config::LedgerSync;
 
     #[derive(Parser, Debug)]
     struct Line {

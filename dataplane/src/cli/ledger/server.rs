@@ -6,17 +6,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::Value;
+use sluice_base::sys::process::cpu;
+use sluice_ledger::archive::Reader;
+use sluice_ledger::metrics::LedgerStatus;
+use sluice_ledger::plan::{self, LedgerPlan};
+use sluice_ledger::reload::Reload;
+use sluice_runtime::config::Config;
+use sluice_runtime::metrics::table::Source;
+use sluice_runtime::runtime::launch::{Launched, launch};
 
 use crate::appliance::lifecycle::start;
 use crate::cli::Failure;
-use crate::config::Config;
-use crate::ledger::archive::Reader;
-use crate::ledger::metrics::LedgerStatus;
-use crate::ledger::plan::{self, LedgerPlan};
-use crate::ledger::reload::Reload;
-use crate::metrics::table::Source;
-use crate::runtime::launch::{Launched, launch};
-use crate::sys::process::cpu;
 
 /// A server on cores of this process.
 pub struct Running {

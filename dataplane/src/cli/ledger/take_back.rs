@@ -1,8 +1,9 @@
 //! `sluice ledger take-back`: Take back the last ledger of a stopped server.
 
+use sluice_ledger::archive::{self, ReadError, TakeBackError};
+
 use super::reset::segments_directory;
 use crate::cli::{Exit, Failure, Outcome};
-use crate::ledger::archive::{self, ReadError, TakeBackError};
 
 #[derive(clap::Args, Debug)]
 pub(in crate::cli) struct Args {

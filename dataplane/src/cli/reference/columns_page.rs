@@ -1,8 +1,8 @@
 //! The reference page of the built-in tables, and of the rows of `sluice feed decode`.
 
-use crate::feed::rows::COLUMNS;
-use crate::feed::{itch, messages};
-use crate::tables::built_in::{self, Description};
+use sluice_feed::rows::COLUMNS;
+use sluice_feed::{itch, messages};
+use sluice_history::tables::built_in::{self, Description};
 
 /// The meanings of [`built_in::own_columns`], in the same order.
 const OWN: [&str; 9] = [

@@ -1,10 +1,10 @@
 //! docs/reference/config.md: every key of the TOML with its type, default, limits and meaning, from the schema and the limits.
 
 use serde_json::Value;
+use sluice_runtime::config::limits::limit;
+use sluice_runtime::config::schema::{reference, schema};
 
 use super::{cell, sentence};
-use crate::config::limits::limit;
-use crate::config::schema::{reference, schema};
 
 /// The text before the tables.
 const HEAD: &str = "# Configuration\n\n\

@@ -4,10 +4,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::doctor::drivers::{DriverBug, KNOWN_BAD};
-use crate::doctor::findings::rules;
-use crate::sys::xdp::drivers::{DRIVERS, DriverFacts, DriverRow, Release};
-use crate::sys::xdp::frame_size::working_mtu;
+use sluice_base::sys::xdp::drivers::{DRIVERS, DriverFacts, DriverRow, Release};
+use sluice_base::sys::xdp::frame_size::working_mtu;
+use sluice_host::doctor::drivers::{DriverBug, KNOWN_BAD};
+use sluice_host::doctor::findings::rules;
 
 pub(super) fn markdown() -> String {
     format!(

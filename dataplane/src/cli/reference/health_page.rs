@@ -1,6 +1,6 @@
 //! The reference page of the health reasons.
 
-use crate::metrics::health_sign::{HealthReason, Level};
+use sluice_runtime::metrics::health_sign::{HealthReason, Level};
 
 pub(super) fn markdown() -> String {
     let mut reasons = HealthReason::ALL.to_vec();

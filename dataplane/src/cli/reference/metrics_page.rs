@@ -2,23 +2,23 @@
 
 use std::fmt::Write;
 
+use sluice_runtime::metrics::table::{Kind, Metric};
+
 use crate::appliance::{daily_report, day_watch};
-use crate::metrics::table::{Kind, Metric};
-use crate::{capture, ledger, ring, store};
 
 /// Every metric, by job.
 pub fn table() -> Vec<(&'static str, Vec<Metric>)> {
-    let mut capture = capture::metrics::metrics();
-    capture.extend(capture::link_state::metrics());
-    capture.extend(capture::nic_clocks::metrics());
+    let mut capture = sluice_capture::metrics::metrics();
+    capture.extend(sluice_capture::link_state::metrics());
+    capture.extend(sluice_capture::nic_clocks::metrics());
     vec![
-        ("Process", crate::metrics::process::metrics()),
-        ("Health", crate::metrics::health::metrics()),
+        ("Process", sluice_runtime::metrics::process::metrics()),
+        ("Health", sluice_runtime::metrics::health::metrics()),
         ("Capture", capture),
-        ("Store", [store::plan::metrics(), vec![day_watch::AGE]].concat()),
+        ("Store", [sluice_store::plan::metrics(), vec![day_watch::AGE]].concat()),
         ("Report", daily_report::metrics()),
-        ("Ring", ring::replication::metrics::metrics()),
-        ("Ledger", ledger::metrics::metrics()),
+        ("Ring", sluice_ring::replication::metrics::metrics()),
+        ("Ledger", sluice_ledger::metrics::metrics()),
     ]
 }
 
@@ -80,8 +80,9 @@ fn row(metric: &Metric, identities: &[&str], page: &mut String) {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::collections::BTreeSet;
+
+    use super::*;
 
     /// The labels: feed, side, queue, stream, reason; and the name of what a metric is about.
     const LABELS: &[&str] = &[
@@ -139,7 +140,7 @@ mod tests {
 
     #[test]
     fn every_identity_of_the_table_has_its_terms() {
-        use crate::capture::conservation::*;
+        use sluice_capture::conservation::*;
         let known = identities(&table());
         let all = [REDIRECTED, RECEIVED, PASSED_ON, TAKEN, COUNTS, FRONTIER, PUBLISHED, HANDED, STORED];
         assert_eq!(known.iter().collect::<BTreeSet<_>>(), all.iter().collect::<BTreeSet<_>>());

@@ -1,9 +1,11 @@
 //! The reference page of the built-in protocols: their markets, their tables and their tests.
 
-use crate::config::Feed;
-use crate::config::capture::checked::Checked;
-use crate::config::capture::protocols::{ABOUT, ASSUMED_HEARTBEATS, About, SILENT_HEARTBEATS, slow_heartbeat_ns};
-use crate::units::NANOS_PER_SECOND;
+use sluice_base::units::NANOS_PER_SECOND;
+use sluice_runtime::config::Feed;
+use sluice_runtime::config::capture::checked::Checked;
+use sluice_runtime::config::capture::protocols::{
+    ABOUT, ASSUMED_HEARTBEATS, About, SILENT_HEARTBEATS, slow_heartbeat_ns,
+};
 
 const SBE: &str = "with the venue's SBE schema";
 
@@ -63,7 +65,7 @@ mod tests {
 
     #[test]
     fn each_described_end_mark_has_its_source() {
-        for form in crate::config::capture::protocols::built_in().iter().filter(|form| form.name != "iex-tp") {
+        for form in sluice_runtime::config::capture::protocols::built_in().iter().filter(|form| form.name != "iex-tp") {
             let has_mark = form.end.is_some() || form.end_message.is_some();
             assert_eq!(Checked::of(&form.name).end_mark.is_some(), has_mark, "{}", form.name);
         }

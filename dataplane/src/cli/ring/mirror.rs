@@ -5,15 +5,16 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use sluice_ring::replication::metrics::MirrorCounter;
+use sluice_ring::replication::plan;
+use sluice_runtime::config::{Bytes, Mirror, MirrorStart, Ring, Span};
+use sluice_runtime::values;
+
 use super::run_worker;
 use super::run_worker::{CORE, CoreArgs};
 use super::serve::name;
 use crate::appliance::run_end;
 use crate::cli::{Failure, Outcome};
-use crate::config::{Bytes, Mirror, MirrorStart, Ring, Span};
-use crate::ring::replication::metrics::MirrorCounter;
-use crate::ring::replication::plan;
-use crate::values;
 
 /// Arguments of `sluice ring mirror`.
 #[derive(clap::Args, Debug)]

@@ -5,15 +5,16 @@
 use std::path::Path;
 use std::time::Duration;
 
+use sluice_history::history::HistoryError;
+use sluice_ring::RingError;
+use sluice_ring::feed::part_files::{has_ring_parts, ring_files};
+use sluice_ring::inspect::{Inspected, inspect};
+use sluice_runtime::values;
+use sluice_store::has_parts;
+
 use super::{Failure, Outcome};
-use crate::history::HistoryError;
 use crate::offline::path_kind::{Kind, refuse_others};
 use crate::offline::shown;
-use crate::ring::RingError;
-use crate::ring::feed::part_files::{has_ring_parts, ring_files};
-use crate::ring::inspect::{Inspected, inspect};
-use crate::store::has_parts;
-use crate::values;
 
 pub mod mirror;
 pub mod play;

@@ -5,16 +5,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::json;
+use sluice_base::sys::net::packet_socket::Pace;
+use sluice_base::units::{NANOS_PER_MILLI, counted};
+use sluice_history::history::{PlaySettings, is_feed, play};
+use sluice_runtime::config::read::ring_sizes::{SLOTS_MIN, default_capacity};
+use sluice_runtime::values::{self, Span, path_argument};
 
 use super::history_failure as failure;
 use crate::cli::store::interrupt::Interrupt;
 use crate::cli::store::select::{Records, refused};
 use crate::cli::{Exit, Failure, Outcome};
-use crate::config::read::ring_sizes::{SLOTS_MIN, default_capacity};
-use crate::history::{PlaySettings, is_feed, play};
-use crate::sys::net::packet_socket::Pace;
-use crate::units::{NANOS_PER_MILLI, counted};
-use crate::values::{self, Span, path_argument};
 
 /// Arguments of `sluice ring play`.
 #[derive(clap::Args, Debug)]

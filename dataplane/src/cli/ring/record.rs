@@ -4,16 +4,16 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::json;
+use sluice_base::sys::clock;
+use sluice_base::sys::process::signal::Signals;
+use sluice_base::units::{NANOS_PER_MILLI, counted};
+use sluice_history::history::{HistoryError, RingRecorder};
+use sluice_ring::{ConsumerSettings, Received};
+use sluice_runtime::values::{self, Span, path_argument};
+use sluice_store::SyncSettings;
 
 use super::{history_failure as failure, warn_of_new_ring};
 use crate::cli::{Exit, Failure, Outcome, take_signals};
-use crate::history::{HistoryError, RingRecorder};
-use crate::ring::{ConsumerSettings, Received};
-use crate::store::SyncSettings;
-use crate::sys::clock;
-use crate::sys::process::signal::Signals;
-use crate::units::{NANOS_PER_MILLI, counted};
-use crate::values::{self, Span, path_argument};
 
 /// How long one wait for a record lasts.
 const WAIT: Duration = Duration::from_millis(100);

@@ -4,16 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::Value;
+use sluice_base::sys::process::cpu;
+use sluice_base::sys::process::signal::Signal;
+use sluice_ring::replication::plan;
+use sluice_runtime::config::{self, Config, Control, Core, Idle, KeyNames};
+use sluice_runtime::runtime::launch::{CorePlan, launch};
+use sluice_runtime::runtime::link::Doorbell;
+use sluice_runtime::runtime::worker::Worker;
 
 use crate::appliance::output;
 use crate::cli::{Exit, Failure, Outcome, take_signals};
-use crate::config::{self, Config, Control, Core, Idle, KeyNames};
-use crate::ring::replication::plan;
-use crate::runtime::launch::{CorePlan, launch};
-use crate::runtime::link::Doorbell;
-use crate::runtime::worker::Worker;
-use crate::sys::process::cpu;
-use crate::sys::process::signal::Signal;
 
 pub(super) const CORE: &str = "ring";
 /// How often the control thread checks for an end.
@@ -44,7 +44,7 @@ pub struct CoreArgs {
     #[arg(long, value_name = "CPU")]
     pub core: Option<usize>,
     /// A file with the pre-shared key that both ends must have, 16 to 1024 bytes.
-    #[arg(long, value_name = "FILE", value_parser = crate::values::path_argument())]
+    #[arg(long, value_name = "FILE", value_parser = sluice_runtime::values::path_argument())]
     pub key_file: Option<std::path::PathBuf>,
     /// Print the last counters as one JSON object when it ends.
     #[arg(long)]

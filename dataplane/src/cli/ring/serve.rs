@@ -4,13 +4,14 @@ use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use sluice_ring::replication::metrics::ServeCounter;
+use sluice_ring::replication::plan;
+use sluice_runtime::config::{Linger, Ring, Serve};
+use sluice_runtime::values;
+
 use super::run_worker;
 use super::run_worker::{CORE, CoreArgs};
 use crate::cli::{Failure, Outcome};
-use crate::config::{Linger, Ring, Serve};
-use crate::ring::replication::metrics::ServeCounter;
-use crate::ring::replication::plan;
-use crate::values;
 
 /// Arguments of `sluice ring serve`.
 #[derive(clap::Args, Debug)]

@@ -4,22 +4,22 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use sluice_base::units::counted;
+use sluice_base::wire::ring::flag;
+use sluice_ring::feed::follow::FeedFollower;
+use sluice_ring::feed::part_files::ring_files;
+use sluice_ring::inspect::{Inspected, held_records, inspect};
+use sluice_ring::producer_liveness::{Producer, STALL_AFTER_NS};
+use sluice_ring::{ConsumerSettings, RingError, StartAt, Wait};
 
 use super::failure;
 use crate::cli::{Exit, Outcome};
-use crate::ring::feed::follow::FeedFollower;
-use crate::ring::feed::part_files::ring_files;
-use crate::ring::inspect::{Inspected, held_records, inspect};
-use crate::ring::producer_liveness::{Producer, STALL_AFTER_NS};
-use crate::ring::{ConsumerSettings, RingError, StartAt, Wait};
-use crate::units::counted;
-use crate::wire::ring::flag;
 
 /// Arguments of `sluice ring stat`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// The ring's file, or the directory with the rings of a feed's parts.
-    #[arg(value_parser = crate::values::path_argument())]
+    #[arg(value_parser = sluice_runtime::values::path_argument())]
     pub ring: PathBuf,
     /// One JSON object instead of text.
     #[arg(long)]
@@ -45,7 +45,7 @@ fn read(ring: &Path) -> Result<(Inspected, u64), RingError> {
     let mut status = inspect(ring)?;
     if status.producer == Producer::Stalled {
         // A producer in another time namespace has another clock. Its heartbeat looks old, but changes.
-        crate::sys::clock::sleep(Duration::from_nanos(STALL_AFTER_NS as u64));
+        sluice_base::sys::clock::sleep(Duration::from_nanos(STALL_AFTER_NS as u64));
         if inspect(ring).is_ok_and(|later| later.header.heartbeat_ms != status.header.heartbeat_ms) {
             (status.producer, status.heartbeat_age_ms) = (Producer::Alive, None);
         }

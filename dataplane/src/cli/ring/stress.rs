@@ -6,22 +6,23 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use sluice_base::measure::delivery::{Counts, Delivery};
+use sluice_base::measure::percentiles::Percentiles;
+use sluice_base::sys::process::signal::Signal;
+use sluice_ring::stress::local::{self, LocalSettings, Transport};
+use sluice_ring::stress::reader::{self, ReaderSettings};
+use sluice_ring::stress::report::{
+    LocalReport, Produced, ReaderReport, RemoteReport, SourceReport, StressResult, late_records,
+};
+use sluice_ring::stress::source::{self, SourceSettings};
+use sluice_ring::stress::{Load, StressError};
+use sluice_runtime::config::Linger;
+use sluice_runtime::values;
+
 use super::serve::linger;
 use super::{duration, rate};
 use crate::cli::insecure_flag::InsecureFlag;
 use crate::cli::{Exit, Failure, Outcome, take_signals};
-use crate::config::Linger;
-use crate::measure::delivery::{Counts, Delivery};
-use crate::measure::percentiles::Percentiles;
-use crate::ring::stress::local::{self, LocalSettings, Transport};
-use crate::ring::stress::reader::{self, ReaderSettings};
-use crate::ring::stress::report::{
-    LocalReport, Produced, ReaderReport, RemoteReport, SourceReport, StressResult, late_records,
-};
-use crate::ring::stress::source::{self, SourceSettings};
-use crate::ring::stress::{Load, StressError};
-use crate::sys::process::signal::Signal;
-use crate::values;
 
 /// How often signals are checked.
 const CHECK_EVERY: Duration = Duration::from_millis(50);

@@ -3,20 +3,21 @@
 use std::io::Write;
 use std::path::PathBuf;
 
+use sluice_base::wire::url_secrets::without_secrets;
+use sluice_feed::intervals::Range;
+use sluice_runtime::values::day::{DAY_NS, Day};
+use sluice_runtime::values::{archive_argument, is_archive_url};
+use sluice_store::coverage::{self, Cause, Channel, Span};
+use sluice_store::{StoreError, archive, split_run};
+
 use super::{failure, time_text};
 use crate::appliance::coverage_advice::Subject;
 use crate::appliance::coverage_summary::Summary;
 use crate::appliance::output;
 use crate::cli::question::{OldCheckArg, QuestionArgs, exit_of};
 use crate::cli::{Exit, Failure, Outcome};
-use crate::feed::intervals::Range;
 use crate::offline::gap_rows::{ALL, GapRows, Source};
 use crate::offline::protocol::nothing::quoted;
-use crate::store::coverage::{self, Cause, Channel, Span};
-use crate::store::{StoreError, archive, split_run};
-use crate::values::day::{DAY_NS, Day};
-use crate::values::{archive_argument, is_archive_url};
-use crate::wire::url_secrets::without_secrets;
 
 /// Arguments of `sluice store coverage`.
 ///
@@ -45,7 +46,7 @@ pub struct Args {
 pub(super) fn run(args: &Args) -> Outcome {
     // The reader refuses a file of another kind, which would count as a damaged segment.
     if args.path.is_file() && !crate::offline::own_files::is_segment(&args.path) {
-        crate::store::Reader::open(&args.path).map_err(failure)?;
+        sluice_store::Reader::open(&args.path).map_err(failure)?;
     }
     let question = args.question.question();
     let name = args.path.to_string_lossy();

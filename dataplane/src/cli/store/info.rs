@@ -4,16 +4,16 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 
 use serde_json::json;
+use sluice_runtime::metrics::fields::counted;
+use sluice_runtime::values::path_argument;
+use sluice_store::read::stream_groups;
+use sluice_store::segment_files::uuid_text;
+use sluice_store::segments::scan::{Damage, ScanMode};
+use sluice_store::streams::groups::SideGroups;
+use sluice_store::{Reader, Segment, SegmentSummary, StreamInfo, WholeStore, is_unplaced};
 
 use super::{failure, judge_store, missing_text, time_text, totals};
 use crate::cli::{Exit, Failure, Outcome};
-use crate::metrics::fields::counted;
-use crate::store::read::stream_groups;
-use crate::store::segment_files::uuid_text;
-use crate::store::segments::scan::{Damage, ScanMode};
-use crate::store::streams::groups::SideGroups;
-use crate::store::{Reader, Segment, SegmentSummary, StreamInfo, WholeStore, is_unplaced};
-use crate::values::path_argument;
 
 /// Arguments of `sluice store info`.
 #[derive(clap::Args, Debug)]

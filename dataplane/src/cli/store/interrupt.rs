@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use sluice_base::sys::clock;
+use sluice_base::sys::process::signal::exit_now;
+
 use crate::cli::{Exit, Failure, take_signals};
-use crate::sys::clock;
-use crate::sys::process::signal::exit_now;
 
 /// How long the command has for its report. It may wait for a pipe that no program reads.
 const REPORT_TIME: Duration = Duration::from_millis(700);

@@ -2,12 +2,13 @@
 
 use std::ops::Range;
 
+use sluice_base::units::NANOS_PER_SECOND;
+use sluice_base::wire::tri::FLAG_NOT_RUNNING;
+use sluice_feed::rows::text::{push_eight_digits, push_hex, push_pair, push_signed, push_string, push_unsigned};
+use sluice_store::export::send_unix_ns;
+use sluice_store::{FoundRecord, NO_TIME, RecordKind, clock_name};
+
 use super::time_text;
-use crate::feed::rows::text::{push_eight_digits, push_hex, push_pair, push_signed, push_string, push_unsigned};
-use crate::store::export::send_unix_ns;
-use crate::store::{FoundRecord, NO_TIME, RecordKind, clock_name};
-use crate::units::NANOS_PER_SECOND;
-use crate::wire::tri::FLAG_NOT_RUNNING;
 
 /// Format of 64-bit integers.
 #[derive(clap::ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]

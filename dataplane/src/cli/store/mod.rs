@@ -5,14 +5,14 @@
 use std::path::PathBuf;
 
 use serde_json::json;
+use sluice_base::units::counted;
+use sluice_store::segments::scan::{Damage, LostSequences};
+use sluice_store::{Answer, MissingSegments, Reader, SegmentCopy, has_parts};
 
 use self::interrupt::Interrupt;
 use super::{Exit, Failure, Outcome};
 use crate::offline::path_kind::{Kind, refuse_others};
 use crate::offline::shown::{failure, time_text};
-use crate::store::segments::scan::{Damage, LostSequences};
-use crate::store::{Answer, MissingSegments, Reader, SegmentCopy, has_parts};
-use crate::units::counted;
 
 mod coverage;
 mod damaged_segments;
@@ -167,7 +167,7 @@ fn progress_bar(bytes: bool) -> indicatif::ProgressBar {
 
 /// The value of `--threads`, or else the number of CPUs that the command may use.
 fn threads(flag: Option<u16>, default_max: usize) -> usize {
-    flag.map_or_else(|| crate::sys::process::cpu::allowed().len().clamp(1, default_max), usize::from)
+    flag.map_or_else(|| sluice_base::sys::process::cpu::allowed().len().clamp(1, default_max), usize::from)
 }
 
 /// Names the files that are copies, and those without a record.

@@ -3,18 +3,18 @@
 use std::path::PathBuf;
 
 use serde_json::{Value, json};
+use sluice_base::sys::clock;
+use sluice_base::units::{NANOS_PER_SECOND, size_text};
+use sluice_runtime::metrics::fields::counted;
+use sluice_runtime::metrics::number_text::lasting;
+use sluice_runtime::values::{Span, duration, path_argument, size};
+use sluice_store::parts_of;
+use sluice_store::prune::{Destinations, LimitNotReached, Plan, unmet};
+use sluice_store::retention::{Removed, Retention};
 
 use super::{Interrupt, failure, print_damage, progress_bar, time_text};
 use crate::appliance::output;
 use crate::cli::{Exit, Failure, Outcome};
-use crate::metrics::fields::counted;
-use crate::metrics::number_text::lasting;
-use crate::store::parts_of;
-use crate::store::prune::{Destinations, LimitNotReached, Plan, unmet};
-use crate::store::retention::{Removed, Retention};
-use crate::sys::clock;
-use crate::units::{NANOS_PER_SECOND, size_text};
-use crate::values::{Span, duration, path_argument, size};
 
 /// Arguments of `sluice store prune`.
 #[derive(clap::Args, Debug)]

@@ -3,6 +3,15 @@
 use std::io::Write;
 use std::path::PathBuf;
 
+use sluice_base::sys::clock;
+use sluice_base::units::counted;
+use sluice_history::tables::absent::Reading;
+use sluice_history::tables::formats::output::TableFormat;
+use sluice_history::tables::{Schemas, StoreDecoder, TableAnswer};
+use sluice_runtime::values::path_argument;
+use sluice_store::FoundRecord;
+use sluice_store::export::csv;
+
 use super::jsonl::{Lines, Numbers};
 use super::messages::{Messages, Stopped, add_fields, judge_symbols, write_table};
 use super::select::{Records, refused};
@@ -10,14 +19,6 @@ use super::source::{Asked, Decoding, Definitions, Source};
 use super::{Interrupt, empty, failure, has_sound_files, judge, print_damage};
 use crate::appliance::output;
 use crate::cli::{Exit, Failure, Outcome};
-use crate::store::FoundRecord;
-use crate::store::export::csv;
-use crate::sys::clock;
-use crate::tables::absent::Reading;
-use crate::tables::formats::output::TableFormat;
-use crate::tables::{Schemas, StoreDecoder, TableAnswer};
-use crate::units::counted;
-use crate::values::path_argument;
 
 /// Rows are written in pieces of about this size, which is that of a pipe.
 const OUTPUT_BYTES: usize = 64 << 10;

@@ -4,17 +4,18 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 
+use sluice_base::sys::clock;
+use sluice_base::units::{NANOS_PER_SECOND, counted, quoted, size_text};
+use sluice_runtime::values::{TimeRange, archive_argument, path_argument, time_range};
+use sluice_store::archive;
+use sluice_store::coverage::{self, Cause, Question};
+
 use super::{failure, progress_bar, warn};
 use crate::appliance::coverage_advice::Subject;
 use crate::appliance::coverage_summary::Summary;
 use crate::appliance::output;
 use crate::cli::question::DayArgs;
 use crate::cli::{Exit, Failure, Outcome};
-use crate::store::archive;
-use crate::store::coverage::{self, Cause, Question};
-use crate::sys::clock;
-use crate::units::{NANOS_PER_SECOND, counted, quoted, size_text};
-use crate::values::{TimeRange, archive_argument, path_argument, time_range};
 
 /// The time between two lines of progress, if standard error is no terminal.
 const LINE_EVERY_NS: i64 = 10 * NANOS_PER_SECOND;

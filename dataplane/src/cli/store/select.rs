@@ -2,13 +2,13 @@
 
 use std::path::Path;
 
-use crate::cli::question::DayArgs;
-use crate::cli::{Exit, Failure};
-use crate::store::coverage::FileNotes;
-use crate::store::{Answer, Selection, StoreError, is_unplaced, some_keys};
-use crate::values::{TimeRange, range, time_range};
+use sluice_runtime::values::{TimeRange, range, time_range};
+use sluice_store::coverage::FileNotes;
+use sluice_store::{Answer, Selection, StoreError, is_unplaced, some_keys};
 
 use super::{failure, time_text};
+use crate::cli::question::DayArgs;
+use crate::cli::{Exit, Failure};
 
 /// Records by stream, sequence or time.
 #[derive(clap::Args, Debug)]

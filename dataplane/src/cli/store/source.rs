@@ -8,6 +8,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use sluice_base::sys::process::stop;
+use sluice_base::wire::framing::lags::LAG_NS_MAX;
+use sluice_history::tables::{Schemas, TableAnswer};
+use sluice_runtime::values::path_argument;
+use sluice_store::coverage::{Cause, FileNotes};
+use sluice_store::scan::{Damage, DamageKind};
+use sluice_store::{Answer, QueryResult, Selection, StoreError};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use super::messages::Messages;
@@ -21,13 +28,6 @@ use crate::offline::inputs::is_pipe;
 use crate::offline::path_kind::Kind;
 use crate::offline::protocol::{self, Transport};
 use crate::offline::{arbitrate, day_file};
-use crate::store::coverage::{Cause, FileNotes};
-use crate::store::scan::{Damage, DamageKind};
-use crate::store::{Answer, QueryResult, Selection, StoreError};
-use crate::sys::process::stop;
-use crate::tables::{Schemas, TableAnswer};
-use crate::values::path_argument;
-use crate::wire::framing::lags::LAG_NS_MAX;
 
 /// A query with a limit first tries so many packets of its captures. Each further try has so many times more.
 const FIRST_PACKETS: u64 = 1 << 14;

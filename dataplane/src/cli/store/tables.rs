@@ -3,14 +3,15 @@
 use std::io::Write;
 use std::path::PathBuf;
 
+use sluice_history::tables::lake::sql::Engine;
+use sluice_history::tables::lake::{Lake, LakeError};
+use sluice_runtime::config::capture::tables::folder_name;
+use sluice_runtime::disk::location::{Location, LocationError};
+use sluice_runtime::values::path_argument;
+
 use super::source::Decoding;
 use crate::appliance::output;
 use crate::cli::{Exit, Failure, Outcome};
-use crate::config::capture::tables::folder_name;
-use crate::disk::location::{Location, LocationError};
-use crate::tables::lake::sql::Engine;
-use crate::tables::lake::{Lake, LakeError};
-use crate::values::path_argument;
 
 /// Arguments of `sluice store tables`.
 ///
@@ -111,20 +112,21 @@ pub(super) use converting::run;
 mod converting {
     use std::path::Path;
 
+    use sluice_base::sys::process::stop;
+    use sluice_base::units::counted;
+    use sluice_history::tables::lake::Lake;
+    use sluice_history::tables::lake::convert::{Conversion, Converted};
+    use sluice_runtime::config::capture::protocols;
+    use sluice_store::coverage::{self, Cause, Question};
+    use sluice_store::{Answer, Selection, StoreError};
+
     use super::{Args, failure, location};
     use crate::appliance::delivery::{TABLES_OF_DAMAGE, is_within};
     use crate::cli::store::source::Source;
     use crate::cli::store::{damage_json, judge_damage, print_warnings, progress_bar, say_left_out, warn};
     use crate::cli::{Failure, Outcome};
-    use crate::config::capture::protocols;
     use crate::offline::folder::has_captures;
     use crate::offline::listen_for_stop;
-    use crate::store::coverage::{self, Cause, Question};
-    use crate::store::{Answer, Selection, StoreError};
-    use crate::sys::process::stop;
-    use crate::tables::lake::Lake;
-    use crate::tables::lake::convert::{Conversion, Converted};
-    use crate::units::counted;
 
     /// Each thread takes about 30 MiB. With this many, a conversion stays below 512 MiB.
     const THREADS_MAX: usize = 12;
@@ -145,8 +147,8 @@ mod converting {
                 )));
             }
             let created = match args.path.exists() {
-                true if args.sealed => crate::sys::modes::create_top_folder(directory),
-                true => crate::sys::modes::create_folder(directory),
+                true if args.sealed => sluice_base::sys::modes::create_top_folder(directory),
+                true => sluice_base::sys::modes::create_folder(directory),
                 false => Ok(()),
             };
             created.map_err(|source| failure(StoreError::io("create", directory, source).into()))?;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::store::{StreamInfo, is_unplaced};
-use crate::units::counted;
+use sluice_base::units::counted;
+use sluice_store::{StreamInfo, is_unplaced};
 
 /// The number of unplaced packets, by reason.
 pub(super) fn unplaced(streams: &[StreamInfo]) -> BTreeMap<&str, u64> {

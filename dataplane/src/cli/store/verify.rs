@@ -3,20 +3,20 @@
 use std::path::{Path, PathBuf};
 
 use serde_json::json;
+use sluice_base::units::quoted;
+use sluice_runtime::metrics::fields::counted;
+use sluice_runtime::values::{TimeRange, path_argument, time_range};
+use sluice_store::coverage::Cause;
+use sluice_store::read::verify::Verification;
+use sluice_store::repair::import::target::store_around;
+use sluice_store::scan::{Damage, ScanMode};
+use sluice_store::segments::file_list::RESTORED_NAME;
+use sluice_store::{Selection, WholeStore, archive};
 
 use super::{Interrupt, failure, judge_store, missing_text, progress_bar, threads, totals};
 use crate::cli::question::DayArgs;
 use crate::cli::{Exit, Failure, Outcome};
-use crate::metrics::fields::counted;
 use crate::offline::shown::time_text;
-use crate::store::coverage::Cause;
-use crate::store::read::verify::Verification;
-use crate::store::repair::import::target::store_around;
-use crate::store::scan::{Damage, ScanMode};
-use crate::store::segments::file_list::RESTORED_NAME;
-use crate::store::{Selection, WholeStore, archive};
-use crate::units::quoted;
-use crate::values::{TimeRange, path_argument, time_range};
 
 /// The default leaves CPUs of a large host free, and is the same as for `store tables`.
 const THREADS_MAX: usize = 12;

@@ -21,16 +21,16 @@ use crossterm::terminal::{
 };
 use crossterm::{cursor, queue};
 use serde_json::Value;
+use sluice_base::sys::clock;
+use sluice_base::sys::poll::{self, PollEvents};
+use sluice_base::sys::process::signal::Signals;
+use sluice_runtime::config::Span;
+use sluice_runtime::metrics::client;
+use sluice_runtime::metrics::rates::Rates;
+use sluice_runtime::values;
 
 use super::top::view::{StyledLine, Tone, clean};
 use super::{Exit, Failure, Outcome, stat, take_signals};
-use crate::config::Span;
-use crate::metrics::client;
-use crate::metrics::rates::Rates;
-use crate::sys::clock;
-use crate::sys::poll::{self, PollEvents};
-use crate::sys::process::signal::Signals;
-use crate::values;
 
 /// How long one wait for a key takes. Then answers and signals are checked.
 const KEY_WAIT: Duration = Duration::from_millis(50);

@@ -3,18 +3,18 @@
 use std::cmp::Reverse;
 
 use serde_json::Value;
+use sluice_base::units::size_text;
+use sluice_runtime::metrics::fields::{addresses, is_replaced, items, lost_on_every_side, number, word};
+pub use sluice_runtime::metrics::number_text::grouped;
+use sluice_runtime::metrics::number_text::{bucketed, lasting, scaled};
+use sluice_runtime::metrics::overview::text as overview;
+use sluice_runtime::metrics::rates::{Rates, stream_id};
+use sluice_runtime::metrics::text;
 use unicode_width::UnicodeWidthStr;
 
 pub use super::line::{StyledLine, Tone};
 use super::table::{Column, fit, table, wrap};
 pub use crate::appliance::output::clean;
-use crate::metrics::fields::{addresses, is_replaced, items, lost_on_every_side, number, word};
-pub use crate::metrics::number_text::grouped;
-use crate::metrics::number_text::{bucketed, lasting, scaled};
-use crate::metrics::overview::text as overview;
-use crate::metrics::rates::{Rates, stream_id};
-use crate::metrics::text;
-use crate::units::size_text;
 
 /// The worst streams are at the top. With more of them, a terminal of 24 lines would not show the causes of the losses.
 const STREAMS_FIRST: usize = 8;
@@ -291,8 +291,9 @@ impl<'a> View<'a> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     fn text(lines: &[StyledLine]) -> Vec<String> {
         lines.iter().map(|line| line.iter().map(|(text, _)| text.as_str()).collect()).collect()

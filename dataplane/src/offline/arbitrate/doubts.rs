@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use crate::store::StoreError;
-use crate::store::coverage::{self, Notes, PacketDoubt};
-use crate::store::repair::difference::runs::{Times, hull};
-use crate::units::NANOS_PER_SECOND;
+use sluice_base::units::NANOS_PER_SECOND;
+use sluice_store::StoreError;
+use sluice_store::coverage::{self, Notes, PacketDoubt};
+use sluice_store::repair::difference::runs::{Times, hull};
 
 /// A packet that differs is the second copy. The stored one has come earlier, by the delay between the lines.
 const LINES_APART_NS: i64 = NANOS_PER_SECOND;

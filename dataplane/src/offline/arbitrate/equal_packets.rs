@@ -4,11 +4,10 @@ use std::collections::VecDeque;
 use std::hash::Hash;
 
 use foldhash::HashMap;
+use sluice_base::units::{NANOS_PER_SECOND, Side};
+use sluice_base::wire::packet::{self, LinkType};
+use sluice_feed::arbiter::unplaced::Unplaced;
 use xxhash_rust::xxh3::Xxh3Default;
-
-use crate::feed::arbiter::unplaced::Unplaced;
-use crate::units::{NANOS_PER_SECOND, Side};
-use crate::wire::packet::{self, LinkType};
 
 /// Two hosts capture the same packet within this time.
 const APART_NS_MAX: u64 = NANOS_PER_SECOND as u64;

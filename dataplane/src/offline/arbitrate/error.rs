@@ -2,9 +2,10 @@
 
 use std::io::ErrorKind::{QuotaExceeded, StorageFull};
 
+use sluice_store::StoreError;
+
 use crate::offline::Failure;
 use crate::offline::protocol::nothing::Nothing;
-use crate::store::StoreError;
 
 pub enum MergeError {
     /// An input cannot be read, or does not fit the settings or the other input.

@@ -1,21 +1,21 @@
 //! The merge for `feed gaps`. So one piece of code matches the runs of two copies, for both commands.
 
 use foldhash::HashMap;
+use sluice_base::wire::framing::segment::SessionKey;
+use sluice_feed::arbiter::findings::Findings;
+use sluice_feed::arbiter::unplaced::Reason;
+use sluice_feed::arbiter::{STREAMS_MAX_FILES, SUM_OF_ENDED, StreamReport};
+use sluice_feed::channels::Channels;
+use sluice_store::repair::import::target::Mornings;
 
 use super::layout::Layout;
 use super::merge::{Found, Merge};
 use super::output::open_output;
 use super::settings::Settings;
-use crate::feed::arbiter::findings::Findings;
-use crate::feed::arbiter::unplaced::Reason;
-use crate::feed::arbiter::{STREAMS_MAX_FILES, SUM_OF_ENDED, StreamReport};
-use crate::feed::channels::Channels;
 use crate::offline::Failure;
 use crate::offline::finding::Finding;
 use crate::offline::segments::STREAMS_MAX;
 use crate::offline::sides::one_file::Sides;
-use crate::store::repair::import::target::Mornings;
-use crate::wire::framing::segment::SessionKey;
 
 /// The result of a merge without a store.
 pub struct MergedRuns {

@@ -3,17 +3,17 @@
 use std::net::SocketAddr;
 
 use foldhash::HashSet;
+use sluice_base::units::Side;
+use sluice_base::wire::framing::segment::SessionKey;
+use sluice_feed::channels::{Channels, ClockOffset, Survey};
+use sluice_store::read::known_channels;
 
 use super::error::MergeError;
 use super::settings::Settings;
 use super::stored::Store;
-use crate::feed::channels::{Channels, ClockOffset, Survey};
 use crate::offline::protocol::{self, Transport};
 use crate::offline::sides::one_file::{self, Sides};
 use crate::offline::{Failure, inputs, sides};
-use crate::store::read::known_channels;
-use crate::units::Side;
-use crate::wire::framing::segment::SessionKey;
 
 /// The files of each side from which the protocol is detected.
 const SAMPLED_MAX: usize = 8;

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use crate::feed::arbiter::{RUNS_MAX_DEFAULT, SUM_OF_ENDED, StreamReport};
-use crate::feed::recognise::{Answer, GROUPS_MAX, SAMPLES_MAX, Sample, recognise};
+use sluice_base::units::counted;
+use sluice_base::wire::framing::segment::{Protocol, SessionKey};
+use sluice_base::wire::packet::UdpView;
+use sluice_feed::arbiter::{RUNS_MAX_DEFAULT, SUM_OF_ENDED, StreamReport};
+use sluice_feed::recognise::{Answer, GROUPS_MAX, SAMPLES_MAX, Sample, recognise};
+
 use crate::offline::gap_rows::RANGES_MAX;
 use crate::offline::protocol;
-use crate::units::counted;
-use crate::wire::framing::segment::{Protocol, SessionKey};
-use crate::wire::packet::UdpView;
 
 /// The line for messages that came when their gaps could no longer be filled.
 pub fn unfilled(streams: &[StreamReport]) -> Option<String> {

@@ -18,6 +18,18 @@ mod timed;
 use std::fs::Metadata;
 use std::path::Path;
 
+use sluice_base::sys::process::stop;
+use sluice_base::units::Side;
+use sluice_feed::arbiter::findings::Findings;
+use sluice_feed::arbiter::unplaced::Reason;
+use sluice_feed::arbiter::{ArbiterReport, Residue, StreamReport};
+use sluice_feed::truth::compare;
+use sluice_runtime::config::Feed;
+use sluice_store::coverage::FileNotes;
+use sluice_store::repair::import::Importer;
+use sluice_store::repair::import::target::{Mornings, store_around};
+use sluice_store::{StoreError, archive, split_run};
+
 use self::doubts::Doubt;
 use self::error::MergeError;
 use self::layout::Layout;
@@ -33,17 +45,6 @@ use super::inputs::{self, Inputs};
 use super::protocol::{self, Transport};
 use super::{Failure, listen_for_stop};
 use crate::appliance::import_inputs::ImportInputs;
-use crate::config::Feed;
-use crate::feed::arbiter::findings::Findings;
-use crate::feed::arbiter::unplaced::Reason;
-use crate::feed::arbiter::{ArbiterReport, Residue, StreamReport};
-use crate::feed::truth::compare;
-use crate::store::coverage::FileNotes;
-use crate::store::repair::import::Importer;
-use crate::store::repair::import::target::{Mornings, store_around};
-use crate::store::{StoreError, archive, split_run};
-use crate::sys::process::stop;
-use crate::units::Side;
 
 /// The result of a merge.
 pub struct Merged {

@@ -4,28 +4,29 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::path::Path;
 
+use sluice_base::units::{CaptureClock, Side, StreamId};
+use sluice_base::wire::framing::envelope::Envelope;
+use sluice_base::wire::framing::lags;
+use sluice_base::wire::framing::marks::Marks;
+use sluice_base::wire::framing::segment::{Segment, SessionKey};
+use sluice_base::wire::tri::fill::loan::Loan;
+use sluice_feed::arbiter::unplaced::Unplaced;
+use sluice_feed::arbiter::{Arrival, STREAMS_MAX_FILES, Sink, StoredRuns};
+use sluice_store::coverage::{FileNotes, Import};
+use sluice_store::repair::import::target::{Mornings, Opened, Target, is_about_waiting_file};
+use sluice_store::repair::import::{Importer, Step, end_reached};
+use sluice_store::streams::groups::SideGroups;
+use sluice_store::unplaced::{UNPLACED_STREAMS, unplaced_key, unplaced_place, unplaced_record};
+use sluice_store::{
+    Codec, FLAG_LATE_FILL, NO_TIME, RecordKind, RecordMeta, StoreError, SyncPolicy, SyncSettings, SyncStore,
+    clock_flag, stream_key,
+};
+
 use super::doubts::{Doubt, Doubts};
 use super::equal_packets::EqualPackets;
 use super::error::MergeError;
 use crate::appliance::import_inputs::ImportInputs;
-use crate::feed::arbiter::unplaced::Unplaced;
-use crate::feed::arbiter::{Arrival, STREAMS_MAX_FILES, Sink, StoredRuns};
 use crate::offline::finding::Finding;
-use crate::store::coverage::{FileNotes, Import};
-use crate::store::repair::import::target::{Mornings, Opened, Target, is_about_waiting_file};
-use crate::store::repair::import::{Importer, Step, end_reached};
-use crate::store::streams::groups::SideGroups;
-use crate::store::unplaced::{UNPLACED_STREAMS, unplaced_key, unplaced_place, unplaced_record};
-use crate::store::{
-    Codec, FLAG_LATE_FILL, NO_TIME, RecordKind, RecordMeta, StoreError, SyncPolicy, SyncSettings, SyncStore,
-    clock_flag, stream_key,
-};
-use crate::units::{CaptureClock, Side, StreamId};
-use crate::wire::framing::envelope::Envelope;
-use crate::wire::framing::lags;
-use crate::wire::framing::marks::Marks;
-use crate::wire::framing::segment::{Segment, SessionKey};
-use crate::wire::tri::fill::loan::Loan;
 
 /// Smallest segment of a stored result.
 const SEGMENT_BYTES_MIN: u64 = 16 << 20;

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use serde::Serialize;
+use sluice_base::measure::histogram::three_digits;
+use sluice_feed::arbiter::{Leads, StreamReport, Unattributed};
+use sluice_feed::truth::Comparison;
 
-use crate::feed::arbiter::{Leads, StreamReport, Unattributed};
-use crate::feed::truth::Comparison;
-use crate::measure::histogram::three_digits;
 use crate::offline::capture_file::FileDamage;
 use crate::offline::finding::Finding;
 use crate::offline::inputs::Unread;

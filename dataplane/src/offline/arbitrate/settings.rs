@@ -2,11 +2,12 @@
 
 use std::path::PathBuf;
 
-use crate::config::{Feed, Trailer};
-use crate::feed::arbiter::{Arbiter, ArbiterSettings, STREAMS_MAX_FILES, WINDOW_MESSAGES_DEFAULT};
-use crate::feed::channels::Named;
-use crate::feed::session_runs::JUMP_MAX_DEFAULT;
-use crate::feed::split::ExpectedLoss;
+use sluice_feed::arbiter::{Arbiter, ArbiterSettings, STREAMS_MAX_FILES, WINDOW_MESSAGES_DEFAULT};
+use sluice_feed::channels::Named;
+use sluice_feed::session_runs::JUMP_MAX_DEFAULT;
+use sluice_feed::split::ExpectedLoss;
+use sluice_runtime::config::{Feed, Trailer};
+
 use crate::offline::folder::CaptureList;
 use crate::offline::gap_rows::RANGES_MAX;
 use crate::offline::inputs::is_pipe;

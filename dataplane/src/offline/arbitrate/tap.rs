@@ -1,12 +1,12 @@
 //! Gives the result of a merge to the caller, as events.
 
-use crate::feed::arbiter::Arrival;
-use crate::feed::arbiter::unplaced::Unplaced;
-use crate::store::NO_TIME;
-use crate::units::{CaptureClock, Side, StreamId};
-use crate::wire::framing::envelope::Envelope;
-use crate::wire::framing::marks::Marks;
-use crate::wire::framing::segment::SessionKey;
+use sluice_base::units::{CaptureClock, Side, StreamId};
+use sluice_base::wire::framing::envelope::Envelope;
+use sluice_base::wire::framing::marks::Marks;
+use sluice_base::wire::framing::segment::SessionKey;
+use sluice_feed::arbiter::Arrival;
+use sluice_feed::arbiter::unplaced::Unplaced;
+use sluice_store::NO_TIME;
 
 #[derive(Clone, Copy)]
 pub(crate) struct Message<'a> {

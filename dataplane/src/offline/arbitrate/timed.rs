@@ -3,15 +3,15 @@
 use std::net::SocketAddr;
 
 use foldhash::HashMap;
+use sluice_base::units::{CaptureClock, Side, StreamId};
+use sluice_base::wire::framing::envelope::Envelope;
+use sluice_base::wire::framing::marks::{Marks, Point};
+use sluice_base::wire::framing::segment::SessionKey;
+use sluice_feed::arbiter::unplaced::Unplaced;
+use sluice_feed::arbiter::{Arrival, Sink};
 
 use super::output::Output;
 use super::tap::{Event, Tap};
-use crate::feed::arbiter::unplaced::Unplaced;
-use crate::feed::arbiter::{Arrival, Sink};
-use crate::units::{CaptureClock, Side, StreamId};
-use crate::wire::framing::envelope::Envelope;
-use crate::wire::framing::marks::{Marks, Point};
-use crate::wire::framing::segment::SessionKey;
 
 /// The capture time of the first message of each stream, by its name. It tells the equal numbers of two runs apart.
 pub type Beginnings = HashMap<String, i64>;

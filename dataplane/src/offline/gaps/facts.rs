@@ -1,13 +1,13 @@
 //! Describes the runs of a capture as a store would, so that one judge serves both.
 
-use crate::feed::gap::StreamGaps;
-use crate::feed::gap::edges::GapTimes;
-use crate::feed::intervals::{self, Range};
-use crate::store::coverage::{Cause, Question, Span};
+use sluice_feed::gap::StreamGaps;
+use sluice_feed::gap::edges::GapTimes;
+use sluice_feed::intervals::{self, Range};
+use sluice_store::coverage::{Cause, Question, Span};
 
 /// Beyond so many spans of one run, gaps that follow each other share one span.
 const SPANS_MAX: usize = 2_000;
-const MINUTE_NS: i64 = 60 * crate::units::NANOS_PER_SECOND;
+const MINUTE_NS: i64 = 60 * sluice_base::units::NANOS_PER_SECOND;
 
 /// The number behind a row's last one.
 fn next_of(row: &StreamGaps) -> u64 {

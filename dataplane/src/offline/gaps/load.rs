@@ -3,8 +3,7 @@
 use std::net::SocketAddr;
 
 use serde::Serialize;
-
-use crate::feed::bursts::{Bursts, Peak, WINDOWS_NS};
+use sluice_feed::bursts::{Bursts, Peak, WINDOWS_NS};
 
 /// Most groups whose own load is measured, 8 KiB each.
 pub const GROUPS_MAX: usize = 64;

@@ -11,6 +11,15 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::net::SocketAddr;
 
 use serde::Serialize;
+use sluice_base::sys::process::stop;
+use sluice_feed::bursts::Peak;
+use sluice_feed::channels::Named;
+use sluice_feed::copies::Joined;
+use sluice_feed::gap::{GapScanner, StreamGaps};
+use sluice_runtime::config::Trailer;
+use sluice_runtime::config::capture::protocols::own_form;
+use sluice_runtime::metrics::fields::counted;
+use sluice_store::coverage::{self, Question};
 
 use self::load::GroupBursts;
 use self::scan::Scan;
@@ -28,15 +37,6 @@ use super::protocol::time_unit;
 use super::segments::{Frames, LeftOut};
 use super::sides::one_file::Sides;
 use super::{Failure, sides};
-use crate::config::Trailer;
-use crate::config::capture::protocols::own_form;
-use crate::feed::bursts::Peak;
-use crate::feed::channels::Named;
-use crate::feed::copies::Joined;
-use crate::feed::gap::{GapScanner, StreamGaps};
-use crate::metrics::fields::counted;
-use crate::store::coverage::{self, Question};
-use crate::sys::process::stop;
 
 pub struct Settings {
     pub files: CaptureList,

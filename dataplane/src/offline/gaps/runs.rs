@@ -1,10 +1,10 @@
 //! The sessions whose runs only a merge can find or match, and their rows after the merge.
 
-use crate::feed::arbiter::StreamReport;
-use crate::feed::copies::{Joined, ROUTES_MAX};
-use crate::feed::gap::{GapCounts, GapScanner, StreamGaps};
-use crate::feed::intervals::{self, Range};
-use crate::units::Side;
+use sluice_base::units::Side;
+use sluice_feed::arbiter::StreamReport;
+use sluice_feed::copies::{Joined, ROUTES_MAX};
+use sluice_feed::gap::{GapCounts, GapScanner, StreamGaps};
+use sluice_feed::intervals::{self, Range};
 
 /// Resent packets come in shorter rows than this. A longer row of old numbers is a replay or a new run.
 const RESENT_ROW_MAX: u64 = 256;

@@ -4,18 +4,22 @@ use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 
 use foldhash::HashMap;
+use sluice_base::units::{CaptureClock, Side};
+use sluice_base::wire::framing::marks::Point;
+use sluice_base::wire::framing::segment::{Segment, SessionKey};
+use sluice_base::wire::packet::{self, LinkType, PacketReason};
+use sluice_capture::checksums::Checksums;
+use sluice_capture::source::file::FilePacket;
+use sluice_feed::channels::{Channels, Origin, Survey};
+use sluice_feed::copies::{CopyScanner, Seat};
+use sluice_feed::gap::GapSettings;
+use sluice_feed::groups::Groups;
+use sluice_feed::intervals::Range;
+use sluice_runtime::config::Trailer;
 
 use super::Settings;
 use super::load::Load;
 use super::verdict::Harmed;
-use crate::capture::checksums::Checksums;
-use crate::capture::source::file::FilePacket;
-use crate::config::Trailer;
-use crate::feed::channels::{Channels, Origin, Survey};
-use crate::feed::copies::{CopyScanner, Seat};
-use crate::feed::gap::GapSettings;
-use crate::feed::groups::Groups;
-use crate::feed::intervals::Range;
 use crate::offline::Failure;
 use crate::offline::gap_rows::RANGES_MAX;
 use crate::offline::inputs::{self, Inputs};
@@ -23,10 +27,6 @@ use crate::offline::known_paths::KnownPaths;
 use crate::offline::protocol::Transport;
 use crate::offline::segments::{Frames, STREAMS_MAX};
 use crate::offline::sides::route;
-use crate::units::{CaptureClock, Side};
-use crate::wire::framing::marks::Point;
-use crate::wire::framing::segment::{Segment, SessionKey};
-use crate::wire::packet::{self, LinkType, PacketReason};
 
 /// A packet to a group of resent packets.
 pub struct Resent {

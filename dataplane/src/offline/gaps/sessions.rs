@@ -5,26 +5,26 @@ use std::io;
 use std::net::SocketAddr;
 
 use serde::Serialize;
+use sluice_base::units::{NANOS_PER_SECOND, Side};
+use sluice_base::wire::framing::marks::Point;
+use sluice_base::wire::framing::segment::SessionKey;
+use sluice_base::wire::packet::VLAN_NONE;
+use sluice_feed::arbiter::StreamReport;
+use sluice_feed::channels::{Channels, Named, Origin};
+use sluice_feed::copies::{CopyGaps, Joined, Route, lost_on_all};
+use sluice_feed::gap::StreamGaps;
+use sluice_feed::gap::edges::{Edges, GapTimes, Trace};
+use sluice_feed::intervals::{self, Range};
+use sluice_store::coverage::{Question, Rules, Run};
+use sluice_store::stream_key;
 
 use super::facts::Numbers;
 use super::runs;
 use super::scan::Resent;
 use super::verdict::{End, Totals};
-use crate::feed::arbiter::StreamReport;
-use crate::feed::channels::{Channels, Named, Origin};
-use crate::feed::copies::{CopyGaps, Joined, Route, lost_on_all};
-use crate::feed::gap::StreamGaps;
-use crate::feed::gap::edges::{Edges, GapTimes, Trace};
-use crate::feed::intervals::{self, Range};
 use crate::offline::arbitrate::for_gaps::MergedRuns;
 use crate::offline::gap_rows::{ALL, GapRows, Source};
 use crate::offline::sides::listed;
-use crate::store::coverage::{Question, Rules, Run};
-use crate::store::stream_key;
-use crate::units::{NANOS_PER_SECOND, Side};
-use crate::wire::framing::marks::Point;
-use crate::wire::framing::segment::SessionKey;
-use crate::wire::packet::VLAN_NONE;
 
 /// A slow side brings the end mark of a run at most so long after the next run has begun.
 const SIDE_LAG_NS: i64 = NANOS_PER_SECOND;

@@ -6,15 +6,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use serde::Serialize;
+use sluice_base::sys::clock;
+use sluice_base::units::counted;
+use sluice_store::StoreError;
+use sluice_store::coverage::{self, ALL_TIMES, Cause, Channel, Facts, Question, Report, Run, Span, State};
 
 use super::Settings;
 use crate::appliance::coverage_advice::{self, Subject};
 use crate::appliance::coverage_summary::{self, Summary};
 use crate::appliance::coverage_times::range_text;
-use crate::store::StoreError;
-use crate::store::coverage::{self, ALL_TIMES, Cause, Channel, Facts, Question, Report, Run, Span, State};
-use crate::sys::clock;
-use crate::units::counted;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]

@@ -13,15 +13,15 @@ use std::time::Duration;
 
 use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use reqwest::{Client, Response, StatusCode, Url};
+use sluice_base::sys::clock;
+use sluice_base::sys::process::stop;
+use sluice_base::units::NANOS_PER_SECOND;
+use sluice_ledger::client::socket::tls::ClientTls;
+use sluice_ledger::client::token;
 use tokio::runtime::Runtime;
 
 use self::gate::{Gate, Turn};
 use super::Failure;
-use crate::ledger::client::socket::tls::ClientTls;
-use crate::ledger::client::token;
-use crate::sys::clock;
-use crate::sys::process::stop;
-use crate::units::NANOS_PER_SECOND;
 
 const CONNECT_TIME: Duration = Duration::from_secs(10);
 /// The longest wait for the next bytes of an answer. A server on a cold disk needs some seconds for the first ones.

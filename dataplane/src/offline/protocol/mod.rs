@@ -9,24 +9,24 @@ use std::path::Path;
 use std::sync::OnceLock;
 
 use serde::Deserialize;
+use sluice_base::wire::framing::form::Form;
+use sluice_base::wire::framing::known;
+use sluice_base::wire::framing::plan::Plan;
+use sluice_base::wire::framing::segment::Protocol;
+use sluice_base::wire::framing::{iextp, moldudp64};
+use sluice_base::wire::packet::{self, UdpView};
+use sluice_capture::source::file::FileSource;
+use sluice_feed::channels::known::KnownChannel;
+use sluice_feed::channels::{is_routed_group, is_service};
+use sluice_feed::recognise::{
+    Answer, Fit, GROUPS_MAX, POINTS_SURE, SAMPLES_MAX, Sample, admits, admits_named, recognise,
+};
+use sluice_runtime::config::capture::protocols;
+use sluice_runtime::config::read::text::{self, Unread};
+use sluice_store::streams::descriptions;
 
 use super::capture_file::is_pipe;
 use super::{Exit, Failure};
-use crate::capture::source::file::FileSource;
-use crate::config::capture::protocols;
-use crate::config::read::text::{self, Unread};
-use crate::feed::channels::known::KnownChannel;
-use crate::feed::channels::{is_routed_group, is_service};
-use crate::feed::recognise::{
-    Answer, Fit, GROUPS_MAX, POINTS_SURE, SAMPLES_MAX, Sample, admits, admits_named, recognise,
-};
-use crate::store::streams::descriptions;
-use crate::wire::framing::form::Form;
-use crate::wire::framing::known;
-use crate::wire::framing::plan::Plan;
-use crate::wire::framing::segment::Protocol;
-use crate::wire::framing::{iextp, moldudp64};
-use crate::wire::packet::{self, UdpView};
 
 /// Frames without a new group after which detection ends.
 const FRAMES_MAX: u64 = 20_000;

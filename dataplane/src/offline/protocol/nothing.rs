@@ -2,17 +2,18 @@
 
 use std::path::Path;
 
+pub use sluice_base::units::quoted;
+use sluice_base::wire::framing::segment::{Protocol, SegmentError};
+use sluice_base::wire::packet::PacketReason;
+use sluice_capture::source::file::FileSource;
+use sluice_feed::recognise::Sample;
+use sluice_feed::seen::{Kind, Looks, Seen};
+use sluice_runtime::metrics::fields::counted;
+
 use super::Transport;
-use crate::capture::source::file::FileSource;
-use crate::feed::recognise::Sample;
-use crate::feed::seen::{Kind, Looks, Seen};
-use crate::metrics::fields::counted;
 use crate::offline::capture_file::is_pipe;
 use crate::offline::folder::any_capture;
 use crate::offline::protocol;
-pub use crate::units::quoted;
-use crate::wire::framing::segment::{Protocol, SegmentError};
-use crate::wire::packet::PacketReason;
 
 const KINDS_NAMED: usize = 5;
 

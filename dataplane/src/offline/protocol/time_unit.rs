@@ -1,14 +1,15 @@
 //! Finds a wrong unit in the `time` of a user's description. Each pause then seems to last days, and so begins a new run.
 
+use sluice_base::wire::framing::form::Form;
+use sluice_base::wire::framing::known;
+use sluice_base::wire::framing::plan::Plan;
+use sluice_base::wire::framing::segment::Protocol;
+use sluice_feed::recognise::Sample;
+use sluice_runtime::config::capture::protocols::own_form;
+use sluice_runtime::values::day::DAY_NS;
+
 use super::samples;
-use crate::config::capture::protocols::own_form;
-use crate::feed::recognise::Sample;
 use crate::offline::capture_file::is_pipe;
-use crate::values::day::DAY_NS;
-use crate::wire::framing::form::Form;
-use crate::wire::framing::known;
-use crate::wire::framing::plan::Plan;
-use crate::wire::framing::segment::Protocol;
 
 /// A warning, if the send times of a capture match its capture times only with another unit.
 pub(crate) fn warning(protocol: Protocol, file: &str) -> Option<String> {

@@ -6,22 +6,23 @@ use std::collections::{BTreeSet, HashMap};
 use std::net::SocketAddr;
 use std::path::Path;
 
+use sluice_base::units::NANOS_PER_SECOND;
+use sluice_base::wire::framing::segment::{Protocol, SessionKey};
+use sluice_feed::channels::known::KnownChannel;
+use sluice_runtime::config::capture::protocols::own_form;
+use sluice_store::coverage::{Channel, Report, Span, addresses};
+use sluice_store::parse_key;
+use sluice_store::read::catalog::Catalog;
+use sluice_store::read::known_channels;
+use sluice_store::repair::difference::runs::{Run, Runs, Stretch, common, count, widened};
+use sluice_store::repair::difference::window::{OVERLAP, Overlap};
+use sluice_store::streams::descriptions;
+use sluice_store::streams::undescribed;
+
 use super::offer::{OfferedChannel, shares_group};
 use super::sample::{self, Agreement, Clock};
 use super::source::{Request, Source};
-use crate::config::capture::protocols::own_form;
-use crate::feed::channels::known::KnownChannel;
 use crate::offline::arbitrate::error::MergeError;
-use crate::store::coverage::{Channel, Report, Span, addresses};
-use crate::store::parse_key;
-use crate::store::read::catalog::Catalog;
-use crate::store::read::known_channels;
-use crate::store::repair::difference::runs::{Run, Runs, Stretch, common, count, widened};
-use crate::store::repair::difference::window::{OVERLAP, Overlap};
-use crate::store::streams::descriptions;
-use crate::store::streams::undescribed;
-use crate::units::NANOS_PER_SECOND;
-use crate::wire::framing::segment::{Protocol, SessionKey};
 
 /// The least equal messages that prove a copy. Different channels can begin their day with the same few messages.
 const EQUAL_MIN: usize = 4;

@@ -2,6 +2,12 @@
 
 use std::path::Path;
 
+use sluice_base::wire::framing::segment::Protocol;
+use sluice_runtime::values::day::{DAY_NS, Day};
+use sluice_store::coverage::{self, ALL_TIMES, Cause, Question, Report};
+use sluice_store::repair::difference::runs::{CLOCKS_APART_NS, Times, common, hull, moved, widened};
+use sluice_store::some_keys;
+
 use super::channels::{self, Pair, Paired};
 use super::days::{self, Days};
 use super::offer::{Offer, OfferedChannel};
@@ -13,11 +19,6 @@ use crate::offline::Failure;
 use crate::offline::arbitrate::error::MergeError;
 use crate::offline::finding::Finding;
 use crate::offline::shown::failure;
-use crate::store::coverage::{self, ALL_TIMES, Cause, Question, Report};
-use crate::store::repair::difference::runs::{CLOCKS_APART_NS, Times, common, hull, moved, widened};
-use crate::store::some_keys;
-use crate::values::day::{DAY_NS, Day};
-use crate::wire::framing::segment::Protocol;
 
 pub struct Comparison<'a> {
     store: &'a Path,

@@ -2,12 +2,13 @@
 
 use std::path::Path;
 
+use sluice_runtime::values::day::{DAY_NS, Day};
+use sluice_store::coverage::{self, ALL_TIMES, AskedDay, Cause, Question, Report};
+use sluice_store::repair::difference::runs::{CLOCKS_APART_NS, Times, hull};
+use sluice_store::{Answer, QueryResult, StoreError};
+
 use super::limit::Limit;
 use super::plan::is_missing;
-use crate::store::coverage::{self, ALL_TIMES, AskedDay, Cause, Question, Report};
-use crate::store::repair::difference::runs::{CLOCKS_APART_NS, Times, hull};
-use crate::store::{Answer, QueryResult, StoreError};
-use crate::values::day::{DAY_NS, Day};
 
 /// A repair of the last day also takes so many days before it, because a host can miss some nights.
 const EARLIER_DAYS: i64 = 7;

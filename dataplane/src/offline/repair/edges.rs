@@ -5,6 +5,12 @@
 use std::collections::{HashSet, VecDeque};
 
 use indicatif::ProgressBar;
+use sluice_base::wire::framing::segment::Protocol;
+use sluice_store::parse_key;
+use sluice_store::read::catalog::Catalog;
+use sluice_store::repair::difference::runs::{Numbers, Times, count, head, hull, tail};
+use sluice_store::repair::difference::window::Window;
+use sluice_store::streams::descriptions;
 
 use super::plan::Fetch;
 use super::sample::{self, Agreement, Clock, OwnedMessage, SHORT_MAX, Sample};
@@ -12,12 +18,6 @@ use super::source::{Request, Source};
 use crate::offline::Failure;
 use crate::offline::arbitrate::error::MergeError;
 use crate::offline::finding::Finding;
-use crate::store::parse_key;
-use crate::store::read::catalog::Catalog;
-use crate::store::repair::difference::runs::{Numbers, Times, count, head, hull, tail};
-use crate::store::repair::difference::window::Window;
-use crate::store::streams::descriptions;
-use crate::wire::framing::segment::Protocol;
 
 /// So many numbers contain a whole packet: one of 1,500 bytes has at most 250 messages in each built-in protocol.
 pub(super) const PACKET_NUMBERS: u64 = 256;

@@ -2,13 +2,14 @@
 //!
 //! A gap between stored messages is never cut: the verdict counts all of its time as incomplete until it is filled.
 
+use sluice_runtime::values::day::DAY_NS;
+use sluice_store::repair::difference::runs::{Numbers, Times, common, count};
+
 use super::edges::{Checked, PACKET_NUMBERS};
 use super::sample::{self, SHORT_MAX};
 use super::source::{Access, Item, Request, Source};
 use crate::offline::arbitrate::error::MergeError;
 use crate::offline::arbitrate::tap::Message;
-use crate::store::repair::difference::runs::{Numbers, Times, common, count};
-use crate::values::day::DAY_NS;
 
 #[derive(Clone, Copy)]
 pub(super) struct Limit {

@@ -3,15 +3,15 @@
 use std::collections::HashMap;
 
 use serde::Deserialize;
+use sluice_base::wire::framing::marks::Marks;
+use sluice_base::wire::framing::segment::SessionKey;
+use sluice_store::coverage::{CAN_DIFFER, CHECKSUM_DAMAGE, PacketDoubt, addresses};
+use sluice_store::repair::difference::runs::{Numbers, Runs, Stretch, Times, hull};
+use sluice_store::streams::descriptions::{self, Description};
+use sluice_store::{RING_PREFIX, parse_key};
 
 use crate::offline::arbitrate::doubts::Doubt;
 use crate::offline::marks::RunMarks;
-use crate::store::coverage::{CAN_DIFFER, CHECKSUM_DAMAGE, PacketDoubt, addresses};
-use crate::store::repair::difference::runs::{Numbers, Runs, Stretch, Times, hull};
-use crate::store::streams::descriptions::{self, Description};
-use crate::store::{RING_PREFIX, parse_key};
-use crate::wire::framing::marks::Marks;
-use crate::wire::framing::segment::SessionKey;
 
 #[derive(Default)]
 pub(super) struct Offer {

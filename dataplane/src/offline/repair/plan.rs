@@ -4,24 +4,25 @@
 
 use std::collections::{BTreeSet, HashMap};
 
+use sluice_base::units::counted;
+use sluice_base::wire::framing::marks::Marks;
+use sluice_base::wire::framing::segment::SessionKey;
+use sluice_runtime::config::capture::hours::joined;
+use sluice_runtime::values::day::DAY_NS;
+use sluice_store::coverage::{Cause, Report, Span, State};
+use sluice_store::repair::difference::runs::{
+    CLOCKS_APART_NS, Numbers, Run, Runs, Times, common, count, hull, moved, times_of_marks,
+};
+use sluice_store::repair::difference::window::{MESSAGES_PER_REQUEST, Overlap, Window, join_near, missing_in};
+use sluice_store::repair::import::RunEnd;
+use sluice_store::streams::number_set::NumberSet;
+use sluice_store::streams::undescribed::is_undescribed;
+use sluice_store::{parse_key, some_keys};
+
 use super::channels::Pair;
 use super::offer::Offer;
 use super::sample::{SAMPLED_MAX, SHORT_MAX};
-use crate::config::capture::hours::joined;
 use crate::offline::finding::Finding;
-use crate::store::coverage::{Cause, Report, Span, State};
-use crate::store::repair::difference::runs::{
-    CLOCKS_APART_NS, Numbers, Run, Runs, Times, common, count, hull, moved, times_of_marks,
-};
-use crate::store::repair::difference::window::{MESSAGES_PER_REQUEST, Overlap, Window, join_near, missing_in};
-use crate::store::repair::import::RunEnd;
-use crate::store::streams::number_set::NumberSet;
-use crate::store::streams::undescribed::is_undescribed;
-use crate::store::{parse_key, some_keys};
-use crate::units::counted;
-use crate::values::day::DAY_NS;
-use crate::wire::framing::marks::Marks;
-use crate::wire::framing::segment::SessionKey;
 
 /// The times of a longer run tell it from its neighbours, also if the clocks differ.
 const LOOP_NS_MAX: i64 = 2 * CLOCKS_APART_NS.1;

@@ -1,18 +1,18 @@
 //! Keeps a few messages of the source in memory, and compares them with the stored ones.
 
 use indicatif::ProgressBar;
+use sluice_base::units::{NANOS_PER_MILLI, NANOS_PER_SECOND};
+use sluice_base::wire::framing::envelope::Envelope;
+use sluice_store::read::catalog::Catalog;
+use sluice_store::repair::difference::runs::count;
+use sluice_store::repair::difference::window::Overlap;
+use sluice_store::{Answer, QueryResult, RecordKind, Selection};
 
 use super::source::{Access, Item, Request, Source};
 use crate::offline::Failure;
 use crate::offline::arbitrate::error::MergeError;
 use crate::offline::arbitrate::tap::Message;
 use crate::offline::shown::failure;
-use crate::store::read::catalog::Catalog;
-use crate::store::repair::difference::runs::count;
-use crate::store::repair::difference::window::Overlap;
-use crate::store::{Answer, QueryResult, RecordKind, Selection};
-use crate::units::{NANOS_PER_MILLI, NANOS_PER_SECOND};
-use crate::wire::framing::envelope::Envelope;
 
 /// The most messages that a thread keeps in memory at once: about 100 MB for most feeds.
 pub(super) const SAMPLED_MAX: u64 = 1 << 19;

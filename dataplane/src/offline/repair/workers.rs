@@ -6,6 +6,11 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use indicatif::ProgressBar;
+use sluice_base::sys::process::threads::map_in_order;
+use sluice_store::read::catalog::Catalog;
+use sluice_store::repair::difference::runs::count;
+use sluice_store::repair::import::target::shares::{RepairedChannel, Share, SharedStore};
+use sluice_store::{parse_key, parts};
 
 use super::edges::{self, Checked};
 use super::limit::{self, Limit};
@@ -16,11 +21,6 @@ use super::writer::{self, Added, Destination};
 use crate::offline::arbitrate::doubts::Doubt;
 use crate::offline::arbitrate::error::MergeError;
 use crate::offline::finding::Finding;
-use crate::store::read::catalog::Catalog;
-use crate::store::repair::difference::runs::count;
-use crate::store::repair::import::target::shares::{RepairedChannel, Share, SharedStore};
-use crate::store::{parse_key, parts};
-use crate::sys::process::threads::map_in_order;
 
 /// With more, a thread's share of the temporary files would be too small to pay for a batch.
 const THREADS_MAX: usize = 32;

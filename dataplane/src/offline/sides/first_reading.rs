@@ -1,19 +1,20 @@
 //! Reads captures into a survey, and finds their copies. The second reading reports damage.
 
+use sluice_base::units::Side;
+use sluice_base::wire::framing::segment::{Segment, SessionKey};
+use sluice_base::wire::packet::UdpView;
+use sluice_base::wire::template::{Template, Untagged};
+use sluice_capture::source::file::FilePacket;
+use sluice_capture::source::file::cursor::Cursor;
+use sluice_feed::channels::{Origin, Survey};
+use sluice_feed::copies::{CopyScanner, Seat};
+use sluice_feed::groups::Groups;
+
 use super::route;
-use crate::capture::source::file::FilePacket;
-use crate::capture::source::file::cursor::Cursor;
-use crate::feed::channels::{Origin, Survey};
-use crate::feed::copies::{CopyScanner, Seat};
-use crate::feed::groups::Groups;
 use crate::offline::inputs::Merge;
 use crate::offline::known_paths::KnownPaths;
 use crate::offline::protocol::Transport;
 use crate::offline::segments::Frames;
-use crate::units::Side;
-use crate::wire::framing::segment::{Segment, SessionKey};
-use crate::wire::packet::UdpView;
-use crate::wire::template::{Template, Untagged};
 
 /// Most templates. The largest feeds have some hundred groups.
 const TEMPLATES: usize = 1024;

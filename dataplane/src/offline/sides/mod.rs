@@ -6,18 +6,19 @@ pub(crate) mod one_file;
 use std::net::SocketAddr;
 use std::thread::Builder;
 
+use sluice_base::units::Side;
+use sluice_base::wire::framing::segment::Protocol;
+use sluice_base::wire::packet::UdpView;
+use sluice_feed::channels::{Channels, Named, Survey};
+use sluice_feed::copies::Route;
+use sluice_runtime::config::Trailer;
+
 pub(crate) use self::first_reading::survey;
 use super::Failure;
 use super::capture_file::has_cpus;
 use super::folder::CaptureList;
 use super::inputs;
 use super::protocol::Transport;
-use crate::config::Trailer;
-use crate::feed::channels::{Channels, Named, Survey};
-use crate::feed::copies::Route;
-use crate::units::Side;
-use crate::wire::framing::segment::Protocol;
-use crate::wire::packet::UdpView;
 
 /// The path of a datagram.
 #[inline(always)]

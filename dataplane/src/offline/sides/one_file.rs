@@ -3,21 +3,21 @@
 use std::net::SocketAddr;
 
 use foldhash::HashMap;
+use sluice_base::units::Side;
+use sluice_base::wire::framing::segment::Segment;
+use sluice_feed::channels::{Channels, ClockOffset, Named};
+use sluice_feed::copies::{CopyScanner, Joined, Route};
+use sluice_feed::gap::{GapScanner, GapSettings};
+use sluice_runtime::config::Trailer;
 
 use super::first_reading::{BothSides, both_sides};
 use super::listed;
-use crate::config::Trailer;
-use crate::feed::channels::{Channels, ClockOffset, Named};
-use crate::feed::copies::{CopyScanner, Joined, Route};
-use crate::feed::gap::{GapScanner, GapSettings};
 use crate::offline::Failure;
 use crate::offline::folder::CaptureList;
 use crate::offline::inputs;
 use crate::offline::protocol::Transport;
 use crate::offline::protocol::nothing::Nothing;
 use crate::offline::segments::STREAMS_MAX;
-use crate::units::Side;
-use crate::wire::framing::segment::Segment;
 
 /// The side of each copy. `None` stands for a further copy, which only fills gaps.
 #[derive(Default)]

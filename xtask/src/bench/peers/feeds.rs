@@ -7,7 +7,7 @@ pub const TABLE: &str = "sustained";
 pub const MESSAGE_RATE: &str = "messages_per_second";
 /// The CPU time of a program. On a disk it includes the kernel's threads, and the time until the files are durable.
 pub const ALL: &str = "all_ns";
-pub const CONSTANTS: &str = "dataplane/crates/capture/src/capture/packet_cost/measured.rs";
+pub const CONSTANTS: &str = "dataplane/crates/capture/src/packet_cost/measured.rs";
 
 const SIDES: f64 = 2.0;
 /// The recorded packets are random, so their averages can differ from [`FEEDS`] by this share.

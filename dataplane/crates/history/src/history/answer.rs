@@ -5,14 +5,15 @@ mod runs;
 
 use std::path::Path;
 
+use sluice_base::sys::clock;
+use sluice_base::units::NANOS_PER_MILLI;
+use sluice_base::wire::framing::moldudp64::{HEADER_BYTES, Header};
+use sluice_base::wire::framing::segment::Protocol;
+use sluice_store::scan::{Damage, ScanMode};
+use sluice_store::{QueryResult, Select, StoreError, WholeStore, parse_key};
+
 use super::stored::is_unsealed;
 use super::stream_name::StreamName;
-use crate::store::scan::{Damage, ScanMode};
-use crate::store::{QueryResult, Select, StoreError, WholeStore, parse_key};
-use crate::sys::clock;
-use crate::units::NANOS_PER_MILLI;
-use crate::wire::framing::moldudp64::{HEADER_BYTES, Header};
-use crate::wire::framing::segment::Protocol;
 
 /// Shortest pause between two checks for new records.
 const REFRESH_NS: i64 = 5 * NANOS_PER_MILLI;
@@ -67,7 +68,7 @@ impl RequestServer {
     /// Opens a store, with all its parts. Uses only streams whose key contains `stream`.
     ///
     /// # Errors
-    /// As [`Reader::open`](crate::store::Reader::open).
+    /// As [`Reader::open`](sluice_store::Reader::open).
     pub fn open(store: &Path, stream: &str) -> Result<RequestServer, StoreError> {
         let parts = WholeStore::open(store, ScanMode::Index)?;
         let stream = StreamName::new(store, stream)?;

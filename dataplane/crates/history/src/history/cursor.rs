@@ -6,19 +6,20 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use sluice_base::sys::clock;
+use sluice_base::sys::process_lock::ProcessLock;
+use sluice_base::units::NANOS_PER_SECOND;
+use sluice_base::wire::feed_record::FeedRecord;
+use sluice_ring::consumer::anchored;
+use sluice_ring::feed::follow::Followed;
+use sluice_ring::{Received, Wait};
+
 use self::trail::Trail;
 use super::disk_thread::DiskThread;
 use super::position::Beginning;
 use super::reader::without_record;
 use super::whole::HistoryReader;
 use super::{Begin, HistoryError, HistorySettings, Position};
-use crate::ring::consumer::anchored;
-use crate::ring::feed::follow::Followed;
-use crate::ring::{Received, Wait};
-use crate::sys::clock;
-use crate::sys::process_lock::ProcessLock;
-use crate::units::NANOS_PER_SECOND;
-use crate::wire::feed_record::FeedRecord;
 
 /// Time between two writes of the position.
 const SAVE_EVERY_NS: i64 = NANOS_PER_SECOND;
@@ -330,7 +331,7 @@ impl CursorReader {
         self.reader.is_at_hand() && self.due(clock::monotonic_ns).is_none_or(|due| !due.is_zero())
     }
 
-    /// From now on, the reader continues with each new ring, as with [`ConsumerSettings::following`](crate::ring::ConsumerSettings::following).
+    /// From now on, the reader continues with each new ring, as with [`ConsumerSettings::following`](sluice_ring::ConsumerSettings::following).
     /// This also works after [`Received::Replaced`], which then comes again with `followed`.
     pub fn follow(&mut self) {
         self.reader.follow();

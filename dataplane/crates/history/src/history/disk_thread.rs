@@ -9,7 +9,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 
-use crate::sys::process::background;
+use sluice_base::sys::process::background;
 
 struct Shared<T> {
     job: Option<Box<dyn FnOnce() -> T + Send>>,

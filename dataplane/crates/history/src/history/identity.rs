@@ -3,12 +3,12 @@
 //! None of them has the feed's name. So one message of the ring, or the last one of the position, is compared with the store. A store
 //! that ends before this message, or begins after it, is never refused for that alone: it can be the store of another day.
 
+use sluice_base::units::NANOS_PER_SECOND;
+use sluice_store::{RecordKind, Select, StoreError, some_keys};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::stored::StoredRecords;
 use super::{DISORDER_NS, is_late};
-use crate::store::{RecordKind, Select, StoreError, some_keys};
-use crate::units::NANOS_PER_SECOND;
 
 /// Two hosts that capture the same feed give a message times that differ by less than this.
 const CLOCKS_APART_NS: i64 = 60 * NANOS_PER_SECOND;

@@ -5,14 +5,14 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::ring::RingError;
-use crate::store::segments::summary::StreamTotals;
-use crate::store::{FLAG_LAPPED, StoreError, is_of_feed, reported_name, some_keys};
-use crate::units::NANOS_PER_SECOND;
-use crate::wire::feed_record::{FeedMeta, FeedRecord, StampOrigin};
-use crate::wire::tri::{
+use sluice_base::units::NANOS_PER_SECOND;
+use sluice_base::wire::feed_record::{FeedMeta, FeedRecord, StampOrigin};
+use sluice_base::wire::tri::{
     FLAG_DEVICE_TIME, FLAG_LATE_FILL, FLAG_NIC_TIME, RangeClass, RecordHeader, RecordKind, StampSource,
 };
+use sluice_ring::RingError;
+use sluice_store::segments::summary::StreamTotals;
+use sluice_store::{FLAG_LAPPED, StoreError, is_of_feed, reported_name, some_keys};
 
 #[cfg(feature = "capture")]
 pub mod answer;
@@ -32,8 +32,6 @@ mod stream_name;
 mod streams;
 mod whole;
 
-#[cfg(feature = "tables")]
-pub use crate::tables::{Decoder, Entries, Fields, Schemas, TableAnswer, Value};
 pub use cursor::{CursorReader, Save};
 #[cfg(feature = "capture")]
 pub use play::{PlaySettings, Played};
@@ -47,6 +45,9 @@ pub use record::RingRecorder;
 #[cfg(feature = "cli")]
 pub use returned_gaps::ReturnedGaps;
 pub use whole::HistoryReader;
+
+#[cfg(feature = "tables")]
+pub use crate::tables::{Decoder, Entries, Fields, Schemas, TableAnswer, Value};
 
 /// Messages are captured on several cores, so a later record can have an earlier time by this much.
 const DISORDER_NS: i64 = 10 * NANOS_PER_SECOND;

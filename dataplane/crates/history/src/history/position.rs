@@ -6,10 +6,9 @@ use std::sync::Arc;
 use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
-
-use crate::store::parts::PARTS_MAX;
-use crate::sys::durable::{self, Durability};
-use crate::text_file;
+use sluice_base::sys::durable::{self, Durability};
+use sluice_base::text_file;
+use sluice_store::parts::PARTS_MAX;
 
 /// Largest file: 9,216 streams with keys of 256 bytes.
 const FILE_BYTES_MAX: u64 = 4 << 20;

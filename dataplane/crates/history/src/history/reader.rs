@@ -28,6 +28,11 @@ use std::collections::{HashSet, VecDeque};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use sluice_base::wire::feed_record::FeedRecord;
+use sluice_ring::feed::follow::Followed;
+use sluice_ring::{ConsumerSettings, Received, StartAt, Wait};
+use sluice_store::streams::renames::Renames;
+
 use self::head::Head;
 pub use self::host::Host;
 use self::identity::Check;
@@ -41,10 +46,6 @@ use super::identity::{digest, protocol_of};
 use super::position::{Checkpoint, Move};
 use super::streams::{Extent, Streams, Verdict};
 use super::{DISORDER_NS, HistoryError, Position, StreamPosition};
-use crate::ring::feed::follow::Followed;
-use crate::ring::{ConsumerSettings, Received, StartAt, Wait};
-use crate::store::streams::renames::Renames;
-use crate::wire::feed_record::FeedRecord;
 
 /// The places in the parts are noted after so many records. A reader that continues at older places only reads some records again.
 const EDITION_RECORDS: u64 = 256;

@@ -3,21 +3,22 @@
 use std::path::Path;
 use std::time::Duration;
 
-use super::ring_records::RingRecords;
-use super::streams::{Extent, Streams, Verdict};
-use super::{HistoryError, Taken, ring_key, stored_last};
-use crate::ring::feed::follow::FeedFollower;
-use crate::ring::feed::part_files::ring_files;
-use crate::ring::{ConsumerSettings, RawReader, Received, StartAt, Wait};
-use crate::store::repair::inbox::Inbox;
-use crate::store::{
+use sluice_base::units::{Side, StreamId};
+use sluice_base::wire::feed_record::{FeedMeta, FeedRecord, StampOrigin};
+use sluice_base::wire::framing::marks::{Marks, Point};
+use sluice_base::wire::tri::{FLAG_DEVICE_TIME, FLAG_NIC_TIME, RangeClass};
+use sluice_ring::feed::follow::FeedFollower;
+use sluice_ring::feed::part_files::ring_files;
+use sluice_ring::{ConsumerSettings, RawReader, Received, StartAt, Wait};
+use sluice_store::repair::inbox::Inbox;
+use sluice_store::{
     Closed, FLAG_LAPPED, Reader, RecordKind, RecordMeta, StampSource, StoreError, SyncSettings, SyncStore,
     without_parts,
 };
-use crate::units::{Side, StreamId};
-use crate::wire::feed_record::{FeedMeta, FeedRecord, StampOrigin};
-use crate::wire::framing::marks::{Marks, Point};
-use crate::wire::tri::{FLAG_DEVICE_TIME, FLAG_NIC_TIME, RangeClass};
+
+use super::ring_records::RingRecords;
+use super::streams::{Extent, Streams, Verdict};
+use super::{HistoryError, Taken, ring_key, stored_last};
 
 /// Bytes of a block for records with blobs, which can be large.
 const BLOB_BLOCK_BYTES: usize = 16 << 20;
@@ -183,7 +184,7 @@ impl RingRecorder {
     /// Waits for one record, at most `timeout`, and writes it.
     ///
     /// # Errors
-    /// The ring can no longer be read, or the store no longer be written. After [`RingError::is_of_part`](crate::ring::RingError::is_of_part) the recorder can continue.
+    /// The ring can no longer be read, or the store no longer be written. After [`RingError::is_of_part`](sluice_ring::RingError::is_of_part) the recorder can continue.
     pub fn step(&mut self, timeout: Duration) -> Result<Received<()>, HistoryError> {
         let after_ns = self.source.message_ns();
         let messages = self.taken.messages;
@@ -385,7 +386,7 @@ fn unnamed_key(incarnation: u64, meta: &FeedMeta) -> String {
     let [a, b, c, d, ..] = meta.pad;
     format!(
         "{}{incarnation:#x}/{}/r{}",
-        crate::store::UNNAMED_PREFIX,
+        sluice_store::UNNAMED_PREFIX,
         meta.stream_index,
         u32::from_le_bytes([a, b, c, d])
     )

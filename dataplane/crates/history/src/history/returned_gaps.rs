@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use sluice_store::scan::ScanMode;
+use sluice_store::{Select, StoreError, WholeStore};
+
 use super::{is_late, ring_key};
-use crate::store::scan::ScanMode;
-use crate::store::{Select, StoreError, WholeStore};
 
 /// Gaps that a reader has returned, by their streams' keys in a ring. Their late fills came later.
 #[derive(Default)]

@@ -4,11 +4,12 @@ use std::collections::HashMap;
 use std::path::Path;
 use std::time::Duration;
 
+use sluice_base::sys::clock;
+use sluice_base::units::{Side, StreamId};
+use sluice_ring::{BytesConsumer, ConsumerSettings, Received, RecordLayout, StartAt, Wait};
+use sluice_store::{NO_TIME, RING_PREFIX, Reader, RecordKind, RecordMeta, SyncStore};
+
 use super::{HistoryError, Taken, stored_last};
-use crate::ring::{BytesConsumer, ConsumerSettings, Received, RecordLayout, StartAt, Wait};
-use crate::store::{NO_TIME, RING_PREFIX, Reader, RecordKind, RecordMeta, SyncStore};
-use crate::sys::clock;
-use crate::units::{Side, StreamId};
 
 /// Longest name of a ring in a key, in bytes. Longer names are cut.
 const NAME_BYTES_MAX: usize = 160;

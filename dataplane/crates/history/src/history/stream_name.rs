@@ -3,11 +3,12 @@
 use std::collections::HashSet;
 use std::path::Path;
 
+use sluice_base::wire::framing::segment::{Protocol, SessionId, SessionKey};
+use sluice_store::streams::undescribed::{is_undescribed, undescribed_text};
+use sluice_store::{Selection, StoreError, parse_key, selects, without_run};
+
 use super::identity::protocol_of;
 use super::ring_key;
-use crate::store::streams::undescribed::{is_undescribed, undescribed_text};
-use crate::store::{Selection, StoreError, parse_key, selects, without_run};
-use crate::wire::framing::segment::{Protocol, SessionId, SessionKey};
 
 #[derive(Debug)]
 pub(super) enum StreamName {

@@ -3,14 +3,15 @@
 use std::path::Path;
 use std::time::Duration;
 
+use sluice_base::sys::clock;
+use sluice_ring::consumer::anchored;
+use sluice_ring::feed::follow::{FeedFollower, Followed};
+use sluice_ring::{ConsumerSettings, Received, RingError, StartAt, Wait};
+use sluice_store::StoreError;
+
 use super::position::{Checkpoint, Move};
 use super::reader::{Begin, HistorySettings, Host, Reader, Step, without_record};
 use super::{HistoryError, Position};
-use crate::ring::consumer::anchored;
-use crate::ring::feed::follow::{FeedFollower, Followed};
-use crate::ring::{ConsumerSettings, Received, RingError, StartAt, Wait};
-use crate::store::StoreError;
-use crate::sys::clock;
 
 /// Pause between two checks for new records in the store.
 const PAUSE: Duration = Duration::from_millis(1);
@@ -76,7 +77,7 @@ impl HistoryReader {
     /// Opens the published feed at `ring`, and the store of the same feed.
     ///
     /// The ring need not exist. The reader then returns what the store has, and [`Received::Died`] after it. With
-    /// [`ConsumerSettings::follow`](crate::ring::ConsumerSettings::follow) it waits for the ring instead, unless the path is empty.
+    /// [`ConsumerSettings::follow`](sluice_ring::ConsumerSettings::follow) it waits for the ring instead, unless the path is empty.
     ///
     /// # Errors
     /// One of them cannot be read, or it is unclear which stream [`Begin::Sequence`] means. [`StoreError::Unsupported`]: the store or the
@@ -108,12 +109,12 @@ impl HistoryReader {
     }
 
     /// Waits for the next record, at most `timeout`. A gap with
-    /// [`FeedMeta::FLAG_NOT_HELD`](crate::wire::feed_record::FeedMeta::FLAG_NOT_HELD) means messages that neither the ring nor the
+    /// [`FeedMeta::FLAG_NOT_HELD`](sluice_base::wire::feed_record::FeedMeta::FLAG_NOT_HELD) means messages that neither the ring nor the
     /// store has.
     ///
     /// # Errors
     /// The ring or the store can no longer be read, or the store is of another feed than a ring that came later. The reader can
-    /// continue after two errors: [`HistoryError::is_loss`], and [`RingError::is_of_part`](crate::ring::RingError::is_of_part).
+    /// continue after two errors: [`HistoryError::is_loss`], and [`RingError::is_of_part`](sluice_ring::RingError::is_of_part).
     pub fn recv(&mut self, wait: Wait, timeout: Duration) -> Result<Received<Followed<'_>>, HistoryError> {
         if self.advance_in_batch() {
             return Ok(self.current());
@@ -199,7 +200,7 @@ impl HistoryReader {
         self.0.position()
     }
 
-    /// From now on, the reader continues with each new ring, as with [`ConsumerSettings::following`](crate::ring::ConsumerSettings::following).
+    /// From now on, the reader continues with each new ring, as with [`ConsumerSettings::following`](sluice_ring::ConsumerSettings::following).
     /// This also works after [`Received::Replaced`], which then comes again with `followed`.
     pub fn follow(&mut self) {
         self.0.follow().into_iter().for_each(FeedFollower::follow);
@@ -242,7 +243,7 @@ impl HistoryReader {
         self.0.is_behind(clock::monotonic_ns())
     }
 
-    /// Messages in the returned gaps with [`FeedMeta::FLAG_NOT_HELD`](crate::wire::feed_record::FeedMeta::FLAG_NOT_HELD).
+    /// Messages in the returned gaps with [`FeedMeta::FLAG_NOT_HELD`](sluice_base::wire::feed_record::FeedMeta::FLAG_NOT_HELD).
     /// A gap between the late fills of a time that retention had deleted before the reader began does not count.
     pub fn not_held(&self) -> u64 {
         self.0.not_held
@@ -254,7 +255,7 @@ impl HistoryReader {
         &self.0.warnings
     }
 
-    /// As [`Answer::warnings`](crate::store::Answer::warnings), for the time from the reader's beginning until it was opened.
+    /// As [`Answer::warnings`](sluice_store::Answer::warnings), for the time from the reader's beginning until it was opened.
     /// Gaps between two messages of the reader are left out, and so are the times that it returns as [`HistoryError::Outage`].
     /// The reader adds a line when a repair stores messages that it does not return, because it has passed their place.
     pub fn store_warnings(&self) -> &[String] {

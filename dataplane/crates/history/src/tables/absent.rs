@@ -6,11 +6,12 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use sluice_base::units::NANOS_PER_SECOND;
+use sluice_store::{Selection, StoreError, StreamInfo};
+
 use super::layout::Layout;
 use super::message::unpadded;
 use super::streams::{Lookup, Streams, is_unnumbered};
-use crate::store::{Selection, StoreError, StreamInfo};
-use crate::units::NANOS_PER_SECOND;
 
 /// Most symbols that a message names, because it must fit into a header of HTTP.
 const NAMED_MAX: usize = 100;

@@ -3,6 +3,10 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use sluice_store::coverage::FileNotes;
+use sluice_store::scan::Damage;
+use sluice_store::{Answer, Selection, StoreError};
+
 use super::absent::{AbsentSymbols, Reading};
 use super::cells::{Fields, Rows};
 use super::collector::Collector;
@@ -11,9 +15,6 @@ use super::filter::Filter;
 use super::layout::Layout;
 use super::market::{MarketAnswer, MarketTable};
 use super::schemas::Schemas;
-use crate::store::coverage::FileNotes;
-use crate::store::scan::Damage;
-use crate::store::{Answer, Selection, StoreError};
 
 /// Most rows of a batch, and about its most bytes.
 const BATCH_ROWS: usize = 128 * 1024;
@@ -31,7 +32,7 @@ const FORESEEN_RECORDS: u64 = 1 << 10;
 /// The messages of one type in a store, as rows. They are complete if [`TableAnswer::step`] returns no damage and no error.
 ///
 /// ```
-/// # use sluice_history as sluice;
+/// # mod sluice { pub use {sluice_base::units, sluice_history::history, sluice_store as store}; }
 /// use sluice::store::{RecordMeta, Selection, SyncSettings, SyncStore};
 /// use sluice::history::{Schemas, TableAnswer, Value};
 /// use sluice::units::{Side, StreamId};

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use sluice_base::wire::tri::{FLAG_REPAIRED, RecordHeader};
+
 use super::cells::{Cells, Rows};
 use super::columns::{OWN, Table};
 use super::fields::{self, Extent};
 use super::schema::Template;
 use super::stream::{Part, Stream, hash_of, send_time};
-use crate::wire::tri::{FLAG_REPAIRED, RecordHeader};
 
 /// Most messages that wait, and about their most bytes. They stay in the CPU's first cache while each column reads them.
 const WAITING_MAX: usize = 256;

@@ -3,6 +3,9 @@
 use std::sync::Arc;
 
 use foldhash::HashMap;
+use sluice_store::RecordKind;
+#[cfg(feature = "cli")]
+use sluice_store::{Answer, FoundRecord, StoreError, StreamInfo};
 
 use super::cells::{Fields, Rows};
 use super::columns::OWN;
@@ -13,9 +16,6 @@ use super::schemas::{BuiltIn, Owner, Schemas};
 use super::stream::Stream;
 #[cfg(feature = "cli")]
 use super::streams::{Lookup, Streams};
-use crate::store::RecordKind;
-#[cfg(feature = "cli")]
-use crate::store::{Answer, FoundRecord, StoreError, StreamInfo};
 
 /// Most streams that it remembers. Then it begins again.
 const STREAMS_MAX: usize = 4_096;

@@ -6,8 +6,7 @@ use std::path::Path;
 
 use flate2::bufread::MultiGzDecoder;
 use foldhash::HashMap;
-
-use crate::text_file;
+use sluice_base::text_file;
 
 /// The digits after the point in NYSE's quoted prices.
 pub(super) const NYSE_SCALE: u8 = 6;

@@ -2,6 +2,12 @@
 
 use std::sync::Arc;
 
+use sluice_base::units::counted;
+use sluice_base::wire::framing::iextp;
+use sluice_base::wire::tri::RecordHeader;
+use sluice_store::scan::Damage;
+use sluice_store::{Answer, FoundRecord, RecordKind, StoreError, StreamInfo, parse_key, whole_file};
+
 use super::absent::{AbsentSymbols, Reading};
 use super::columns::{Column, SYMBOLS, Table, Type};
 use super::layout::{Layout, Source};
@@ -11,11 +17,6 @@ use super::stream::{Part, Stream, send_time};
 use super::streams::{Lookup, Streams};
 use super::symbols::{Symbols, Verdict, trimmed};
 use super::tally::Tally;
-use crate::store::scan::Damage;
-use crate::store::{Answer, FoundRecord, RecordKind, StoreError, StreamInfo, parse_key, whole_file};
-use crate::units::counted;
-use crate::wire::framing::iextp;
-use crate::wire::tri::RecordHeader;
 
 /// The tables that a store with these streams can have.
 #[cfg(feature = "cli")]

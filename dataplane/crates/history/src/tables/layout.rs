@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+use sluice_base::wire::framing;
+use sluice_base::wire::framing::segment::Protocol;
+use sluice_runtime::values::near;
+use sluice_store::{StoreError, StreamInfo, parse_key};
+
 use super::columns::{ALL, BOOK, CONTENT, Column, OTHER, OWN, Role, SYMBOLS, TRADES, Table, Type};
 use super::schema::{Block, Content, Encoding, Field, Header, Schema, Template, Word};
 use super::schemas::{BuiltIn, Owner, Schemas, loose, protocols};
-use crate::store::{StoreError, StreamInfo, parse_key};
-use crate::values::near;
-use crate::wire::framing;
-use crate::wire::framing::segment::Protocol;
 
 /// Names that no table of messages may have: the fixed tables, and a printed view.
 const TABLES_TAKEN: [&str; 5] = ["other", "unplaced", "ranges", "symbols", "gaps"];

@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
 
+use sluice_base::sys::file::read_small;
+use sluice_base::text_file;
+use sluice_base::wire::framing::iextp;
+use sluice_base::wire::framing::segment::Protocol;
+use sluice_store::{StoreError, StreamInfo, parse_key};
+
 use super::definition_files::DefinitionFiles;
 use super::schema::{self, Rules, Schema};
-use crate::store::{StoreError, StreamInfo, parse_key};
-use crate::sys::file::read_small;
-use crate::text_file;
-use crate::wire::framing::iextp;
-use crate::wire::framing::segment::Protocol;
 
 /// Most bytes of a schema. The largest of the venues have about 1 MiB.
 const BYTES_MAX: u64 = 16 << 20;
@@ -66,7 +67,7 @@ impl Schemas {
     /// [`StoreError::Unsupported`] with the line and the cause. Also if another file has the same id and version.
     pub fn add_file(&mut self, path: &Path) -> Result<(), StoreError> {
         let (owner, path) = Schemas::owner_and_file(path);
-        let name = crate::values::local(path).map_err(StoreError::Unsupported)?.display().to_string();
+        let name = sluice_runtime::values::local(path).map_err(StoreError::Unsupported)?.display().to_string();
         let bytes = read_small(path, BYTES_MAX).map_err(|error| refusal(&name, error))?;
         self.add(&name, &bytes, owner.map_or(Owner::Input, |owner| Owner::Named(owner.into())), false)
     }
@@ -76,7 +77,7 @@ impl Schemas {
     /// # Errors
     /// [`StoreError::Unsupported`] with the line and the cause.
     pub fn add_definitions(&mut self, path: &Path) -> Result<(), StoreError> {
-        let name = crate::values::local(path).map_err(StoreError::Unsupported)?.display().to_string();
+        let name = sluice_runtime::values::local(path).map_err(StoreError::Unsupported)?.display().to_string();
         let added = Arc::make_mut(&mut self.definitions).add_file(path);
         added.map_err(|what| StoreError::Unsupported(format!("definitions {name}: {what}")))
     }

@@ -1,15 +1,16 @@
 //! A stream of a store or a ring: cuts its records into messages.
 
+use sluice_base::wire::framing::field::Field;
+use sluice_base::wire::framing::plan::Plan;
+use sluice_base::wire::framing::segment::{Framing, Messages, Protocol};
+use sluice_base::wire::tri::RecordHeader;
+use sluice_store::{NO_TIME, RecordKind, is_unplaced, parse_key, split_run};
+
 use super::cells::Rows;
 use super::columns::{OTHER, OWN, UNPLACED};
 use super::layout::Layout;
 use super::message::{Message, Unread};
 use super::schema::Template;
-use crate::store::{NO_TIME, RecordKind, is_unplaced, parse_key, split_run};
-use crate::wire::framing::field::Field;
-use crate::wire::framing::plan::Plan;
-use crate::wire::framing::segment::{Framing, Messages, Protocol};
-use crate::wire::tri::RecordHeader;
 
 /// What a record of the stream holds.
 #[derive(Clone, Copy, Debug)]
@@ -253,7 +254,7 @@ pub(super) fn hash_of(bytes: &[u8]) -> i32 {
 /// Empty in a build that reads no frames.
 fn udp_payload(frame: &[u8]) -> &[u8] {
     #[cfg(feature = "capture")]
-    if let Ok(view) = crate::wire::packet::udp(frame, crate::wire::packet::LinkType::Ethernet) {
+    if let Ok(view) = sluice_base::wire::packet::udp(frame, sluice_base::wire::packet::LinkType::Ethernet) {
         return view.payload;
     }
     &frame[..0]

@@ -5,15 +5,16 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use sluice_base::wire::framing::plan::Plan;
+use sluice_base::wire::framing::segment::Protocol;
+use sluice_store::coverage::FileNotes;
+use sluice_store::scan::Damage;
+use sluice_store::{Answer, FoundRecord, RecordKind, Selection, StoreError, StreamInfo, is_unplaced, parse_key};
+
 use super::layout::{Family, Layout, Source, header_fields};
 use super::message::Unread;
 use super::schemas::BuiltIn;
 use super::stream::Stream;
-use crate::store::coverage::FileNotes;
-use crate::store::scan::Damage;
-use crate::store::{Answer, FoundRecord, RecordKind, Selection, StoreError, StreamInfo, is_unplaced, parse_key};
-use crate::wire::framing::plan::Plan;
-use crate::wire::framing::segment::Protocol;
 
 /// The first records of a stream that show whether a schema fits it.
 const SAMPLED: usize = 256;

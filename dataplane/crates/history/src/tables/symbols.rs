@@ -9,6 +9,10 @@ use std::collections::{BTreeSet, HashMap};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use sluice_base::units::{NANOS_PER_SECOND, counted};
+use sluice_store::scan::Damage;
+use sluice_store::{Answer, Selection, StoreError, StreamInfo, whole_file};
+
 use super::absent::{place_of, unknown_in};
 use super::layout::Layout;
 use super::message::{Instrument, Message, Unread};
@@ -16,9 +20,6 @@ use super::repeats::Repeats;
 use super::schema::Template;
 use super::stream::{Stream, name_and_run, send_time};
 use super::streams::{Lookup, Streams, is_unnumbered};
-use crate::store::scan::Damage;
-use crate::store::{Answer, Selection, StoreError, StreamInfo, whole_file};
-use crate::units::{NANOS_PER_SECOND, counted};
 
 /// Most numbers in memory, with about 100 bytes each. OPRA has 2 million instruments.
 const NUMBERS_MAX: usize = 4_000_000;

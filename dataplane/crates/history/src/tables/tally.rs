@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use sluice_base::units::counted;
+
 use super::layout::Layout;
 use super::message::Unread;
 use super::stream::Part;
-use crate::units::counted;
 
 /// Most versions that a warning names. They come from the network.
 const VERSIONS_MAX: usize = 8;

@@ -1,6 +1,6 @@
 //! Known bugs of drivers, from public reports. They were not measured here. The limits of drivers are in `sys::xdp::drivers`.
 
-pub use crate::sys::xdp::drivers::{Release, note_of};
+pub use sluice_base::sys::xdp::drivers::{Release, note_of};
 
 /// A kernel and driver with a known bug.
 pub struct DriverBug {

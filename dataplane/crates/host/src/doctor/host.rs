@@ -5,11 +5,11 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
+use sluice_base::sys::net::ethtool::{Channels, Coalescing, Driver, Feature, Rings, XdpFeatures};
+use sluice_base::sys::net::steering::FlowRule;
+use sluice_base::sys::process::host::{NicClock, WallClock};
 
 use crate::needs::verdict::Quotas;
-use crate::sys::net::ethtool::{Channels, Coalescing, Driver, Feature, Rings, XdpFeatures};
-use crate::sys::net::steering::FlowRule;
-use crate::sys::process::host::{NicClock, WallClock};
 
 /// Why a value is unknown.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize, Serialize)]
@@ -279,8 +279,8 @@ pub struct Link {
     pub xdp_is_own: bool,
     /// IPv4 and IPv6 addresses.
     pub addresses: Vec<IpAddr>,
-    #[serde(skip_serializing_if = "crate::sys::net::admitted::Admitted::is_nothing")]
-    pub(crate) admitted: crate::sys::net::admitted::Admitted,
+    #[serde(skip_serializing_if = "sluice_base::sys::net::admitted::Admitted::is_nothing")]
+    pub(crate) admitted: sluice_base::sys::net::admitted::Admitted,
     /// The ports that run a native XDP program in its place.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) xdp_ports: Option<Vec<String>>,

@@ -6,22 +6,24 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use sluice_base::sys::file;
+use sluice_base::sys::net::interface::Interface;
+use sluice_base::sys::process::host::WallClock;
+use sluice_base::sys::process::{cpu, host};
+use sluice_base::sys::xdp::drivers::DriverFacts;
+use sluice_base::sys::xdp::program::{
+    BpfError, Destination, XdpProgram, XdpSettings, is_own_program, lacking_capabilities,
+};
+use sluice_base::sys::xdp::socket::{XskError, XskQueue, XskSettings, ZeroCopy};
+use sluice_base::units::AreaId;
+use sluice_runtime::config::Config;
 
 use super::cpu_list;
 use super::host::{
     BackendTrial, Directory, DriverInfo, Link, ProgramTrial, ReadError, Reading, ServiceState, Trial, unread,
 };
-use crate::config::Config;
 use crate::needs;
 use crate::needs::verdict::Quotas;
-use crate::sys::file;
-use crate::sys::net::interface::Interface;
-use crate::sys::process::host::WallClock;
-use crate::sys::process::{cpu, host};
-use crate::sys::xdp::drivers::DriverFacts;
-use crate::sys::xdp::program::{BpfError, Destination, XdpProgram, XdpSettings, is_own_program, lacking_capabilities};
-use crate::sys::xdp::socket::{XskError, XskQueue, XskSettings, ZeroCopy};
-use crate::units::AreaId;
 
 /// The version of `calls.json`.
 const FORMAT: u32 = 1;
@@ -155,11 +157,11 @@ impl SyscallData {
             irqbalance_banned: banned.unwrap_or_else(unread),
             service: None,
             backend: Some(
-                crate::sys::io_uring::backend()
+                sluice_base::sys::io_uring::backend()
                     .refusal()
                     .map_or(BackendTrial::IoUring, |why| BackendTrial::Epoll(why.into())),
             ),
-            multi_buffer: crate::sys::xdp::trial::has_multi_buffer(),
+            multi_buffer: sluice_base::sys::xdp::trial::has_multi_buffer(),
             quotas: Quotas::default(),
         }
     }
@@ -250,11 +252,12 @@ fn trial_bind(interface: &Interface, forced: bool) -> Trial {
     if let Some((mode, program)) = interface.xdp {
         return Trial::LeftAlone(format!("XDP program {program} is attached ({})", mode.label()));
     }
-    let frames =
-        match crate::sys::xdp::frame_size::FrameRequest::default().choose(&DriverFacts::of(interface), interface.mtu) {
-            Ok(frames) => frames,
-            Err(refusal) => return Trial::Refused(refusal.message(&interface.name)),
-        };
+    let frames = match sluice_base::sys::xdp::frame_size::FrameRequest::default()
+        .choose(&DriverFacts::of(interface), interface.mtu)
+    {
+        Ok(frames) => frames,
+        Err(refusal) => return Trial::Refused(refusal.message(&interface.name)),
+    };
     let settings = XskSettings {
         frame_count: TRIAL_FRAMES,
         fill_ring: TRIAL_RING,

@@ -1,7 +1,7 @@
 //! The memory of a feed's arbiter.
 
-use crate::capture::plan::arbiter_settings;
-use crate::config::Feed;
+use sluice_capture::plan::arbiter_settings;
+use sluice_runtime::config::Feed;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ArbiterMemory {

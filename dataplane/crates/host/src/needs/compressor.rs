@@ -1,6 +1,6 @@
 //! The CPUs and the memory of a store's compressor. `run`, `check`, `doctor` and `init` all ask here.
 
-use crate::config::{self, Config, Core, Idle, Store};
+use sluice_runtime::config::{self, Config, Core, Idle, Store};
 
 /// The zstd context at levels 1 and 2, whose tables do not grow with the block.
 const FAST_CONTEXT_BYTES: u64 = 1 << 20;

@@ -1,7 +1,8 @@
 //! Descriptors and threads.
 
+use sluice_runtime::config::{self, Config, LedgerSource};
+
 use super::{Links, compressor};
-use crate::config::{self, Config, LedgerSource};
 
 /// Descriptors of a process without a job: standard streams, signals, network links, the control server with a client, the log and
 /// the resolver. The same number again is for files that the C library opens for a moment.
@@ -30,7 +31,10 @@ const DESCRIPTORS_OF_STRANGERS: u64 = 512;
 pub fn descriptors(config: &Config, links: &Links) -> Vec<(String, u64)> {
     let mut rows = vec![
         ("the process itself".to_string(), DESCRIPTORS_OF_NOTHING),
-        (crate::units::counted(config.cores.len() as u64, "core"), config.cores.len() as u64 * DESCRIPTORS_OF_A_CORE),
+        (
+            sluice_base::units::counted(config.cores.len() as u64, "core"),
+            config.cores.len() as u64 * DESCRIPTORS_OF_A_CORE,
+        ),
     ];
     for interface in &config.interfaces {
         let each = if links.knows_queues(interface) { "its queues" } else { "one queue" };

@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
-use crate::config::{self, Config, Promiscuous, Side, Through};
-use crate::sys::net::admitted::Admitted;
+use sluice_base::sys::net::admitted::Admitted;
+use sluice_runtime::config::{self, Config, Promiscuous, Side, Through};
 
 /// A tag has 12 bits for the VLAN, so no frame has this number or a higher one.
 pub const VLANS: u16 = 1 << 12;

@@ -1,10 +1,11 @@
 //! The frames of an interface, from its section of the configuration.
 
+use sluice_base::sys::xdp::drivers::DriverFacts;
+use sluice_base::sys::xdp::frame_size::{CHUNK_BYTES, FrameChoice, FrameRefusal, FrameRequest};
+use sluice_base::sys::xdp::socket::JUMBO_SLOTS_DEFAULT;
+use sluice_runtime::config::{self, AttachMode, Config, Interface, Through, ZeroCopy};
+
 use super::reach::Reach;
-use crate::config::{self, AttachMode, Config, Interface, Through, ZeroCopy};
-use crate::sys::xdp::drivers::DriverFacts;
-use crate::sys::xdp::frame_size::{CHUNK_BYTES, FrameChoice, FrameRefusal, FrameRequest};
-use crate::sys::xdp::socket::JUMBO_SLOTS_DEFAULT;
 
 fn request(section: &Interface) -> FrameRequest {
     let libpcap = section.through == Through::Libpcap;

@@ -1,19 +1,20 @@
 //! Memory by worker. Unknown sizes, such as that of a source's ring, count with their limit in the configuration.
 
-use super::{Links, arbiter, compressor};
-use crate::capture::file_worker::FileWorker;
-use crate::capture::received::RxItem;
-use crate::capture::recover_worker::RecoverWorker;
-use crate::config::{self, Config, Feed, LedgerServe, LedgerSource, Through};
-use crate::feed::arbiter::output::StoreItem;
-use crate::ledger::archive::format::RECORD_HEADER_BYTES;
-use crate::ledger::archive::{INDEX_BYTES_PER_LEDGER, OUTSIDE_BYTES_MAX, sealed_ledgers};
-use crate::ledger::plan::{POOL_BYTES, POOL_READY_BYTES};
+use sluice_base::sys::xdp::frame::FrameToken;
+use sluice_capture::file_worker::FileWorker;
+use sluice_capture::received::RxItem;
+use sluice_capture::recover_worker::RecoverWorker;
+use sluice_feed::arbiter::output::StoreItem;
+use sluice_ledger::archive::format::RECORD_HEADER_BYTES;
+use sluice_ledger::archive::{INDEX_BYTES_PER_LEDGER, OUTSIDE_BYTES_MAX, sealed_ledgers};
+use sluice_ledger::plan::{POOL_BYTES, POOL_READY_BYTES};
 #[cfg(feature = "appliance")]
-use crate::ledger::rpc_connections_bytes;
-use crate::ring::feed::publish_worker::LinkSize;
-use crate::store::Packer;
-use crate::sys::xdp::frame::FrameToken;
+use sluice_ledger::rpc_connections_bytes;
+use sluice_ring::feed::publish_worker::LinkSize;
+use sluice_runtime::config::{self, Config, Feed, LedgerServe, LedgerSource, Through};
+use sluice_store::Packer;
+
+use super::{Links, arbiter, compressor};
 
 /// A record of a published feed: its descriptor, its metadata, its sequence word (docs/formats/ring.md).
 const PUBLISHED_RECORD_BYTES: u64 = 64;

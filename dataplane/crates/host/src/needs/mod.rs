@@ -22,13 +22,13 @@ pub use descriptors::{connections, descriptors, threads};
 pub use frames::{frames, frames_risk, sized, spare};
 pub use memory::{Kind, Memory, locked, memory, published_bytes, total};
 pub use rings::{RingRoom, rings, stored_bytes, taken_bytes};
+use sluice_base::sys::net::interface as nic;
+use sluice_base::sys::xdp::drivers::DriverFacts;
+use sluice_base::sys::xdp::frame_size::{CHUNK_BYTES, FRAME_OVERHEAD_BYTES, USUAL_MTU, frame_bytes_max};
+use sluice_runtime::config::{Config, Interface, Through};
 pub use write_buffers::MemoryRoom;
 
 use self::reach::{QUEUES_MAX, QueueChoice, Reach};
-use crate::config::{Config, Interface, Through};
-use crate::sys::net::interface as nic;
-use crate::sys::xdp::drivers::DriverFacts;
-use crate::sys::xdp::frame_size::{CHUNK_BYTES, FRAME_OVERHEAD_BYTES, USUAL_MTU, frame_bytes_max};
 
 /// The largest MTU whose frames fit the smaller chunk.
 pub const SMALL_MTU_MAX: u32 = frame_bytes_max(CHUNK_BYTES[0]) - FRAME_OVERHEAD_BYTES;
@@ -60,7 +60,7 @@ impl Links {
         let mut reaches = Vec::new();
         for section in &config.interfaces {
             let Ok(interface) = nic::Interface::find(&section.name) else { continue };
-            let generic = section.mode == crate::config::AttachMode::Generic;
+            let generic = section.mode == sluice_runtime::config::AttachMode::Generic;
             let Ok(queues) = interface.rx_queues_attached(generic) else { continue };
             let reach = Reach::of(config, section, section.opened_queues(queues), &QueueChoice::of(&interface));
             links.push((section.name.clone(), (Link { queues, mtu: interface.mtu }, DriverFacts::of(&interface))));

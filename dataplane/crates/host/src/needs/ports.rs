@@ -1,6 +1,6 @@
 //! Interfaces that hand a native XDP program to their ports, as a bond does. `run`, `check --here` and `doctor` all use this.
 
-use crate::config::{AttachMode, Interface, Stamp, ZeroCopy};
+use sluice_runtime::config::{AttachMode, Interface, Stamp, ZeroCopy};
 
 /// Why an interface works only in the generic path, and the configuration that is faster.
 pub struct OnlyGeneric {

@@ -5,14 +5,15 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use sluice_base::sys::net::ethtool::Channels;
+use sluice_base::sys::net::interface as nic;
+use sluice_base::sys::net::steering::{Astray, FlowRule, astray_from};
+use sluice_base::sys::xdp::added_queues::adds_queues;
+use sluice_base::sys::xdp::drivers::{follows_rss_table, has_fixed_queues};
+use sluice_base::units::counted;
+use sluice_runtime::config::{self, Config, Interface, Through};
+
 use super::steering::flows;
-use crate::config::{self, Config, Interface, Through};
-use crate::sys::net::ethtool::Channels;
-use crate::sys::net::interface as nic;
-use crate::sys::net::steering::{Astray, FlowRule, astray_from};
-use crate::sys::xdp::added_queues::adds_queues;
-use crate::sys::xdp::drivers::{follows_rss_table, has_fixed_queues};
-use crate::units::counted;
 
 /// More receive queues than any device has. A larger number in a captured host is wrong.
 pub(super) const QUEUES_MAX: u32 = 1 << 16;

@@ -3,8 +3,9 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use sluice_runtime::config::Config;
+
 use super::published_bytes;
-use crate::config::Config;
 
 /// One ring that `run` creates, and its size.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -27,7 +28,7 @@ impl RingRoom {
 
 /// The rings of feeds, because the file has their size. A mirror's ring has the size of its source.
 pub fn rings(config: &Config) -> Vec<RingRoom> {
-    let room = |feed: &crate::config::Feed| {
+    let room = |feed: &sluice_runtime::config::Feed| {
         let key = format!("feed \"{}\": publish", feed.name);
         Some(RingRoom { key, path: feed.publish.clone()?, bytes: published_bytes(feed) })
     };
@@ -38,7 +39,7 @@ pub fn rings(config: &Config) -> Vec<RingRoom> {
 pub fn stored_bytes(directory: &Path) -> u64 {
     /// The most files that are counted.
     const ENTRIES_MAX: usize = 100_000;
-    let mut folders = crate::store::parts_of(directory).map_or_else(|_| vec![directory.into()], |(parts, _)| parts);
+    let mut folders = sluice_store::parts_of(directory).map_or_else(|_| vec![directory.into()], |(parts, _)| parts);
     folders.push(directory.join("ledgers"));
     let entries = folders.iter().filter_map(|folder| std::fs::read_dir(folder).ok()).flatten().flatten();
     let is_segment = |entry: &std::fs::DirEntry| {

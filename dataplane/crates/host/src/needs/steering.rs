@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use crate::config::{self, Config, Feed, Interface};
-use crate::sys::net::steering::{self, Astray, FlowRule, RuleKind};
-use crate::units::counted;
+use sluice_base::sys::net::steering::{self, Astray, FlowRule, RuleKind};
+use sluice_base::units::counted;
+use sluice_runtime::config::{self, Config, Feed, Interface};
 
 /// One group of one side.
 pub struct Flow<'a> {

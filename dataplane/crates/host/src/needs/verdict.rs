@@ -4,11 +4,11 @@
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
+use sluice_base::sys::process::privilege::Capability;
+use sluice_runtime::config::{self, Config, Idle, Through};
 
 use super::compressor;
 use super::memory::PROCESS_BYTES;
-use crate::config::{self, Config, Idle, Through};
-use crate::sys::process::privilege::Capability;
 
 /// Memory that the rest of the host needs.
 const SPARE_BYTES: u64 = 512 << 20;
@@ -249,7 +249,7 @@ mod tests {
         let mut config = Config::default();
         let verdicts = |config: &Config| [9, 10, 20].map(|limit| locking(config, 10, 20, limit));
         assert_eq!(verdicts(&config), [Locking::SlowWrites, Locking::RestCanSwap, Locking::Fits]);
-        config.interfaces.push(crate::config::Interface::new("eth1".to_string()));
+        config.interfaces.push(sluice_runtime::config::Interface::new("eth1".to_string()));
         assert_eq!(verdicts(&config), [Locking::StartFails, Locking::RestCanSwap, Locking::Fits]);
     }
 }

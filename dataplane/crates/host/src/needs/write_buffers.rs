@@ -1,9 +1,10 @@
 //! Fits the default write buffers of stores into the memory of a host. It never changes a count that the file sets.
 
+use sluice_runtime::config::Config;
+
 use super::Links;
 use super::memory::{locked, memory, total};
 use super::verdict::{self, Memory, Quotas};
-use crate::config::Config;
 
 /// The memory that a start has.
 pub struct MemoryRoom {
@@ -14,7 +15,7 @@ pub struct MemoryRoom {
 }
 
 impl MemoryRoom {
-    /// Lowers the blocks until the configuration fits, at most to [`Store::default_blocks_min`](crate::config::Store::default_blocks_min).
+    /// Lowers the blocks until the configuration fits, at most to [`Store::default_blocks_min`](sluice_runtime::config::Store::default_blocks_min).
     pub fn fit_write_buffers(&self, config: &mut Config, links: &Links) {
         let wanted = config.stores.iter().filter(|store| store.has_default_blocks).map(|store| store.blocks_in_flight);
         let counts = Vec::from_iter(1..=wanted.max().unwrap_or(0));

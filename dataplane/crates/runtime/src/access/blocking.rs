@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use sluice_base::sys::clock;
+
 use super::tls::{TlsServer, TlsSession};
 use crate::access::clients::{Admitted, Connections};
-use crate::sys::clock;
 
 /// Time limit for a complete request, and for a client that reads nothing of its answer.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(30);
@@ -57,7 +58,7 @@ pub fn accept_clients<S: Service>(listener: &TcpListener, connections: &Arc<Conn
         let serve =
             move || service.serve(BlockingConnection::accept(admitted, service.tls(), S::BYTES_PER_SECOND_MIN)?);
         if let Err(error) = S::thread().spawn(serve) {
-            crate::log::warn!("a {} was disconnected: cannot start a thread: {error}", S::CLIENT);
+            sluice_base::log::warn!("a {} was disconnected: cannot start a thread: {error}", S::CLIENT);
         }
     }
 }
@@ -94,7 +95,7 @@ impl Patience {
             // A longer time is not the client's fault: this thread had no CPU.
             let took = Duration::from_nanos((clock::monotonic_ns() - begun).unsigned_abs()).min(2 * WRITE_TIME);
             if !self.note(count, took) {
-                crate::log::warn!(client = %stream.peer_addr()?, "a client was disconnected: it reads its answer too slowly");
+                sluice_base::log::warn!(client = %stream.peer_addr()?, "a client was disconnected: it reads its answer too slowly");
                 return Err(ErrorKind::TimedOut.into());
             }
         }

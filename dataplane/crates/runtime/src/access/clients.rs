@@ -6,10 +6,10 @@ use std::os::fd::AsFd;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use crate::sys::clock;
-use crate::sys::poll::{self, PollEvents};
-use crate::sys::process::usage::usage;
-use crate::units::{NANOS_PER_MILLI, NANOS_PER_SECOND};
+use sluice_base::sys::clock;
+use sluice_base::sys::poll::{self, PollEvents};
+use sluice_base::sys::process::usage::usage;
+use sluice_base::units::{NANOS_PER_MILLI, NANOS_PER_SECOND};
 
 /// Connections besides those that read files: short answers, and clients that wait.
 pub const OTHERS_MAX: usize = 64;
@@ -104,7 +104,10 @@ impl Open {
         let _ = stream.shutdown(Shutdown::Both);
         if self.logged_at.is_none_or(|at| now - at >= LOG_EVERY_NS) {
             self.logged_at = Some(now);
-            crate::log::warn!("{} connections are open: new clients replace those that send no request", self.count);
+            sluice_base::log::warn!(
+                "{} connections are open: new clients replace those that send no request",
+                self.count
+            );
         }
     }
 }

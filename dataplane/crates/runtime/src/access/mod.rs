@@ -5,12 +5,13 @@
 
 use std::path::Path;
 
+use sluice_base::sys::file::open_to_all;
+use sluice_base::units::quoted_path;
+
 #[cfg(feature = "ledger-tls")]
 use self::tls::{TlsLoadError, TlsServer};
 use self::tokens::{Tokens, TokensError};
 use crate::config::AccessKeys;
-use crate::sys::file::open_to_all;
-use crate::units::quoted_path;
 
 #[cfg(feature = "cli")]
 pub mod blocking;
@@ -92,17 +93,17 @@ impl Access {
         if let Some(tls) = &self.tls {
             match tls.reload() {
                 Ok(()) => {
-                    crate::log::info!(cert = %tls.cert().display(), "certificate read again, for new connections")
+                    sluice_base::log::info!(cert = %tls.cert().display(), "certificate read again, for new connections")
                 }
-                Err(error) => crate::log::error!("{error}; the old certificate stays in use"),
+                Err(error) => sluice_base::log::error!("{error}; the old certificate stays in use"),
             }
         }
         if let Some(tokens) = &self.tokens {
             match tokens.reload() {
                 Ok(count @ 1..) => {
-                    crate::log::info!(tokens = %tokens.path().display(), count, "tokens read again, for new connections");
+                    sluice_base::log::info!(tokens = %tokens.path().display(), count, "tokens read again, for new connections");
                 }
-                _ => crate::log::error!("{}", tokens.problem().unwrap_or_default()),
+                _ => sluice_base::log::error!("{}", tokens.problem().unwrap_or_default()),
             }
         }
         self.warn();
@@ -120,10 +121,10 @@ impl Access {
     pub fn warn(&self) {
         #[cfg(feature = "ledger-tls")]
         if let Some(warning) = self.tls.as_ref().and_then(|tls| tls::validity::warning_now(tls.cert())) {
-            crate::log::warn!("cert {warning}");
+            sluice_base::log::warn!("cert {warning}");
         }
         for warning in self.warnings() {
-            crate::log::warn!("{warning}");
+            sluice_base::log::warn!("{warning}");
         }
     }
 

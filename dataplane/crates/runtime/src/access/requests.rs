@@ -2,9 +2,10 @@
 
 use std::io::{self, ErrorKind};
 
+use sluice_base::sys::clock;
+use sluice_base::wire::http::{self, HEAD_BYTES_MAX, Refusal};
+
 use super::blocking::{BlockingConnection, SILENCE_MAX};
-use crate::sys::clock;
-use crate::wire::http::{self, HEAD_BYTES_MAX, Refusal};
 
 /// The longest body. It is `maxHTTPRequestSize` in stellar-rpc's `jsonrpc.go`.
 const BODY_BYTES_MAX: usize = 512 << 10;

@@ -9,11 +9,10 @@ use std::hint::black_box;
 use std::path::{Path, PathBuf};
 
 use sha2::{Digest, Sha256};
-
-use crate::sync::latest::Latest;
-use crate::sys::file::{SmallFileError, read_small};
-use crate::text_file;
-use crate::units::counted;
+use sluice_base::sync::latest::Latest;
+use sluice_base::sys::file::{SmallFileError, read_small};
+use sluice_base::text_file;
+use sluice_base::units::counted;
 
 /// Largest file of tokens: it holds over a thousand.
 pub const FILE_BYTES_MAX: u64 = 64 << 10;

@@ -1,9 +1,9 @@
 //! Finds the differences between two configurations, key by key.
 
 use serde_json::Value;
+use sluice_base::wire::url_secrets::without_secrets;
 
 use super::root::Config;
-use crate::wire::url_secrets::without_secrets;
 
 /// A key with another value.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -4,6 +4,10 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
+use sluice_base::wire::framing::form::{Form, FormError};
+use sluice_base::wire::framing::known;
+use sluice_base::wire::framing::plan::Plan;
+use sluice_base::wire::framing::segment::Protocol;
 
 use super::capture::protocols::{FeedProtocol, find, nearest};
 use super::capture::side::Side;
@@ -17,10 +21,6 @@ use super::ready::Ready;
 use super::report::Report;
 use super::ring::Ring;
 use crate::values::near;
-use crate::wire::framing::form::{Form, FormError};
-use crate::wire::framing::known;
-use crate::wire::framing::plan::Plan;
-use crate::wire::framing::segment::Protocol;
 
 /// The complete configuration.
 #[derive(Clone, PartialEq, Debug, Default, Deserialize, Serialize)]

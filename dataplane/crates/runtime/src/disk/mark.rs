@@ -6,7 +6,7 @@ use std::fs::{File, Metadata};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use crate::sys::marks;
+use sluice_base::sys::marks;
 
 const NAME: &CStr = c"user.sluice.output";
 /// The mark of a file that is being written.

@@ -242,7 +242,7 @@ impl Output {
             Some(identity) if crate::disk::destination::identity(&partial.target) == Some(identity) => {
                 std::fs::rename(&partial.path, &partial.target)
             }
-            _ => crate::sys::marks::rename_new(&partial.path, &partial.target),
+            _ => sluice_base::sys::marks::rename_new(&partial.path, &partial.target),
         };
         if let Err(error) = renamed {
             // Dropping `partial` locks the list again.
@@ -259,7 +259,7 @@ impl Output {
         open.retain(|path| *path != partial.path);
         partial.finished = true;
         drop(open);
-        crate::sys::durable::sync_name(&partial.target).map_err(|error| OutputError::Io { path, error }.into())
+        sluice_base::sys::durable::sync_name(&partial.target).map_err(|error| OutputError::Io { path, error }.into())
     }
 }
 

@@ -8,10 +8,9 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
-
-use crate::sys::io_uring::CoreRing;
-use crate::sys::process::cpu::Event;
-use crate::sys::process::{privilege, signal};
+use sluice_base::sys::io_uring::CoreRing;
+use sluice_base::sys::process::cpu::Event;
+use sluice_base::sys::process::{privilege, signal};
 
 type Job<T> = Box<dyn FnOnce() -> T + Send>;
 

@@ -4,8 +4,8 @@ use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::http_get::{self, TimedStream};
-use crate::wire::http;
+use sluice_base::http_get::{self, TimedStream};
+use sluice_base::wire::http;
 
 /// Time limit from the connection to the last byte of the answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,8 +1,7 @@
 //! Reads fields of a status. A field that is missing or has another type is empty, and no error.
 
 use serde_json::Value;
-
-pub use crate::units::counted;
+pub use sluice_base::units::counted;
 
 /// A list's items; none where it is no list.
 pub fn items(value: &Value) -> &[Value] {

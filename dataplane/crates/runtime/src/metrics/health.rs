@@ -12,12 +12,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use sluice_base::sys::clock;
 
 use self::growth::GrownCounts;
 use crate::metrics::health_sign::{HealthReason, Level, Sign, SignRule};
 use crate::metrics::loop_counter::LoopCounter;
 use crate::metrics::table::{Metric, Sample, Source, Sources};
-use crate::sys::clock;
 
 /// How often the signs are checked.
 pub const LOOK_EVERY: Duration = Duration::from_millis(250);
@@ -247,18 +247,18 @@ fn reason_of(watched: &Watched, now: i64) -> Option<Reason> {
 fn tell(changes: &Changes) {
     for reason in &changes.began {
         match reason.reason.level() {
-            Level::Unhealthy => crate::log::error!(reason = reason.reason.label(), "unhealthy: {}", reason.what),
+            Level::Unhealthy => sluice_base::log::error!(reason = reason.reason.label(), "unhealthy: {}", reason.what),
             _ if matches!(reason.reason, HealthReason::RecoverFails | HealthReason::SpareQueue)
                 || reason.reason.is_of_interface() =>
             {
-                crate::log::warn!(reason = reason.reason.label(), "{}", reason.what);
+                sluice_base::log::warn!(reason = reason.reason.label(), "{}", reason.what);
             }
-            _ => crate::log::info!(reason = reason.reason.label(), "{}", reason.what),
+            _ => sluice_base::log::info!(reason = reason.reason.label(), "{}", reason.what),
         }
     }
     for reason in &changes.ended {
         let seconds = reason.for_ns / SECOND;
-        crate::log::info!(reason = reason.reason.label(), seconds, count = reason.count, "over: {}", reason.what);
+        sluice_base::log::info!(reason = reason.reason.label(), seconds, count = reason.count, "over: {}", reason.what);
     }
 }
 

@@ -5,8 +5,7 @@
 use std::collections::VecDeque;
 
 use serde_json::{Value, json};
-
-use crate::units::NANOS_PER_SECOND;
+use sluice_base::units::NANOS_PER_SECOND;
 
 /// The time between two samples.
 pub(super) const STEP_NS: i64 = NANOS_PER_SECOND;

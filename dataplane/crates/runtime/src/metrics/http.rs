@@ -9,8 +9,8 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::sys::clock;
-use crate::sys::poll::{self, POLLED_MAX, PollEvents};
+use sluice_base::sys::clock;
+use sluice_base::sys::poll::{self, POLLED_MAX, PollEvents};
 
 /// Longest request head: a browser's is about 1 KiB, a scraper's less.
 const REQUEST_BYTES_MAX: usize = 8 << 10;
@@ -246,8 +246,9 @@ impl Client {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::sync::atomic::{AtomicBool, Ordering};
+
+    use super::*;
 
     const BODY_BYTES: usize = 4 << 20;
     /// Far above what anything here takes, and far below what 15 slow clients in turn would.

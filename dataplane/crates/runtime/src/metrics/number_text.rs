@@ -1,6 +1,6 @@
 //! Numbers, sizes and durations as texts show them.
 
-use crate::measure::histogram::{LONGEST_NS, three_digits};
+use sluice_base::measure::histogram::{LONGEST_NS, three_digits};
 
 /// 1234567 as `1,234,567`.
 pub fn grouped(value: u64) -> String {

@@ -6,12 +6,12 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use serde_json::{Value, json};
+use sluice_base::sys::clock::{self, Discipline, StepWatch};
+use sluice_base::sys::io_uring::backend;
+use sluice_base::sys::process::{host, usage as own};
+use sluice_base::units::NANOS_PER_SECOND;
 
 use crate::metrics::table::{Metric, Sample, Source};
-use crate::sys::clock::{self, Discipline, StepWatch};
-use crate::sys::io_uring::backend;
-use crate::sys::process::{host, usage as own};
-use crate::units::NANOS_PER_SECOND;
 
 /// How often the clock is checked. Each check makes two system calls.
 const CLOCK_EVERY_NS: i64 = NANOS_PER_SECOND;
@@ -210,7 +210,7 @@ impl ClockWatch {
             view.last_step_ns = stepped_ns;
             view.stepped_ns += stepped_ns.unsigned_abs();
             let seconds = stepped_ns as f64 / 1e9;
-            crate::log::warn!(
+            sluice_base::log::warn!(
                 seconds,
                 steps = view.steps,
                 "the wall clock was set: do not compare times from before and after"
@@ -222,7 +222,7 @@ impl ClockWatch {
             && !was_refused
             && let Err(error) = discipline
         {
-            crate::log::error!(
+            sluice_base::log::error!(
                 %error,
                 "adjtimex is not allowed: sluice cannot see whether the clock is synchronised; allow adjtimex and clock_adjtime in the system call filter"
             );

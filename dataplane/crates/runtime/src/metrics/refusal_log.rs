@@ -6,7 +6,7 @@ use std::fmt::Arguments;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
-use crate::units::NANOS_PER_SECOND;
+use sluice_base::units::NANOS_PER_SECOND;
 
 /// Least time between two lines. Anyone who reaches the port can cause a refusal.
 const PAUSE_NS: i64 = NANOS_PER_SECOND;
@@ -30,7 +30,7 @@ impl RefusalLog {
 
         let take_turn = |due_ns| (now >= due_ns).then_some(now + PAUSE_NS);
         if self.next_line_ns.try_update(Ordering::Relaxed, Ordering::Relaxed, take_turn).is_ok() {
-            crate::log::warn!(peer = %peer.to_canonical(), total, "refused a client {cause}");
+            sluice_base::log::warn!(peer = %peer.to_canonical(), total, "refused a client {cause}");
         }
     }
 

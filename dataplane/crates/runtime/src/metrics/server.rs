@@ -13,15 +13,15 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
+use sluice_base::sys::clock;
+use sluice_base::sys::net::tcp;
+use sluice_base::sys::process::{host, privilege};
 
 use super::health::{self, HealthBoard, Reason, Stage};
 use super::history::{self, RateHistory};
 use super::http::{Answer, HttpServer, Request};
 use super::page;
 use crate::metrics::table::{Kind, Sample, Sources};
-use crate::sys::clock;
-use crate::sys::net::tcp;
-use crate::sys::process::{host, privilege};
 
 /// How long the thread waits for clients before it checks whether it must stop.
 const TURN_WAIT: Duration = Duration::from_millis(50);
@@ -299,12 +299,13 @@ fn render(samples: Vec<Sample>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::metrics::health_sign::{HealthReason, Sign, SignRule};
-    use crate::metrics::table::Source;
     use std::io::{Read, Write};
     use std::net::TcpStream;
     use std::sync::atomic::AtomicU64;
+
+    use super::*;
+    use crate::metrics::health_sign::{HealthReason, Sign, SignRule};
+    use crate::metrics::table::Source;
 
     /// A job of two queues that loses what `lost` says.
     struct Job {

@@ -2,11 +2,11 @@
 //!
 //! Never does: grow with the number of healthy queues, groups or streams. [`super::tables`] lists those.
 
-use crate::units::size_text;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use serde_json::Value;
+use sluice_base::units::size_text;
 
 use super::fields::{items, lost_on_every_side, number, word};
 use super::health_sign::{HealthReason, weak_percent};

@@ -2,10 +2,11 @@
 
 use std::sync::{Arc, Mutex};
 
+use sluice_base::sys::clock;
+
 use super::health_sign::Sign;
 use super::history::Count;
 use super::loss::{self, Dated, DayStart, Loss, LossBook};
-use crate::sys::clock;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {

@@ -3,11 +3,11 @@
 use std::fmt::Write;
 
 use serde_json::Value;
+use sluice_base::units::counted;
 
 use super::fields::{addresses, is_replaced, items, lost_on_every_side, number, word};
 pub use super::number_text::{bucketed, nanos};
 use super::text as lines;
-use crate::units::counted;
 
 pub fn status(status: &Value) -> String {
     let mut text = String::new();
@@ -351,7 +351,7 @@ fn recover(requests: &Value, text: &mut String) {
         text,
         "  recover: {}, {} received, {unanswered} unanswered, {not_asked} not asked for, {unrequested} unrequested and left out{}",
         counted(sent, "request"),
-        crate::units::counted(messages, "message"),
+        sluice_base::units::counted(messages, "message"),
         round_trip.unwrap_or_default()
     );
 }

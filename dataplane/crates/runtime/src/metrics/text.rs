@@ -1,10 +1,10 @@
 //! Lines of text that `sluice stat` and `sluice top` share.
 
 use serde_json::Value;
+use sluice_base::units::size_text;
 
 use super::fields::{items, number, word};
 use crate::metrics::number_text::{ahead_or_behind, grouped, lasting, nanos};
-use crate::units::size_text;
 use crate::values::day::instant;
 
 /// The process: its user, version and use of the host.
@@ -51,7 +51,9 @@ pub fn clock(status: &Value) -> Option<(String, bool)> {
     };
     let steps = match number(&clock["steps"]) {
         0 => "never stepped".into(),
-        steps => format!("stepped {}, last by {} s", crate::units::counted(steps, "time"), clock["last_step_seconds"]),
+        steps => {
+            format!("stepped {}, last by {} s", sluice_base::units::counted(steps, "time"), clock["last_step_seconds"])
+        }
     };
     let mut line = format!("clock {kept}{off}; {tai}; {steps}");
     let nics = items(&status["nic_clocks"]);
@@ -179,8 +181,9 @@ pub fn reader_lags(status: &Value) -> Vec<(&str, String)> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn bounds_are_told_by_their_keys() {

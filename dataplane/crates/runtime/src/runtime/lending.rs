@@ -1,11 +1,12 @@
 //! A store that lends its open block to the lanes of an arbiter on its core. The trait is here because no job uses another job.
 
+use sluice_base::sys::xdp::frame::FrameToken;
+use sluice_base::units::{CaptureClock, Side};
+use sluice_base::wire::output::StoreItem;
+use sluice_base::wire::packet::lent::LentFrame;
+use sluice_base::wire::tri::fill::loan::Loan;
+
 use super::link::LinkSender;
-use crate::sys::xdp::frame::FrameToken;
-use crate::units::{CaptureClock, Side};
-use crate::wire::output::StoreItem;
-use crate::wire::packet::lent::LentFrame;
-use crate::wire::tri::fill::loan::Loan;
 
 /// Lanes use it only while their link to the store is empty. So the order of the records stays the same.
 pub trait LendingStore {

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use crate::sync::parked::Parked;
-use crate::sys::process::cpu::Event;
+use sluice_base::sync::parked::Parked;
+use sluice_base::sys::process::cpu::Event;
 
 /// How a core is woken: a flag that it sets before it sleeps and an eventfd that its io_uring polls.
 #[derive(Debug)]

@@ -2,9 +2,10 @@
 
 use std::sync::atomic::Ordering;
 
-use crate::log;
+use sluice_base::log;
+use sluice_base::sys::process::cpu::Thread;
+
 use crate::metrics::loop_counter::LoopCounter;
-use crate::sys::process::cpu::Thread;
 
 /// A core that has a CPU.
 pub(super) struct Pinned {

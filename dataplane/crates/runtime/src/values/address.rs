@@ -2,9 +2,10 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 
+use sluice_base::sys::net::dns;
+use sluice_base::sys::process::host;
+
 use super::shown;
-use crate::sys::net::dns;
-use crate::sys::process::host;
 
 /// The advice for a text that is not an address.
 const EXAMPLE: &str = "write an address such as 10.0.0.5, the name of an interface, or the name of a host";
@@ -127,8 +128,9 @@ fn is_host_name(text: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     #[test]
     fn addresses_interfaces_and_hosts_are_taken() {

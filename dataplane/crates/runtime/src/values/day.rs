@@ -5,8 +5,7 @@ use std::str::FromStr;
 
 use jiff::civil::{Date, date};
 use jiff::{SignedDuration, Timestamp};
-
-use crate::units::NANOS_PER_SECOND;
+use sluice_base::units::NANOS_PER_SECOND;
 
 pub const DAY_NS: i64 = 86_400 * NANOS_PER_SECOND;
 const EPOCH: Date = date(1970, 1, 1);

@@ -45,7 +45,7 @@ const SHOWN_MAX: usize = 60;
 
 /// A wrong text for a message: in quotes, shortened, with invisible characters made visible.
 fn shown(text: &str) -> String {
-    let text = crate::wire::url_secrets::without_secrets(text);
+    let text = sluice_base::wire::url_secrets::without_secrets(text);
     let cut: String = text.chars().take(SHOWN_MAX).collect();
     let more = if cut.len() < text.len() { "…" } else { "" };
     format!("\"{}{more}\"", cut.escape_debug())

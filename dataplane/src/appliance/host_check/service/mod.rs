@@ -11,18 +11,19 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use sluice_base::sys::process::privilege::{self, Identity, Rights};
+use sluice_base::sys::process::{cpu, host};
+use sluice_host::doctor::cpu_list;
+use sluice_host::doctor::host::{Limit, Process, ServiceState};
+use sluice_host::needs::verdict::Quotas;
+use sluice_runtime::config::{self, Config, ConfigError, LedgerSource, Through};
+use sluice_runtime::values;
+
 use self::sandbox::Sandbox;
 use self::unit::Unit;
 use super::HostProblems;
 use super::holder::{self, Holder};
 use crate::appliance::exit::Exit;
-use crate::config::{self, Config, ConfigError, LedgerSource, Through};
-use crate::doctor::cpu_list;
-use crate::doctor::host::{Limit, Process, ServiceState};
-use crate::needs::verdict::Quotas;
-use crate::sys::process::privilege::{self, Identity, Rights};
-use crate::sys::process::{cpu, host};
-use crate::values;
 
 pub(crate) const UNIT: &str = "sluice.service";
 
@@ -115,7 +116,7 @@ impl Service {
         let mut config = self.with_variables(|| config::load_here(path))?;
         anchor(&mut config, &self.directory);
         if let Some(serve) = config.ledger.serve.as_mut().filter(|serve| serve.source == LedgerSource::Captive) {
-            let name = serve.core_binary.clone().unwrap_or_else(|| crate::ledger::source::captive::BINARY.into());
+            let name = serve.core_binary.clone().unwrap_or_else(|| sluice_ledger::source::captive::BINARY.into());
             let directories = std::env::split_paths(&self.variables["PATH"]);
             let found = directories.map(|directory| directory.join(&name)).find(|path| path.is_file());
             serve.core_binary = Some(found.unwrap_or(name));
@@ -162,7 +163,7 @@ impl Service {
         let bits = holder::status(1, "CapEff").and_then(|bits| u64::from_str_radix(&bits, 16).ok());
         let may_raise = bits.is_none_or(|bits| bits >> privilege::Capability::SysResource as u32 & 1 == 1);
         let limits = fs::read_to_string("/proc/1/limits").unwrap_or_default();
-        let own = crate::doctor::collect::limit_of(&limits, row).map_or(u64::MAX, |limit| limit.hard);
+        let own = sluice_host::doctor::collect::limit_of(&limits, row).map_or(u64::MAX, |limit| limit.hard);
         if may_raise { wanted } else { wanted.min(own) }
     }
 

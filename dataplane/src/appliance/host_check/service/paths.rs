@@ -3,12 +3,13 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use sluice_base::sys::file;
+use sluice_base::sys::process::privilege::{self, Barrier, Rights};
+use sluice_base::units::{quoted, quoted_path};
+
 use super::sandbox::Access;
 use super::{Service, UNIT};
 use crate::appliance::directories::{self, OutputDirectory};
-use crate::sys::file;
-use crate::sys::process::privilege::{self, Barrier, Rights};
-use crate::units::{quoted, quoted_path};
 
 /// How the service uses an existing file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

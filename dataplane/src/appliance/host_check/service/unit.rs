@@ -1,12 +1,13 @@
 //! The settings of a systemd unit with its drop-ins. systemd is asked for them. If it does not answer, its files are read: without
 //! D-Bus it answers only root.
 
-use crate::sys::process::spawn;
-use crate::text_file;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+
+use sluice_base::sys::process::spawn;
+use sluice_base::text_file;
 
 /// The directories of system units, by falling priority (systemd.unit(5), "Unit File Load Path").
 const DIRECTORIES: [&str; 11] = [

@@ -1,17 +1,17 @@
 //! The gaps of `feed arbitrate` as CSV.
 
 use foldhash::HashMap;
+use sluice_base::units::Side;
+use sluice_base::wire::framing::segment::SessionKey;
+use sluice_feed::arbiter::SUM_OF_ENDED;
+use sluice_feed::gap::edges::GapTimes;
+use sluice_feed::intervals;
 
 use crate::cli::Failure;
-use crate::feed::arbiter::SUM_OF_ENDED;
-use crate::feed::gap::edges::GapTimes;
-use crate::feed::intervals;
 use crate::offline::arbitrate::merge::Found;
 use crate::offline::arbitrate::report::NamedStream;
 use crate::offline::gap_rows::{ALL, GapRows, Source};
 use crate::offline::sides::listed;
-use crate::units::Side;
-use crate::wire::framing::segment::SessionKey;
 
 /// Prints the gaps of each side of each stream, then those of both. Returns whether these are all.
 pub fn print(streams: &[NamedStream], found: &Found) -> Result<bool, Failure> {

@@ -8,12 +8,15 @@ mod summary;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use sluice_base::units::counted;
+use sluice_feed::arbiter::{WINDOW_MESSAGES_DEFAULT, WINDOW_MESSAGES_MAX};
+use sluice_feed::session_runs::JUMP_MAX_DEFAULT;
+use sluice_feed::split::{ExpectedLoss, TRUTH_FORMAT};
+use sluice_runtime::config::Feed;
+use sluice_runtime::values;
+
 use crate::cli::input_flags::{NamedGroups, TrailerArg};
 use crate::cli::{Exit, Failure, Outcome};
-use crate::config::Feed;
-use crate::feed::arbiter::{WINDOW_MESSAGES_DEFAULT, WINDOW_MESSAGES_MAX};
-use crate::feed::session_runs::JUMP_MAX_DEFAULT;
-use crate::feed::split::{ExpectedLoss, TRUTH_FORMAT};
 use crate::offline::arbitrate::error::MergeError;
 use crate::offline::arbitrate::settings::Settings;
 use crate::offline::folder::CaptureList;
@@ -21,8 +24,6 @@ use crate::offline::path_kind::Kind;
 use crate::offline::protocol::nothing::{Nothing, quoted};
 use crate::offline::protocol::{self, Transport};
 use crate::offline::{arbitrate, day_file};
-use crate::units::counted;
-use crate::values;
 
 /// The most fingerprints, as in a configuration: 2.3 GB.
 const FINGERPRINTS_MAX: i64 = 1 << 28;
@@ -226,7 +227,7 @@ fn nothing_found(args: &Args, mut nothing: Vec<Nothing>) -> Outcome {
 }
 
 fn read_truth(path: &Path) -> Result<ExpectedLoss, Failure> {
-    let text = crate::text_file::read(path).map_err(|e| match e.kind() {
+    let text = sluice_base::text_file::read(path).map_err(|e| match e.kind() {
         ErrorKind::InvalidData => Failure::usage(format!("{}: not a truth.json file of feed split", path.display())),
         _ => Failure::host(format!("{}: {e}", path.display())),
     })?;

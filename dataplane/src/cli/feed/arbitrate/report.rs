@@ -2,11 +2,12 @@
 
 use std::path::Path;
 
-use crate::feed::arbiter::{SUM_OF_ENDED, StreamReport};
-use crate::feed::intervals::Range;
-use crate::measure::histogram::Summary;
-use crate::metrics::fields::counted;
-use crate::metrics::number_text::bucketed;
+use sluice_base::measure::histogram::Summary;
+use sluice_feed::arbiter::{SUM_OF_ENDED, StreamReport};
+use sluice_feed::intervals::Range;
+use sluice_runtime::metrics::fields::counted;
+use sluice_runtime::metrics::number_text::bucketed;
+
 use crate::offline::arbitrate::Merged;
 use crate::offline::arbitrate::report::{ChannelLead, NamedStream, Report};
 use crate::offline::gap_rows::{RANGES_MAX, ranges};

@@ -2,12 +2,13 @@
 
 use std::path::Path;
 
+use sluice_base::units::counted;
+use sluice_feed::arbiter::{SUM_OF_ENDED, StreamReport};
+
 use super::report::{forced, gaps, print_result, print_unattributed};
 use crate::cli::next_step::check_store;
-use crate::feed::arbiter::{SUM_OF_ENDED, StreamReport};
 use crate::offline::arbitrate::Merged;
 use crate::offline::arbitrate::report::{NamedStream, Report};
-use crate::units::counted;
 
 /// Most streams whose gaps are listed. With more, the totals would leave a small terminal.
 const STREAMS_SHOWN: usize = 3;

@@ -5,14 +5,18 @@ mod table;
 
 use std::ops::ControlFlow;
 
+use sluice_base::units::CaptureClock;
+use sluice_base::wire::framing::segment::{Protocol, SegmentError};
+use sluice_base::wire::packet::trailer::TrailerFaults;
+use sluice_runtime::config::Trailer;
+use sluice_runtime::metrics::fields::counted;
+
 use super::interface::{self, LiveArgs, LiveEvent, LiveReport};
 use crate::appliance::coverage_advice::Subject;
 use crate::appliance::coverage_summary::Summary;
 use crate::cli::input_flags::{NamedGroups, TrailerArg};
 use crate::cli::question::{OldCheckArg, QuestionArgs, exit_of};
 use crate::cli::{Exit, Failure, Outcome};
-use crate::config::Trailer;
-use crate::metrics::fields::counted;
 use crate::offline::folder::CaptureList;
 use crate::offline::gap_rows::GapRows;
 use crate::offline::gaps::scan::Scan;
@@ -21,9 +25,6 @@ use crate::offline::gaps::{Judged, ListGaps, Report, Settings, judge};
 use crate::offline::inputs::Inputs;
 use crate::offline::protocol::{self, Transport};
 use crate::offline::segments::{Frames, print_left_out, print_trailer};
-use crate::units::CaptureClock;
-use crate::wire::framing::segment::{Protocol, SegmentError};
-use crate::wire::packet::trailer::TrailerFaults;
 
 /// Arguments of `sluice feed gaps`.
 #[derive(clap::Args, Debug)]
@@ -54,7 +55,7 @@ pub struct Args {
     #[arg(long, value_name = "NAME", default_value = "auto", value_parser = protocol::argument)]
     pub protocol: Transport,
     /// If a packet skips more sequence numbers than this, accept the jump only after a second packet confirms it.
-    #[arg(long, default_value_t = crate::feed::session_runs::JUMP_MAX_DEFAULT)]
+    #[arg(long, default_value_t = sluice_feed::session_runs::JUMP_MAX_DEFAULT)]
     pub jump_max: u64,
     /// The source of the capture times.
     #[command(flatten)]
@@ -77,7 +78,7 @@ struct Json<'a> {
 pub fn run(args: Args) -> Outcome {
     // The reading then fails for a store as for any other input that is no capture.
     if let Some(store) = super::play::store_among(&args.files) {
-        let command = crate::store::coverage::verdict_command(store.as_ref());
+        let command = sluice_store::coverage::verdict_command(store.as_ref());
         eprintln!("sluice: {store} is a store, and feed gaps reads captures: run \"{command}\", also with --csv");
     }
 

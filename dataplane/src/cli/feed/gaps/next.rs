@@ -1,14 +1,15 @@
 //! The commands that `feed gaps` suggests at its end. They repeat the user's arguments, so they can be pasted.
 
+use sluice_base::units::NANOS_PER_MILLI;
+use sluice_base::wire::framing::iextp;
+use sluice_runtime::values::day::{DAY_NS, Day};
+use sluice_store::coverage::{Cause, State};
+
 use crate::appliance::coverage_advice::quiet_flags;
 use crate::appliance::coverage_times::range_text;
 use crate::cli::arguments::typed;
 use crate::offline::gaps::{Judged, Settings};
 use crate::offline::inputs::is_pipe;
-use crate::store::coverage::{Cause, State};
-use crate::units::NANOS_PER_MILLI;
-use crate::values::day::{DAY_NS, Day};
-use crate::wire::framing::iextp;
 
 /// A command without the word `sluice`, and what it does.
 struct Step {

@@ -3,17 +3,18 @@
 use std::collections::HashMap;
 use std::io::IsTerminal;
 
-use crate::feed::gap::StreamGaps;
-use crate::metrics::number_text::{bit_rate, grouped};
-use crate::metrics::text;
+use sluice_base::units::{NANOS_PER_SECOND, counted};
+use sluice_feed::gap::StreamGaps;
+use sluice_runtime::metrics::number_text::{bit_rate, grouped};
+use sluice_runtime::metrics::text;
+use sluice_runtime::values::day::instant;
+
 use crate::offline::gap_rows::ranges;
 use crate::offline::gaps::Report;
 use crate::offline::gaps::load::GROUPS_MAX;
 use crate::offline::gaps::verdict::Verdict;
 use crate::offline::segments::print_rows;
 use crate::offline::sides::listed;
-use crate::units::{NANOS_PER_SECOND, counted};
-use crate::values::day::instant;
 
 /// Most streams with a row of their own. If there are more, each group has a row with the sums of its streams.
 const STREAMS_SHOWN: usize = 20;

@@ -7,24 +7,24 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use sluice_base::sys::clock;
+use sluice_base::sys::net::namespace::Namespace;
+use sluice_base::sys::process::cpu;
+use sluice_base::sys::process::signal::{Signal, Signals};
+use sluice_ledger::bench::payload::{self, Mismatch, Synthetic};
+use sluice_ledger::bench::sample::{Sample, Sampler};
+use sluice_ledger::bench::summary::{Clock, Cpu, Measured, Mode};
+use sluice_ledger::client::assemble::{AssemblyError, StreamError};
+use sluice_ledger::client::follow::{Cancel, FollowError, FollowSettings, Follower};
+use sluice_ledger::client::token as bearer;
+use sluice_ledger::client::{ClientError, files};
+use sluice_ledger::source::generator::PayloadKind;
+use sluice_runtime::config::LedgerSpin;
 
 use super::clock as offset;
 use super::server::{CpuMeter, Server};
 use super::settings::Settings;
 use crate::cli::{Exit, Failure};
-use crate::config::LedgerSpin;
-use crate::ledger::bench::payload::{self, Mismatch, Synthetic};
-use crate::ledger::bench::sample::{Sample, Sampler};
-use crate::ledger::bench::summary::{Clock, Cpu, Measured, Mode};
-use crate::ledger::client::assemble::{AssemblyError, StreamError};
-use crate::ledger::client::follow::{Cancel, FollowError, FollowSettings, Follower};
-use crate::ledger::client::token as bearer;
-use crate::ledger::client::{ClientError, files};
-use crate::ledger::source::generator::PayloadKind;
-use crate::sys::clock;
-use crate::sys::net::namespace::Namespace;
-use crate::sys::process::cpu;
-use crate::sys::process::signal::{Signal, Signals};
 
 /// How often the control thread checks for the end and shows the progress.
 const CHECK_EVERY: Duration = Duration::from_millis(50);

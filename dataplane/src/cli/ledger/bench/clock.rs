@@ -5,13 +5,12 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use serde_json::Value;
-
-use crate::http_get::{self, TimedStream};
-use crate::ledger::bench::summary::Clock;
-use crate::ledger::client::url::Url;
-use crate::measure::clock_offset::Offset;
-use crate::sys::clock;
-use crate::sys::process::spawn;
+use sluice_base::http_get::{self, TimedStream};
+use sluice_base::measure::clock_offset::Offset;
+use sluice_base::sys::clock;
+use sluice_base::sys::process::spawn;
+use sluice_ledger::bench::summary::Clock;
+use sluice_ledger::client::url::Url;
 
 /// Round trips of one measurement. The shortest one gives the smallest error, and on a network that is not full one of 16 is short.
 const ROUND_TRIPS: usize = 16;

@@ -3,9 +3,10 @@
 use std::process::{Child, Command};
 use std::sync::Arc;
 
+use sluice_base::sys::net::namespace::Namespace;
+use sluice_base::sys::process::spawn;
+
 use crate::cli::Failure;
-use crate::sys::net::namespace::Namespace;
-use crate::sys::process::spawn;
 
 /// The server's address. Its end of the link has the limit.
 const SERVER: &str = "10.93.0.1";

@@ -3,13 +3,14 @@
 
 use std::time::Duration;
 
+use sluice_base::sys::process::signal::{Signal, Signals};
+use sluice_base::sys::{clock, wait};
+use sluice_ledger::bench::sample::{Sample, Sampler};
+use sluice_ledger::bench::summary::{Measured, Mode};
+use sluice_ledger::source::{Poll, Source};
+
 use super::settings::Settings;
 use crate::cli::{Exit, Failure};
-use crate::ledger::bench::sample::{Sample, Sampler};
-use crate::ledger::bench::summary::{Measured, Mode};
-use crate::ledger::source::{Poll, Source};
-use crate::sys::process::signal::{Signal, Signals};
-use crate::sys::{clock, wait};
 
 /// Pause if descriptors of the source are readable, but have no data.
 const PAUSE: Duration = Duration::from_millis(1);

@@ -5,14 +5,15 @@
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use crate::cli::{Exit, Failure, Outcome};
-use crate::config::{Bytes, LedgerSpin, Span};
-use crate::disk::output::{Output, OutputError, Writer};
-use crate::ledger::bench::csv;
-use crate::ledger::bench::gate::{self, LatencyLimit};
-use crate::ledger::bench::summary::{Measured, Mode, Summary};
-use crate::values;
 use settings::{CompressArg, Settings};
+use sluice_ledger::bench::csv;
+use sluice_ledger::bench::gate::{self, LatencyLimit};
+use sluice_ledger::bench::summary::{Measured, Mode, Summary};
+use sluice_runtime::config::{Bytes, LedgerSpin, Span};
+use sluice_runtime::disk::output::{Output, OutputError, Writer};
+use sluice_runtime::values;
+
+use crate::cli::{Exit, Failure, Outcome};
 
 mod clients;
 mod clock;

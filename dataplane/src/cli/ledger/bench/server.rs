@@ -7,20 +7,21 @@ use std::process::{Child, ChildStdin, ChildStdout, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
+use sluice_base::sys::net::namespace::Namespace;
+use sluice_base::sys::process::signal::{Signal, Signals};
+use sluice_base::sys::process::spawn;
+use sluice_base::sys::{clock, random};
+use sluice_ledger::counters::FanoutCounter;
+use sluice_ledger::source::Source;
+use sluice_ledger::source::captive::{self, CaptiveSettings};
+use sluice_ledger::source::pipe::{self, PipeSettings};
+use sluice_runtime::config;
+
 use super::clock as offset;
 use super::link::Link;
 use super::settings::Settings;
 use crate::cli::ledger::server::Running;
 use crate::cli::{Exit, Failure, Outcome};
-use crate::config;
-use crate::ledger::counters::FanoutCounter;
-use crate::ledger::source::Source;
-use crate::ledger::source::captive::{self, CaptiveSettings};
-use crate::ledger::source::pipe::{self, PipeSettings};
-use crate::sys::net::namespace::Namespace;
-use crate::sys::process::signal::{Signal, Signals};
-use crate::sys::process::spawn;
-use crate::sys::{clock, random};
 
 /// Longest time for a server to start or to end.
 const PATIENCE_NS: i64 = 30_000_000_000;

@@ -2,14 +2,17 @@
 
 use std::time::Duration;
 
+use sluice_base::sys::process::cpu;
+use sluice_base::wire::ledger::{CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, LEDGER_BYTES_MAX, SEQUENCE_MAX};
+use sluice_ledger::bench::summary::Mode;
+use sluice_ledger::client::files;
+use sluice_ledger::client::query::Range;
+use sluice_runtime::config::{
+    Bytes, Compress, Config, Core, Ledger, LedgerServe, LedgerSource, LedgerTrial, Listen, Span,
+};
+
 use super::{Args, Stamp};
 use crate::cli::Failure;
-use crate::config::{Bytes, Compress, Config, Core, Ledger, LedgerServe, LedgerSource, LedgerTrial, Listen, Span};
-use crate::ledger::bench::summary::Mode;
-use crate::ledger::client::files;
-use crate::ledger::client::query::Range;
-use crate::sys::process::cpu;
-use crate::wire::ledger::{CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, LEDGER_BYTES_MAX, SEQUENCE_MAX};
 
 /// Default number of ledgers in a loopback run, as in remote-core-poc.
 const COUNT_DEFAULT: u32 = 100;

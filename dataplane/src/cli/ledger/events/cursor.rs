@@ -5,12 +5,12 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use sluice_base::sys::durable::{self, Durability};
+use sluice_base::sys::file::read_small;
+use sluice_base::text_file;
 
 use super::output::FileOffset;
 use crate::cli::Failure;
-use crate::sys::durable::{self, Durability};
-use crate::sys::file::read_small;
-use crate::text_file;
 
 const VERSION: u32 = 1;
 /// Far more than a cursor has.

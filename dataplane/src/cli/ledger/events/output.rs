@@ -7,8 +7,7 @@ use std::os::unix::fs::{FileExt, FileTypeExt, MetadataExt};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-
-use crate::sys::poll::{self, PollEvents};
+use sluice_base::sys::poll::{self, PollEvents};
 
 /// A pipe takes a write of up to this many bytes completely or not at all (pipe(7)).
 const PIPE_BUF: usize = 4_096;

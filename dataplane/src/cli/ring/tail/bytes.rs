@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use sluice_base::sys::clock;
+use sluice_feed::rows::text::{push_hex, push_pair, push_unsigned};
+use sluice_ring::{BytesConsumer, ConsumerSettings, Received, StartAt, Wait};
+
 use super::{Args, Course, Ended, Idle, Losses, Out, unopened};
 use crate::cli::ring::failure;
-use crate::feed::rows::text::{push_hex, push_pair, push_unsigned};
-use crate::ring::{BytesConsumer, ConsumerSettings, Received, StartAt, Wait};
-use crate::sys::clock;
 
 /// Pause between two checks of the ring. A reader that slept on the futex would cost the producer a system call for each record.
 const LOOK_EVERY: Duration = Duration::from_millis(1);

@@ -2,10 +2,10 @@
 
 use std::io::Write;
 
-use crate::feed::messages::{Message, Symbol, Value};
-use crate::feed::rows::text::{is_bare, push_hex, push_pair, push_signed, push_string, push_unsigned};
-use crate::ring::feed::follow::Followed;
-use crate::wire::feed_record::{FeedMeta, FeedRecord};
+use sluice_base::wire::feed_record::{FeedMeta, FeedRecord};
+use sluice_feed::messages::{Message, Symbol, Value};
+use sluice_feed::rows::text::{is_bare, push_hex, push_pair, push_signed, push_string, push_unsigned};
+use sluice_ring::feed::follow::Followed;
 
 /// More than the fields of any IEX message.
 const FIELDS_MAX: usize = 16;

@@ -9,16 +9,16 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use sluice_base::sys::clock;
+use sluice_base::units::counted;
+use sluice_base::wire::feed_record::FeedMeta;
+use sluice_ring::feed::follow::{FeedFollower, Followed};
+use sluice_ring::inspect::Inspected;
+use sluice_ring::{ConsumerSettings, Received, RingError, StartAt, Wait};
+use sluice_runtime::values;
 
 use super::{duration, failure, inspect_first, warn_of_new_ring};
 use crate::cli::{Exit, Failure, Outcome};
-use crate::ring::feed::follow::{FeedFollower, Followed};
-use crate::ring::inspect::Inspected;
-use crate::ring::{ConsumerSettings, Received, RingError, StartAt, Wait};
-use crate::sys::clock;
-use crate::units::counted;
-use crate::values;
-use crate::wire::feed_record::FeedMeta;
 
 /// Longest wait for a record. A new record ends it early.
 const WAIT: Duration = Duration::from_millis(100);

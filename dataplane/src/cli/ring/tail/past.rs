@@ -3,17 +3,17 @@
 use std::path::Path;
 
 use serde_json::json;
+use sluice_base::sys::clock;
+use sluice_base::units::{NANOS_PER_SECOND, counted};
+use sluice_base::wire::feed_record::FeedMeta;
+use sluice_history::history::{Begin, CursorReader, HistoryError, HistoryReader, HistorySettings, ReturnedGaps, Save};
+use sluice_ring::{ConsumerSettings, Received, StartAt, Wait};
+use sluice_runtime::values;
 
 use super::{Args, Course, Ended, First, Idle, Out, WRITER_EVERY, is_over};
 use crate::cli::ring::{history_failure, inspect_first};
 use crate::cli::store::interrupt::Interrupt;
 use crate::cli::{Exit, Failure};
-use crate::history::{Begin, CursorReader, HistoryError, HistoryReader, HistorySettings, ReturnedGaps, Save};
-use crate::ring::{ConsumerSettings, Received, StartAt, Wait};
-use crate::sys::clock;
-use crate::units::{NANOS_PER_SECOND, counted};
-use crate::values;
-use crate::wire::feed_record::FeedMeta;
 
 /// How often the position is written.
 const CURSOR_EVERY_NS: i64 = NANOS_PER_SECOND;

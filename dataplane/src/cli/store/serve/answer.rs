@@ -3,23 +3,23 @@
 use std::io;
 
 use serde_json::json;
+use sluice_base::sys::clock;
+use sluice_base::wire::http::{self, Refusal, Request};
+use sluice_base::wire::query::first_value;
+use sluice_history::tables::filter::table_names;
+use sluice_runtime::access::clients::Permit;
+use sluice_runtime::metrics::page::{self, PageFile};
+use sluice_runtime::metrics::server::is_own;
+use sluice_store::coverage::Question;
+use sluice_store::{Answer, StoreError, is_unplaced};
 
 use super::asked::{self, Asked, AskedCoverage, TOKEN};
 use super::connection::Connection;
 use super::{Served, is_not_yet};
-use crate::access::clients::Permit;
 use crate::cli::Exit;
 use crate::cli::store::select::refused;
 use crate::cli::store::{damage_json, time_text, totals};
-use crate::metrics::page::{self, PageFile};
-use crate::metrics::server::is_own;
 use crate::offline::marks::coverage_with_marks;
-use crate::store::coverage::Question;
-use crate::store::{Answer, StoreError, is_unplaced};
-use crate::sys::clock;
-use crate::tables::filter::table_names;
-use crate::wire::http::{self, Refusal, Request};
-use crate::wire::query::first_value;
 
 /// Where a client finds the losses behind a warning. `search.js` knows this text.
 pub(super) const NEXT_STEP: &str = "GET /coverage";

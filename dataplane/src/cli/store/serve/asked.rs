@@ -1,14 +1,14 @@
 //! The parameters of a request.
 
 use clap::{Parser, ValueEnum};
+use sluice_base::wire::http::Refusal;
+use sluice_base::wire::query::decode;
+use sluice_runtime::config::capture::hours::SiteHours;
 
 use crate::cli::question::QuestionArgs;
 use crate::cli::store::jsonl::Numbers;
 use crate::cli::store::messages::Messages;
 use crate::cli::store::select::Records;
-use crate::config::capture::hours::SiteHours;
-use crate::wire::http::Refusal;
-use crate::wire::query::decode;
 
 /// The parameter of a token, for clients that cannot send the field `Authorization`.
 pub(super) const TOKEN: &str = "token";

@@ -3,10 +3,10 @@
 use std::io::{self, Write};
 use std::net::IpAddr;
 
-use crate::access::blocking::BlockingConnection;
-use crate::access::requests::{RequestError, RequestReader};
-use crate::metrics::page::{self, PageFile};
-use crate::wire::http::{self, Refusal};
+use sluice_base::wire::http::{self, Refusal};
+use sluice_runtime::access::blocking::BlockingConnection;
+use sluice_runtime::access::requests::{RequestError, RequestReader};
+use sluice_runtime::metrics::page::{self, PageFile};
 
 /// Bytes of a chunk of the answer, and of a read.
 pub(super) const CHUNK_BYTES: usize = 64 << 10;

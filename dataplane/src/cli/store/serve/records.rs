@@ -4,6 +4,16 @@ use std::io::{self, BufWriter, Write};
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use sluice_base::sys::file::read_at;
+use sluice_base::wire::framing::envelope::Envelope;
+use sluice_base::wire::http::{Refusal, Request};
+use sluice_history::tables::formats::output::TableFormat;
+use sluice_history::tables::{Schemas, StoreDecoder, TableAnswer};
+use sluice_runtime::access::clients::Permit;
+use sluice_store::export::{Export, ExportError, csv};
+use sluice_store::read::catalog::Catalog;
+use sluice_store::scan::Damage;
+use sluice_store::{Answer, FoundRecord, QueryResult, RecordKind, StoreError};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::Served;
@@ -12,19 +22,9 @@ use super::asked::{Asked, Format};
 use super::connection::{CHUNK_BYTES, Chunks, Connection, TEXT};
 use super::ranges::ByteRange;
 use super::spool::{Key, Spooled};
-use crate::access::clients::Permit;
 use crate::cli::store::export::{FormatName, Shared};
 use crate::cli::store::jsonl::{self, Numbers};
 use crate::cli::store::messages::{Kept, Stopped, add_fields, write_table};
-use crate::store::export::{Export, ExportError, csv};
-use crate::store::read::catalog::Catalog;
-use crate::store::scan::Damage;
-use crate::store::{Answer, FoundRecord, QueryResult, RecordKind, StoreError};
-use crate::sys::file::read_at;
-use crate::tables::formats::output::TableFormat;
-use crate::tables::{Schemas, StoreDecoder, TableAnswer};
-use crate::wire::framing::envelope::Envelope;
-use crate::wire::http::{Refusal, Request};
 
 /// Most characters of the field `Sluice-Note`. Proxies limit the size of a head.
 const NOTE_CHARACTERS_MAX: usize = 3_000;

@@ -8,8 +8,8 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::sys::{clock, file};
-use crate::units::NANOS_PER_SECOND;
+use sluice_base::sys::{clock, file};
+use sluice_base::units::NANOS_PER_SECOND;
 
 /// Most files.
 pub(super) const FILES_MAX: usize = 16;

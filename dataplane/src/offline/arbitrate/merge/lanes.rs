@@ -1,11 +1,12 @@
 //! Lends the frames of one or two capture files to the lanes of the arbiter, in the order of their timestamps.
 
+use sluice_base::units::Side;
+use sluice_base::wire::packet::lent::{LENT_MAX, LentFrame};
+use sluice_capture::source::file::FilePacket;
+use sluice_capture::source::file::cursor::Cursor;
+use sluice_feed::arbiter::lanes::{Pass, Path, first_segment};
+
 use super::{Feeder, Input, Known, Merge};
-use crate::capture::source::file::FilePacket;
-use crate::capture::source::file::cursor::Cursor;
-use crate::feed::arbiter::lanes::{Pass, Path, first_segment};
-use crate::units::Side;
-use crate::wire::packet::lent::{LENT_MAX, LentFrame};
 
 /// A lane's input is the file's index plus this for each interface. In one file, only the interface may show the side.
 const FILES: u16 = 2;

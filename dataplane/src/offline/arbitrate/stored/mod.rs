@@ -8,24 +8,25 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::path::Path;
 
+use sluice_base::sys::process::stop;
+use sluice_base::units::{CaptureClock, Side, counted};
+use sluice_base::wire::framing::marks::Marks;
+use sluice_base::wire::framing::segment::{Framing, Segment, SegmentKind, SessionKey};
+use sluice_base::wire::tri::RecordHeader;
+use sluice_feed::arbiter::unplaced::{Reason, Unplaced};
+use sluice_feed::channels::{Named, Origin, Survey};
+use sluice_store::coverage;
+use sluice_store::read::stream_groups;
+use sluice_store::streams::channels;
+use sluice_store::streams::descriptions;
+use sluice_store::streams::groups::SideGroups;
+use sluice_store::{Answer, NO_TIME, QueryResult, RecordKind, StoreError, UNPLACED_PREFIX, clock_flag, parse_key};
+
 pub use self::records::Records;
-use crate::feed::arbiter::unplaced::{Reason, Unplaced};
-use crate::feed::channels::{Named, Origin, Survey};
 use crate::offline::Failure;
 use crate::offline::finding::Finding;
 use crate::offline::path_kind::Kind;
 use crate::offline::protocol::nothing::{Nothing, quoted};
-use crate::store::coverage;
-use crate::store::read::stream_groups;
-use crate::store::streams::channels;
-use crate::store::streams::descriptions;
-use crate::store::streams::groups::SideGroups;
-use crate::store::{Answer, NO_TIME, QueryResult, RecordKind, StoreError, UNPLACED_PREFIX, clock_flag, parse_key};
-use crate::sys::process::stop;
-use crate::units::{CaptureClock, Side, counted};
-use crate::wire::framing::marks::Marks;
-use crate::wire::framing::segment::{Framing, Segment, SegmentKind, SessionKey};
-use crate::wire::tri::RecordHeader;
 
 /// Records between two checks for a signal.
 const RECORDS_PER_CHECK: u64 = 4096;
@@ -83,7 +84,7 @@ fn failure(error: StoreError) -> Failure {
 pub(crate) fn is_store(path: &Path) -> bool {
     // A capture is not opened for this.
     let may_be = path.is_dir() || path.to_string_lossy().contains(".tri");
-    may_be && (crate::store::has_parts(path) || Kind::of(path) == Some(Kind::Store))
+    may_be && (sluice_store::has_parts(path) || Kind::of(path) == Some(Kind::Store))
 }
 
 impl Content {
@@ -142,7 +143,7 @@ impl Store {
         answer.order_by_numbers().map_err(failure)?;
         let groups = stream_groups::of_answer(&mut answer);
         // A broken manifest must not hide the records.
-        let marks = crate::store::coverage::marks(Path::new(path)).unwrap_or_default();
+        let marks = sluice_store::coverage::marks(Path::new(path)).unwrap_or_default();
         let streams = answer.streams().iter().zip(groups).map(|(stream, groups)| Stream {
             key: stream.key.clone(),
             content: Content::of(&stream.key),

@@ -3,19 +3,20 @@
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use sluice_base::sys::process::stop;
+use sluice_base::units::CaptureClock;
+use sluice_base::wire::framing::envelope::Envelope;
+use sluice_base::wire::framing::marks::{Marks, Point};
+use sluice_base::wire::framing::segment::{Framing, Segment, SegmentKind, SessionKey};
+use sluice_base::wire::packet::{UdpHeader, VLAN_NONE};
+use sluice_base::wire::tri::{RECORD_HEADER_BYTES, RecordHeader};
+use sluice_feed::arbiter::Arrival;
+use sluice_feed::arbiter::unplaced::{Frame, Unplaced};
+use sluice_store::export::pcap::message_payload;
+use sluice_store::{Answer, FoundRecord, NO_TIME, RecordKind};
+
 use super::{Content, Contents, DAMAGE_SHOWN, RECORDS_PER_CHECK, clock_of, segment, unplaced_packet};
-use crate::feed::arbiter::Arrival;
-use crate::feed::arbiter::unplaced::{Frame, Unplaced};
 use crate::offline::arbitrate::output::Output;
-use crate::store::export::pcap::message_payload;
-use crate::store::{Answer, FoundRecord, NO_TIME, RecordKind};
-use crate::sys::process::stop;
-use crate::units::CaptureClock;
-use crate::wire::framing::envelope::Envelope;
-use crate::wire::framing::marks::{Marks, Point};
-use crate::wire::framing::segment::{Framing, Segment, SegmentKind, SessionKey};
-use crate::wire::packet::{UdpHeader, VLAN_NONE};
-use crate::wire::tri::{RECORD_HEADER_BYTES, RecordHeader};
 
 /// The arbiter gets a record in place of a frame: the index of its stream, its header, its body, then its envelope.
 const BODY_AT: usize = size_of::<u64>() + RECORD_HEADER_BYTES;

@@ -4,8 +4,16 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::SocketAddr;
 use std::path::Path;
 
+use sluice_base::units::Side;
+use sluice_base::wire::framing::marks::Marks;
+use sluice_base::wire::framing::segment::SessionKey;
+use sluice_feed::channels::known::Known;
+use sluice_store::coverage::addresses;
+use sluice_store::read::known_channels;
+use sluice_store::repair::difference::runs::{Runs, Stretch, Times, common, hull};
+use sluice_store::stream_key;
+
 use super::{Access, Item, Request, RunRequests, Take, check_stop};
-use crate::feed::channels::known::Known;
 use crate::offline::arbitrate::error::MergeError;
 use crate::offline::arbitrate::layout::KeptChannels;
 use crate::offline::arbitrate::settings::Settings;
@@ -14,13 +22,6 @@ use crate::offline::arbitrate::{Merged, for_repair};
 use crate::offline::folder::CaptureList;
 use crate::offline::protocol::Transport;
 use crate::offline::repair::offer::{Offer, OfferedChannel, shares_group};
-use crate::store::coverage::addresses;
-use crate::store::read::known_channels;
-use crate::store::repair::difference::runs::{Runs, Stretch, Times, common, hull};
-use crate::store::stream_key;
-use crate::units::Side;
-use crate::wire::framing::marks::Marks;
-use crate::wire::framing::segment::SessionKey;
 
 pub(crate) struct Captures {
     pub(super) files: for_repair::Captures,

@@ -9,10 +9,17 @@ use std::collections::HashMap;
 use std::path::Path;
 
 use indicatif::ProgressBar;
+use sluice_base::sys::process::stop;
+use sluice_base::units::Side;
+use sluice_base::wire::tri::REPAIRED_LATE;
+use sluice_feed::arbiter::unplaced::Unplaced;
+use sluice_store::read::catalog::Catalog;
+use sluice_store::repair::difference::runs::{Numbers, Run, Times};
+use sluice_store::streams::groups::SideGroups;
+use sluice_store::streams::keys::can_recover;
 
 use super::offer::{Offer, OfferedChannel};
 use crate::appliance::import_inputs::ImportInputs;
-use crate::feed::arbiter::unplaced::Unplaced;
 use crate::offline::arbitrate::Merged;
 use crate::offline::arbitrate::error::MergeError;
 use crate::offline::arbitrate::settings::Settings;
@@ -20,13 +27,6 @@ use crate::offline::arbitrate::stored::is_store;
 use crate::offline::arbitrate::tap::Message;
 use crate::offline::protocol::Transport;
 use crate::offline::{Failure, styled_bar};
-use crate::store::read::catalog::Catalog;
-use crate::store::repair::difference::runs::{Numbers, Run, Times};
-use crate::store::streams::groups::SideGroups;
-use crate::store::streams::keys::can_recover;
-use crate::sys::process::stop;
-use crate::units::Side;
-use crate::wire::tri::REPAIRED_LATE;
 
 pub(crate) enum Source {
     Captures(Box<captures::Captures>),

@@ -2,8 +2,15 @@
 
 use std::collections::HashMap;
 
+use sluice_base::units::Side;
+use sluice_base::wire::tri::RecordHeader;
+use sluice_runtime::config::capture::hours::joined;
+use sluice_store::coverage::{self, Question};
+use sluice_store::read::catalog::Catalog;
+use sluice_store::repair::difference::runs::Times;
+use sluice_store::{Answer, FoundRecord, QueryResult, RecordKind, Selection};
+
 use super::{Access, Item, Request, RunRequests, Take, check_stop};
-use crate::config::capture::hours::joined;
 use crate::offline::Failure;
 use crate::offline::arbitrate::error::MergeError;
 use crate::offline::arbitrate::stored::{Content, clock_of, unplaced_packet};
@@ -11,12 +18,6 @@ use crate::offline::arbitrate::tap::Message;
 use crate::offline::marks::coverage_with_marks;
 use crate::offline::repair::offer::Offer;
 use crate::offline::shown::failure;
-use crate::store::coverage::{self, Question};
-use crate::store::read::catalog::Catalog;
-use crate::store::repair::difference::runs::Times;
-use crate::store::{Answer, FoundRecord, QueryResult, RecordKind, Selection};
-use crate::units::Side;
-use crate::wire::tri::RecordHeader;
 
 /// Records between two checks for a signal.
 const RECORDS_PER_CHECK: u64 = 4096;

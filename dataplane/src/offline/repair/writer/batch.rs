@@ -3,26 +3,27 @@
 use std::collections::HashMap;
 use std::path::Path;
 
+use sluice_base::units::StreamId;
+use sluice_base::wire::framing::envelope::Envelope;
+use sluice_base::wire::framing::segment::SessionKey;
+use sluice_base::wire::tri::FLAG_REPAIRED;
+use sluice_feed::arbiter::unplaced::Unplaced;
+use sluice_feed::arbiter::{STREAMS_MAX_FILES, Sink};
+use sluice_runtime::config::Feed;
+use sluice_store::RecordMeta;
+use sluice_store::coverage::Notes;
+use sluice_store::repair::difference::runs::hull;
+use sluice_store::repair::import::RunEnd;
+use sluice_store::repair::import::target::{Mornings, Target};
+use sluice_store::streams::groups::SideGroups;
+
 use super::{Added, Destination};
 use crate::appliance::import_inputs::ImportInputs;
-use crate::config::Feed;
-use crate::feed::arbiter::unplaced::Unplaced;
-use crate::feed::arbiter::{STREAMS_MAX_FILES, Sink};
 use crate::offline::arbitrate::doubts::Doubt;
 use crate::offline::arbitrate::error::MergeError;
 use crate::offline::arbitrate::output::{LastPacket, Output, output_of, store_settings};
 use crate::offline::finding::Finding;
 use crate::offline::repair::edges::Checked;
-use crate::store::RecordMeta;
-use crate::store::coverage::Notes;
-use crate::store::repair::difference::runs::hull;
-use crate::store::repair::import::RunEnd;
-use crate::store::repair::import::target::{Mornings, Target};
-use crate::store::streams::groups::SideGroups;
-use crate::units::StreamId;
-use crate::wire::framing::envelope::Envelope;
-use crate::wire::framing::segment::SessionKey;
-use crate::wire::tri::FLAG_REPAIRED;
 
 /// The batches of all threads together. Their records wait twice: in a temporary file, and in the inboxes.
 /// A running store seals a segment for each batch.

@@ -11,6 +11,11 @@ use std::collections::HashSet;
 use std::path::Path;
 
 use indicatif::ProgressBar;
+use sluice_base::units::counted;
+use sluice_store::repair::difference::runs::{Times, count};
+use sluice_store::repair::import::Counts;
+use sluice_store::repair::import::target::Mornings;
+use sluice_store::repair::import::target::shares::{Share, SharedStore};
 
 use self::batch::Batch;
 use self::run::RunWriter;
@@ -20,11 +25,6 @@ use crate::appliance::import_inputs::ImportInputs;
 use crate::offline::arbitrate::doubts::Doubt;
 use crate::offline::arbitrate::error::MergeError;
 use crate::offline::finding::Finding;
-use crate::store::repair::difference::runs::{Times, count};
-use crate::store::repair::import::Counts;
-use crate::store::repair::import::target::Mornings;
-use crate::store::repair::import::target::shares::{Share, SharedStore};
-use crate::units::counted;
 
 /// Messages between two updates of the progress bar.
 const MESSAGES_PER_UPDATE: u64 = 1 << 14;

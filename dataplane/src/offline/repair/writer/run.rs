@@ -1,18 +1,19 @@
 //! Writes one run as an arbiter would: each number once, a gap where the numbers skip, and a late fill where they go back.
 
+use sluice_base::units::{Side, StreamId};
+use sluice_base::wire::framing::lags::lag_ns;
+use sluice_base::wire::framing::marks::Point;
+use sluice_base::wire::tri::{FLAG_REPAIRED, REPAIRED_LATE};
+use sluice_feed::arbiter::Sink;
+use sluice_store::repair::difference::runs::{count, hull};
+use sluice_store::streams::number_set::NumberSet;
+use sluice_store::{FLAG_LATE_FILL, RecordMeta, clock_flag};
+
 use super::batch::Batch;
-use crate::feed::arbiter::Sink;
 use crate::offline::arbitrate::tap::Message;
 use crate::offline::repair::edges::Checked;
 use crate::offline::repair::sample::OwnedMessage;
 use crate::offline::repair::source::Request;
-use crate::store::repair::difference::runs::{count, hull};
-use crate::store::streams::number_set::NumberSet;
-use crate::store::{FLAG_LATE_FILL, RecordMeta, clock_flag};
-use crate::units::{Side, StreamId};
-use crate::wire::framing::lags::lag_ns;
-use crate::wire::framing::marks::Point;
-use crate::wire::tri::{FLAG_REPAIRED, REPAIRED_LATE};
 
 pub(super) struct RunWriter<'a> {
     pub checked: Checked<'a>,

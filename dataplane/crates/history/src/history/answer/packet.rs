@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use sluice_base::wire::framing::moldudp64::{HEADER_BYTES, Header, write_message};
+use sluice_store::{QueryResult, RecordKind, Select, StoreError, WholeStore};
+
 use super::Source;
-use crate::store::{QueryResult, RecordKind, Select, StoreError, WholeStore};
-use crate::wire::framing::moldudp64::{HEADER_BYTES, Header, write_message};
 
 /// Bytes of an answer: one packet that fits a network without jumbo frames, also through a tunnel.
 const ANSWER_BYTES_MAX: usize = 1_400;

@@ -5,11 +5,12 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
+use sluice_base::wire::framing::segment::{Protocol, SessionId, SessionKey};
+use sluice_store::{Numbering, Numberings, StoreError, WholeStore, parse_key, session_key};
+
 use super::Source;
 use super::packet::each_message;
 use crate::history::stream_name::StreamName;
-use crate::store::{Numbering, Numberings, StoreError, WholeStore, parse_key, session_key};
-use crate::wire::framing::segment::{Protocol, SessionId, SessionKey};
 
 /// The most runs that are compared for one request.
 const RUNS_MAX: usize = 64;

@@ -2,9 +2,9 @@
 
 use std::collections::HashMap;
 
-use crate::store::Answer;
-use crate::store::coverage::Cause;
-use crate::store::streams::number_set::NumberSet;
+use sluice_store::Answer;
+use sluice_store::coverage::Cause;
+use sluice_store::streams::number_set::NumberSet;
 
 #[derive(Clone, Default)]
 pub(super) struct Progress {

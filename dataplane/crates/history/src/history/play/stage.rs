@@ -1,13 +1,13 @@
 //! Writes the records of a replay into its ring, with the names of their streams.
 
+use sluice_base::wire::feed_record::{FeedMeta, FeedRecord};
+use sluice_ring::feed::indexes::{StreamIndex, StreamIndexes};
+use sluice_ring::feed::names::{Put, StreamNames};
+use sluice_ring::{BytesProducer, RingError};
+use sluice_store::FoundRecord;
 use zerocopy::IntoBytes;
 
 use super::BEAT_NS;
-use crate::ring::feed::indexes::{StreamIndex, StreamIndexes};
-use crate::ring::feed::names::{Put, StreamNames};
-use crate::ring::{BytesProducer, RingError};
-use crate::store::FoundRecord;
-use crate::wire::feed_record::{FeedMeta, FeedRecord};
 
 /// The ring that the player writes.
 pub(super) struct Stage {

@@ -4,11 +4,12 @@
 
 use std::sync::Arc;
 
+use sluice_store::RecordKind;
+
 use super::head::head_of;
 use super::{Host, Reader};
 use crate::history::stored::Entry;
 use crate::history::{HistoryError, is_late};
-use crate::store::RecordKind;
 
 /// A stream of a part that the reader wants, and has begun.
 #[derive(Clone)]

@@ -5,14 +5,15 @@
 
 use std::path::{Path, PathBuf};
 
+use sluice_base::wire::feed_record::{FeedMeta, FeedRecord};
+use sluice_ring::{RingError, StartAt};
+use sluice_store::StoreError;
+
 use super::begin::{GLANCE_RECORDS, glance, unseen};
 use super::{Begin, Host, Reader};
 use crate::history::identity::digest;
 use crate::history::position::{Beginning, Move, Moved, STREAMS_MAX};
 use crate::history::{Position, StreamPosition};
-use crate::ring::{RingError, StartAt};
-use crate::store::StoreError;
-use crate::wire::feed_record::{FeedMeta, FeedRecord};
 
 impl<H: Host> Reader<H> {
     /// The position of a reader that was just opened at `begin`. `rings`: each of its rings, with the next record there.

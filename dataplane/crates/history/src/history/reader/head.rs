@@ -1,11 +1,12 @@
 //! A record without its body, whether it comes from the ring or from the store.
 
+use sluice_base::wire::feed_record::{FeedMeta, FeedRecord};
+use sluice_base::wire::tri::{RecordHeader, StampSource};
+use sluice_ring::Received;
+use sluice_ring::feed::follow::Followed;
+
 use crate::history::published;
 use crate::history::streams::{Extent, Streams};
-use crate::ring::Received;
-use crate::ring::feed::follow::Followed;
-use crate::wire::feed_record::{FeedMeta, FeedRecord};
-use crate::wire::tri::{RecordHeader, StampSource};
 
 /// A record without its body.
 #[derive(Clone, Copy, Default, Debug)]

@@ -3,11 +3,11 @@
 use std::path::Path;
 use std::time::Duration;
 
-use crate::ring::feed::follow::Followed;
-use crate::ring::{ConsumerSettings, Received, RingError, StartAt, Wait};
+use sluice_ring::feed::follow::Followed;
+use sluice_ring::{ConsumerSettings, Received, RingError, StartAt, Wait};
 
 /// All that a reader uses, except the files of its store. The ring's functions are those of
-/// [`FeedFollower`](crate::ring::feed::follow::FeedFollower).
+/// [`FeedFollower`](sluice_ring::feed::follow::FeedFollower).
 pub trait Host {
     /// A reader of the published feed.
     type Ring;

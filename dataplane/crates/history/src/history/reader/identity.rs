@@ -3,14 +3,15 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use sluice_base::units::NANOS_PER_SECOND;
+use sluice_base::wire::feed_record::FeedMeta;
+use sluice_ring::RingError;
+use sluice_store::StoreError;
+use sluice_store::streams::renames::Renames;
+
 use super::{Begin, Host, Reader};
 use crate::history::identity::{Fit, Sample, compare, digest, listed, protocol_of};
 use crate::history::{HistoryError, Position};
-use crate::ring::RingError;
-use crate::store::StoreError;
-use crate::store::streams::renames::Renames;
-use crate::units::NANOS_PER_SECOND;
-use crate::wire::feed_record::FeedMeta;
 
 /// How long a store that is being written may lack the ring's stream, while it has others. The default `flush` is 1 s.
 const ABSENT_NS_MAX: i64 = 5 * NANOS_PER_SECOND;

@@ -6,14 +6,15 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use sluice_base::units::NANOS_PER_SECOND;
+use sluice_base::wire::tri::RangeClass;
+use sluice_store::{RepairScan, RepairedRange, StoreError, parts};
+
 use super::{Begin, Host, Reader};
 use crate::history::disk_thread::DiskThread;
 use crate::history::position::SearchedPart;
 use crate::history::streams::Extent;
 use crate::history::{Position, ring_key};
-use crate::store::{RepairScan, RepairedRange, StoreError, parts};
-use crate::units::NANOS_PER_SECOND;
-use crate::wire::tri::RangeClass;
 
 /// Time between two searches. Each lists the directory of each part.
 const SEARCH_EVERY_NS: i64 = NANOS_PER_SECOND;

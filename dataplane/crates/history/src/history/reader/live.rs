@@ -4,17 +4,18 @@ use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use sluice_base::units::{NANOS_PER_MILLI, NANOS_PER_SECOND};
+use sluice_base::wire::feed_record::{FeedMeta, FeedRecord};
+use sluice_ring::feed::follow::Followed;
+use sluice_ring::{Received, StartAt, Wait};
+use sluice_store::streams::renames::Renames;
+
 use super::head::Head;
 use super::identity::check_protocol;
 use super::part::PAUSE_NS_MAX;
 use super::{Host, Offer, Reader, Step, note_protocol, without_record};
 use crate::history::streams::{Extent, Verdict};
 use crate::history::{DISORDER_NS, HistoryError};
-use crate::ring::feed::follow::Followed;
-use crate::ring::{Received, StartAt, Wait};
-use crate::store::streams::renames::Renames;
-use crate::units::{NANOS_PER_MILLI, NANOS_PER_SECOND};
-use crate::wire::feed_record::{FeedMeta, FeedRecord};
 
 /// Pause between two checks for a ring that does not exist yet.
 const ATTACH_EVERY_NS: i64 = 20 * NANOS_PER_MILLI;

@@ -1,13 +1,14 @@
 //! Turns what the parts cannot give into gaps, or into an error if no sequence is known.
 
+use sluice_base::wire::feed_record::FeedMeta;
+use sluice_store::coverage::Cause;
+use sluice_store::scan::{Damage, LostSequences};
+use sluice_store::{RecordKind, Select};
+
 use super::head::Head;
 use super::{Host, Reader};
 use crate::history::streams::{Extent, Streams};
 use crate::history::{HistoryError, Position, is_late, ring_key};
-use crate::store::coverage::Cause;
-use crate::store::scan::{Damage, LostSequences};
-use crate::store::{RecordKind, Select};
-use crate::wire::feed_record::FeedMeta;
 
 /// The text for records that retention has deleted before they were read.
 fn deleted_text(streams: &Streams) -> String {

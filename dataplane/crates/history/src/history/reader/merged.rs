@@ -6,16 +6,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use sluice_base::wire::feed_record::{FeedRecord, StampOrigin};
+use sluice_base::wire::tri::RecordHeader;
+use sluice_store::order::{Merge, PartScope, Progress, Scope, Turn, Usual};
+use sluice_store::{FoundRecord, RecordKind, Select, StoreError};
+
 use super::batch::Known;
 use super::head::{Head, head_of};
 use super::{Host, Offer, Reader, Step};
 use crate::history::stored::{Entry, StoredRecords, is_unsealed};
 use crate::history::streams::Extent;
 use crate::history::{DISORDER_NS, HistoryError};
-use crate::store::order::{Merge, PartScope, Progress, Scope, Turn, Usual};
-use crate::store::{FoundRecord, RecordKind, Select, StoreError};
-use crate::wire::feed_record::{FeedRecord, StampOrigin};
-use crate::wire::tri::RecordHeader;
 
 /// The merge's number for each stream that it does not know.
 const OTHER_STREAMS: usize = 0;

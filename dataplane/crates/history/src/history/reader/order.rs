@@ -6,12 +6,13 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use sluice_store::{RecordKind, Select, StoreError, without_parts};
+
 use super::head::Head;
 use super::part::OWN;
 use super::{EDITION_RECORDS, Host, Reader, Step};
 use crate::history::HistoryError;
 use crate::history::streams::{Extent, Verdict};
-use crate::store::{RecordKind, Select, StoreError, without_parts};
 
 /// The state of the change between ring and store.
 #[derive(Default)]

@@ -5,13 +5,14 @@
 
 use std::path::Path;
 
+use sluice_base::units::NANOS_PER_SECOND;
+use sluice_base::wire::feed_record::FeedMeta;
+use sluice_store::coverage::{self, Cause, Question, Span};
+
 use super::{Host, Reader};
 use crate::history::DISORDER_NS;
 use crate::history::disk_thread::DiskThread;
 use crate::history::streams::{EarlierRun, Extent, QuietStream};
-use crate::store::coverage::{self, Cause, Question, Span};
-use crate::units::NANOS_PER_SECOND;
-use crate::wire::feed_record::FeedMeta;
 
 /// A reader keeps its warnings. This is enough for a daily outage of 96 channels in a whole year.
 const WARNINGS_MAX: usize = 1 << 16;

@@ -4,16 +4,17 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use sluice_base::units::NANOS_PER_MILLI;
+use sluice_base::wire::tri::RangeClass;
+use sluice_store::order::Parts;
+use sluice_store::read::moved_streams;
+use sluice_store::scan::Damage;
+use sluice_store::{FoundRecord, Segment, Select, StoreError, parts};
+
 use super::Host;
 use crate::history::position::PartPosition;
 use crate::history::ring_key;
 use crate::history::stored::StoredRecords;
-use crate::store::order::Parts;
-use crate::store::read::moved_streams;
-use crate::store::scan::Damage;
-use crate::store::{FoundRecord, Segment, Select, StoreError, parts};
-use crate::units::NANOS_PER_MILLI;
-use crate::wire::tri::RangeClass;
 
 /// The index of the store's own directory in [`Store::parts`].
 pub(super) const OWN: usize = 0;
@@ -319,7 +320,7 @@ impl Store {
 }
 
 impl Parts for Store {
-    fn readers(&mut self) -> Vec<&mut crate::store::Reader> {
+    fn readers(&mut self) -> Vec<&mut sluice_store::Reader> {
         self.all_mut().map(StoredRecords::reader_mut).collect()
     }
 }

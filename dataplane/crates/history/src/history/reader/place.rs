@@ -2,12 +2,13 @@
 //!
 //! The place matters for the streams that the position does not name: their messages before it count as read.
 
+use sluice_store::{FoundRecord, RecordKind, Segment, Select, StampSource, StoreError};
+
 use super::begin::Found;
 use super::part::OWN;
 use super::{Host, Reader};
 use crate::history::position::{ENDED_MAX, PartPosition};
 use crate::history::{DISORDER_NS, HistoryError, Position, StreamPosition, is_late};
-use crate::store::{FoundRecord, RecordKind, Segment, Select, StampSource, StoreError};
 
 /// The last block of a capture's segment can be from a repair.
 fn is_of_capture(file: &Segment) -> bool {

@@ -4,10 +4,11 @@
 
 use std::path::PathBuf;
 
+use sluice_store::scan::{Damage, ScanMode};
+use sluice_store::{Reader, StoreError, parts};
+
 use super::part::{OWN, Store};
 use crate::history::disk_thread::DiskThread;
-use crate::store::scan::{Damage, ScanMode};
-use crate::store::{Reader, StoreError, parts};
 
 /// The paths of a store's parts, and those that are missing.
 pub(super) type Listing = (Vec<PathBuf>, Vec<Damage>);

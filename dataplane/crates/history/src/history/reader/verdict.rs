@@ -2,10 +2,11 @@
 
 use std::collections::HashMap;
 
+use sluice_store::coverage::{self, ALL_TIMES, Cause, Question, Reason, Span};
+
 use super::{Begin, Host, Reader};
 use crate::history::streams::Extent;
 use crate::history::{HistoryError, ring_key};
-use crate::store::coverage::{self, ALL_TIMES, Cause, Question, Reason, Span};
 
 /// The losses that the reader has not reached yet.
 #[derive(Default)]

@@ -2,8 +2,9 @@
 
 use std::io::{self, Write};
 
+use sluice_feed::rows::text::{is_bare, push_signed};
+
 use super::text::{csv_value, decimal, json_value, push_fraction};
-use crate::feed::rows::text::{is_bare, push_signed};
 use crate::tables::cells::{Cells, Rows, Values};
 use crate::tables::columns::{Column, Table, Type};
 

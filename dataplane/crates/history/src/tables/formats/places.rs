@@ -4,7 +4,7 @@
 
 use std::hash::BuildHasher;
 
-use crate::sync::prefetch::prefetch_after;
+use sluice_base::sync::prefetch::prefetch_after;
 
 const SLOTS_MIN: usize = 64;
 /// A table with fewer slots stays in the first cache.

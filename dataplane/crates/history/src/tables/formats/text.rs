@@ -2,9 +2,10 @@
 
 use std::io::Write;
 
-use crate::feed::rows::text::{
+use sluice_feed::rows::text::{
     push_csv, push_eight_digits, push_hex, push_printable, push_signed, push_string, push_unsigned,
 };
+
 use crate::tables::columns::Type;
 use crate::tables::{Fields, Value};
 

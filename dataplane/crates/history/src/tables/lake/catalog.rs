@@ -5,9 +5,9 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use sluice_store::StoreError;
 
 use super::{Lake, LakeError};
-use crate::store::StoreError;
 use crate::tables::columns::{OWN, SYMBOLS};
 use crate::tables::layout::{Layout, Pinned};
 use crate::tables::schema::{Rules, Schema};
@@ -94,14 +94,14 @@ pub(super) use writing::Declared;
 
 #[cfg(feature = "parquet")]
 mod writing {
+    use sluice_base::text_file;
+    use sluice_store::StreamInfo;
     use xxhash_rust::xxh3::Xxh3;
 
     use super::{FILE, Lake, LakeError, Layout, OWNER, Owner, Schema, Schemas, StoreError, marker};
-    use crate::store::StreamInfo;
     use crate::tables::columns::Column;
     use crate::tables::layout::header_names;
     use crate::tables::schemas::{Given, protocols};
-    use crate::text_file;
 
     /// The tables of one conversion.
     pub struct Declared {

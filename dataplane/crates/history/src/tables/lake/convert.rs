@@ -6,6 +6,14 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SendError, SyncSender, sync_channel};
 
 use serde::Serialize;
+use sluice_base::sys::process::signal;
+use sluice_base::wire::framing::form::Form;
+use sluice_base::wire::framing::segment::Protocol;
+use sluice_runtime::config::capture::protocols::to_toml;
+use sluice_store::coverage::{FileNotes, Span};
+use sluice_store::scan::{Damage, ScanMode};
+use sluice_store::segments::file_list::segment_name;
+use sluice_store::{Answer, Reader, Segment, StoreError, parse_key, whole_file};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::catalog::Declared;
@@ -16,20 +24,12 @@ use super::files::{FORMAT, Files, Finished};
 use super::slice::{Fed, Names, Portion, RECORDS, SliceReader, slices};
 use super::spool::{Spool, Spooled};
 use super::{Lake, LakeError};
-use crate::config::capture::protocols::to_toml;
-use crate::store::coverage::{FileNotes, Span};
-use crate::store::scan::{Damage, ScanMode};
-use crate::store::segments::file_list::segment_name;
-use crate::store::{Answer, Reader, Segment, StoreError, parse_key, whole_file};
-use crate::sys::process::signal;
 use crate::tables::columns::{OTHER, SYMBOLS};
 use crate::tables::formats::parquet::ParquetFile;
 use crate::tables::layout::{Layout, Source};
 use crate::tables::message::Unread;
 use crate::tables::schemas::Schemas;
 use crate::tables::tally::Tally;
-use crate::wire::framing::form::Form;
-use crate::wire::framing::segment::Protocol;
 
 pub struct Conversion<'a> {
     pub lake: &'a Lake,

@@ -4,9 +4,10 @@
 
 use std::collections::HashMap;
 
+use sluice_store::StreamInfo;
+use sluice_store::coverage::{Cause, Span};
+
 use super::slice::Unbroken;
-use crate::store::StreamInfo;
-use crate::store::coverage::{Cause, Span};
 
 /// By the key of their stream, in the order of their sequences.
 pub(super) struct Edges<'a>(HashMap<&'a str, Vec<&'a Span>>);

@@ -6,12 +6,12 @@ use std::io;
 use std::sync::Arc;
 
 use foldhash::HashMap;
+use sluice_store::StoreError;
+use sluice_store::coverage::Cause;
 
 use super::edges::Edges;
 use super::slice::{Content, Definition, Names, Piece, Portion, Unbroken, date_of};
 use super::spool::{Spool, Spooled};
-use crate::store::StoreError;
-use crate::store::coverage::Cause;
 use crate::tables::cells::Rows;
 use crate::tables::columns::{RANGES, SYMBOLS};
 use crate::tables::formats::parquet::{OpenGroup, ParquetFile};

@@ -20,8 +20,8 @@ pub mod sql;
 mod trades;
 pub mod views;
 
-use crate::disk::location::{Location, LocationError};
-use crate::store::StoreError;
+use sluice_runtime::disk::location::{Location, LocationError};
+use sluice_store::StoreError;
 
 /// The folder beside the tables with sluice's own files. Engines skip a name that begins with a dot.
 const OWN: &str = ".sluice";

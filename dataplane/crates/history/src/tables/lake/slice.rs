@@ -9,10 +9,12 @@ use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 
 use foldhash::HashMap;
+use sluice_base::units::NANOS_PER_SECOND;
+use sluice_base::wire::tri::{FLAG_NOT_RUNNING, RecordHeader};
+use sluice_store::coverage::{Cause, FileNotes};
+use sluice_store::scan::{Damage, ScanMode};
+use sluice_store::{Batch, FLAG_LAPPED, Located, Reader, RecordKind, Select, Step, StoreError, StreamInfo};
 
-use crate::store::coverage::{Cause, FileNotes};
-use crate::store::scan::{Damage, ScanMode};
-use crate::store::{Batch, FLAG_LAPPED, Located, Reader, RecordKind, Select, Step, StoreError, StreamInfo};
 use crate::tables::cells::Rows;
 use crate::tables::collector::Collector;
 use crate::tables::columns::Table;
@@ -22,8 +24,6 @@ use crate::tables::repeats::Repeats;
 use crate::tables::stream::send_time;
 use crate::tables::streams::{Lookup, Streams};
 use crate::tables::tally::Tally;
-use crate::units::NANOS_PER_SECOND;
-use crate::wire::tri::{FLAG_NOT_RUNNING, RecordHeader};
 
 /// Records of a slice.
 pub(super) const RECORDS: u64 = 256 * 1024;

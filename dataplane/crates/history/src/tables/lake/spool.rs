@@ -7,11 +7,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use sluice_base::sys::durable::Durability;
+use sluice_base::sys::{file, modes};
+use sluice_runtime::disk::location::{Location, locked};
+use sluice_store::StoreError;
+
 use super::LakeError;
-use crate::disk::location::{Location, locked};
-use crate::store::StoreError;
-use crate::sys::durable::Durability;
-use crate::sys::{file, modes};
 
 pub(super) struct Spool {
     file: File,

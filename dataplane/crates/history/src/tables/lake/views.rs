@@ -2,10 +2,11 @@
 
 use std::collections::HashSet;
 
+use sluice_store::StoreError;
+
 use super::copies::{self, KEY, TIME};
 use super::sql::Engine;
 use super::{Lake, LakeError};
-use crate::store::StoreError;
 use crate::tables::columns::{ALL, Column, OWN, RANGES, Role, SYMBOLS, Table, Type, UNPLACED};
 use crate::tables::layout::Layout;
 

@@ -5,13 +5,14 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
-use crate::store::scan::Damage;
-use crate::store::{Answer, RecordKind, Selection, StoreError};
-use crate::sync::prefetch::prefetch_after;
-use crate::sys::process::signal;
+use sluice_base::sync::prefetch::prefetch_after;
+use sluice_base::sys::process::signal;
+use sluice_base::wire::tri::RecordHeader;
+use sluice_store::scan::Damage;
+use sluice_store::{Answer, RecordKind, Selection, StoreError};
+
 use crate::tables::layout::Layout;
 use crate::tables::stream::{Stream, send_time};
-use crate::wire::tri::RecordHeader;
 
 /// A batch ends at this many messages, or bytes. Few small batches leave the CPU's cache to the books.
 const BATCH_MESSAGES: usize = 2_048;
@@ -55,7 +56,7 @@ impl Batch {
     }
 
     /// Adds the messages. One copy takes all their bodies, and the bytes between them.
-    fn push(&mut self, read: &crate::store::Batch<'_>) {
+    fn push(&mut self, read: &sluice_store::Batch<'_>) {
         let [first, last] = [0, read.records.len() - 1].map(|index| read.records[index].body());
         let at = |byte: usize| (self.bodies.len() + byte - first.start) as u32;
         let messages = read.records.iter().filter(|record| record.header.kind == RecordKind::Message);

@@ -3,9 +3,9 @@
 //! The SQL view `trades` has the same rules, in `lake/trades.rs`.
 
 use foldhash::HashMap;
+use sluice_store::StoreError;
 
 use super::levels::{OPEN_MAX, check_room};
-use crate::store::StoreError;
 
 /// Ids repeat. Trades are the same only if all of this is equal.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]

@@ -4,6 +4,10 @@ use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
+use sluice_store::coverage::{ALL_TIMES, Span};
+use sluice_store::scan::Damage;
+use sluice_store::{Answer, Selection, StoreError, StreamInfo, parse_key, whole_file};
+
 use super::ahead::{Item, ReadAhead};
 use super::calendar::Calendar;
 use super::definitions::Definitions;
@@ -15,9 +19,6 @@ use super::rows::{self, LEVELS_MAX, Output};
 use super::sessions::{self, Run, Session};
 use super::trades::{self, Origin, Trades};
 use super::venues::{Fit, Plain, VENUES, Venue, book_price, is_cme};
-use crate::store::coverage::{ALL_TIMES, Span};
-use crate::store::scan::Damage;
-use crate::store::{Answer, Selection, StoreError, StreamInfo, parse_key, whole_file};
 use crate::tables::absent::{AbsentSymbols, Reading, unknown_in};
 use crate::tables::cells::Rows;
 use crate::tables::columns::{BOOK, TRADES, Table};

@@ -5,8 +5,7 @@ use std::ops::Range;
 use jiff::civil::{Date, Weekday, date};
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ToSpan};
-
-use crate::units::NANOS_PER_SECOND;
+use sluice_base::units::NANOS_PER_SECOND;
 
 /// The rules since 2007 (15 U.S.C. §260a).
 const NEW_YORK: &str = "EST5EDT,M3.2.0,M11.1.0";

@@ -6,16 +6,16 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use foldhash::HashMap;
+use sluice_base::units::NANOS_PER_SECOND;
+use sluice_store::scan::Damage;
+use sluice_store::{Selection, StoreError, StreamInfo};
 
 use super::levels::{check_room, symbol_text};
 use super::tags::{Tag, Tags};
-use crate::store::scan::Damage;
-use crate::store::{Selection, StoreError, StreamInfo};
 use crate::tables::definition_files::{Definition, DefinitionFiles, INSTRUMENTS_MAX};
 use crate::tables::layout::Layout;
 use crate::tables::message::Message;
 use crate::tables::streams::{Lookup, Streams, is_unnumbered};
-use crate::units::NANOS_PER_SECOND;
 
 /// CME defines each instrument again at the start of a week.
 const WEEK_NS: i64 = 7 * 86_400 * NANOS_PER_SECOND;

@@ -2,13 +2,14 @@
 
 use std::collections::HashSet;
 
+use sluice_base::units::counted;
+
 use super::definitions::Definitions;
 use super::events::{Consumer, Market};
 use super::replay::Replay;
 use crate::tables::layout::Layout;
 use crate::tables::message::Unread;
 use crate::tables::tally::Tally;
-use crate::units::counted;
 
 const GIVE_DEFINITIONS: &str = "give the venue's file of instruments with --definitions";
 

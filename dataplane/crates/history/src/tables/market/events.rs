@@ -6,13 +6,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use foldhash::HashMap;
+use sluice_base::sync::prefetch::prefetch_after;
+use sluice_store::StoreError;
 
 use super::levels::{Books, OPEN_MAX, Side, check_room, symbol_text};
 use super::orders::{Order, Orders};
 use super::rows::{Level, Moment, Name, State};
 use super::trades::{Trade, Trades};
-use crate::store::StoreError;
-use crate::sync::prefetch::prefetch_after;
 use crate::tables::definition_files::{AS_SENT, INSTRUMENTS_MAX};
 
 /// The messages between a prefetch and its use. An order leads to its book, and the book to its levels.

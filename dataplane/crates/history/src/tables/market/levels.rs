@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::mem::discriminant;
 use std::sync::Arc;
 
+use sluice_base::sync::prefetch::prefetch_after;
+use sluice_store::StoreError;
+
 use super::rows::{Level, Moment, Name, Output, Row, State};
-use crate::store::StoreError;
-use crate::sync::prefetch::prefetch_after;
 
 /// Most orders, or levels of DEEP, that are open at one time. The table of orders is full at a power of two.
 pub(super) const OPEN_MAX: usize = 1 << 25;

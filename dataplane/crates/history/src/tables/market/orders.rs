@@ -6,10 +6,10 @@
 use std::hash::BuildHasher;
 
 use foldhash::quality::RandomState;
+use sluice_base::sync::prefetch::prefetch_after;
+use sluice_store::StoreError;
 
 use super::levels::{LINE_BYTES, Side, check_room};
-use crate::store::StoreError;
-use crate::sync::prefetch::prefetch_after;
 
 const SLOTS_MIN: usize = 1 << 10;
 

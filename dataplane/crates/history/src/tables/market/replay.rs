@@ -2,6 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use sluice_base::units::message_range;
+use sluice_store::coverage::{Cause, Span};
+use sluice_store::{RecordKind, StoreError};
+
 use super::ahead::{Head, ReadAhead};
 use super::calendar::Calendar;
 use super::events::{Consumer, Market};
@@ -9,13 +13,10 @@ use super::rows::Moment;
 use super::sessions::{Session, Window};
 use super::tags::Tags;
 use super::venues::Venue;
-use crate::store::coverage::{Cause, Span};
-use crate::store::{RecordKind, StoreError};
 use crate::tables::layout::Layout;
 use crate::tables::message::Unread;
 use crate::tables::stream::Stream;
 use crate::tables::tally::Tally;
-use crate::units::message_range;
 
 pub(super) struct Replay {
     pub venue: Venue,

@@ -3,16 +3,17 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::ControlFlow;
 
+use sluice_base::units::{NANOS_PER_SECOND, message_range};
+use sluice_base::wire::framing::lags::LAG_NS_MAX;
+use sluice_base::wire::framing::marks::Marks;
+use sluice_base::wire::tri::{FLAG_LATE_FILL, RecordHeader};
+use sluice_store::coverage::{ALL_TIMES, Cause, Span};
+use sluice_store::{Answer, Selection, StoreError, StreamInfo, is_unplaced};
+
 use super::calendar::Calendar;
 use super::venues::Plain;
-use crate::store::coverage::{ALL_TIMES, Cause, Span};
-use crate::store::{Answer, Selection, StoreError, StreamInfo, is_unplaced};
 use crate::tables::stream::name_and_run;
 use crate::tables::streams::Lookup;
-use crate::units::{NANOS_PER_SECOND, message_range};
-use crate::wire::framing::lags::LAG_NS_MAX;
-use crate::wire::framing::marks::Marks;
-use crate::wire::tri::{FLAG_LATE_FILL, RecordHeader};
 
 /// Each step of a search backwards is so many times longer than the one before.
 const GROWTH: u8 = 16;

@@ -5,6 +5,8 @@ use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Seek, Write};
 use std::sync::Arc;
 
+use sluice_base::sys::file::create_nameless;
+use sluice_store::StoreError;
 use zerocopy::{Immutable, IntoBytes, TryFromBytes};
 
 use super::amendments::{Amendment, Amendments, Key, Terms};
@@ -12,8 +14,6 @@ use super::calendar::Calendar;
 use super::levels::Side;
 use super::prices::{Conversion, PRICE, RAW_PRICE};
 use super::rows::{Moment, Name};
-use crate::store::StoreError;
-use crate::sys::file::create_nameless;
 use crate::tables::cells::{Cells, Rows};
 use crate::tables::columns::{Column, Role, TRADES, Table, Type};
 use crate::tables::definition_files::AS_SENT;

@@ -4,9 +4,9 @@ use std::error::Error as _;
 
 use quick_xml::events::{BytesStart, Event};
 use quick_xml::{Reader, XmlVersion};
+use sluice_runtime::values::near;
 
 use super::Refusal;
-use crate::values::near;
 
 /// Most elements inside each other.
 const DEPTH_MAX: usize = 32;

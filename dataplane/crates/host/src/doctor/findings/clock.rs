@@ -1,9 +1,10 @@
 //! Clocks: the kernel's clock source, its synchronisation, and the clocks of the NICs.
 
+use sluice_base::sys::net::nic_time::ClockDistance;
+use sluice_runtime::config::Stamp;
+use sluice_runtime::metrics::number_text::ahead_or_behind;
+
 use super::{Captured, Report, Rule, advice};
-use crate::config::Stamp;
-use crate::metrics::number_text::ahead_or_behind;
-use crate::sys::net::nic_time::ClockDistance;
 
 const SOURCE: Rule = Rule {
     id: "clock.source",

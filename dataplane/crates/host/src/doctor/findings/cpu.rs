@@ -1,7 +1,8 @@
 //! The CPUs of the configuration: whether they exist, are allowed and fast, and are free of other work.
 
+use sluice_runtime::config::Idle;
+
 use super::{Report, Rule};
-use crate::config::Idle;
 use crate::doctor::cpu_list;
 use crate::needs::compressor;
 

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use sluice_base::units::{quoted_path, size_text};
+use sluice_runtime::config::Bytes;
+
 use super::{Report, Rule, advice};
-use crate::config::Bytes;
 use crate::doctor::host::Directory;
 use crate::needs;
 use crate::needs::verdict::{self, Disk, DiskNeed, DiskSpace};
-use crate::units::{quoted_path, size_text};
 
 const FILE_SYSTEM: Rule = Rule {
     id: "disk.file_system",

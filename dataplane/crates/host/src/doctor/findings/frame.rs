@@ -1,7 +1,8 @@
 //! Changes by the NIC and the driver before sluice gets a frame: VLAN tags, merged frames, rings, interrupt moderation.
 
+use sluice_base::units::counted;
+
 use super::{Captured, Level, Report, Rule, advice};
-use crate::units::counted;
 
 const VLAN_STRIP: Rule = Rule {
     id: "frame.vlan_strip",
@@ -35,12 +36,12 @@ const DELAY_US_MAX: u32 = 100;
 
 pub(super) fn judge(report: &mut Report<'_>) {
     for interface in report.interfaces.clone() {
-        let generic = interface.section.mode == crate::config::AttachMode::Generic;
+        let generic = interface.section.mode == sluice_runtime::config::AttachMode::Generic;
         let needed = report.config.is_some_and(|config| config.needs_tags(&interface.section.name));
         let level = if needed { Level::Fail } else { Level::Warn };
         switch(report, &interface, &VLAN_STRIP, ["rx-vlan-hw-parse", "rxvlan"], level);
         match interface.feature("rx-vlan-filter") {
-            Ok(filter) if filter.on && interface.section.promiscuous == crate::config::Promiscuous::On => {
+            Ok(filter) if filter.on && interface.section.promiscuous == sluice_runtime::config::Promiscuous::On => {
                 report.ok(&VLAN_FILTER, interface.name(), "on, but promiscuous mode lets every VLAN through");
             }
             _ => switch(report, &interface, &VLAN_FILTER, ["rx-vlan-filter", "rx-vlan-filter"], Level::Warn),

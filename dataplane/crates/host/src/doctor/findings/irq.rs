@@ -1,9 +1,10 @@
 //! Interrupts: their CPUs, and the programs that move them.
 
+use sluice_base::units::counted;
+use sluice_runtime::config::Idle;
+
 use super::{Captured, Report, Rule};
-use crate::config::Idle;
 use crate::doctor::cpu_list;
-use crate::units::counted;
 
 const BALANCE: Rule = Rule {
     id: "irq.irqbalance",

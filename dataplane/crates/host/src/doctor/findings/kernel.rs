@@ -1,7 +1,8 @@
 //! The kernel: its version, and the functions that sluice needs.
 
+use sluice_runtime::config::Through;
+
 use super::{Report, Rule, advice};
-use crate::config::Through;
 use crate::doctor::drivers;
 use crate::doctor::host::{BackendTrial, ProgramTrial};
 use crate::needs::verdict;

@@ -1,10 +1,11 @@
 //! Limits of descriptors and pipes.
 
+use sluice_base::units::size_text;
+use sluice_runtime::config::{Config, LedgerSource};
+
 use super::{Report, Rule};
-use crate::config::{Config, LedgerSource};
 use crate::needs;
 use crate::needs::verdict::{self, Descriptors};
-use crate::units::size_text;
 
 const FILES: Rule = Rule {
     id: "limits.nofile",

@@ -1,11 +1,12 @@
 //! Memory for buffers: free memory, the limit for locked memory, huge pages, swap.
 
+use sluice_base::units::{quoted, size_text};
+use sluice_runtime::config::Through;
+
 use super::{Report, Rule};
-use crate::config::Through;
 use crate::doctor::host::SharedTransparent;
 use crate::needs::verdict::{self, Locking, Memory};
 use crate::needs::{self, Kind};
-use crate::units::{quoted, size_text};
 
 const ROOM: Rule = Rule {
     id: "memory.room",

@@ -7,13 +7,13 @@ use core::net::SocketAddr;
 use std::collections::BTreeSet;
 
 use serde::Serialize;
+use sluice_base::sys::xdp::drivers::DriverFacts;
+use sluice_base::units::quoted;
+use sluice_runtime::config::{self, Config, Side};
 
 use super::host::{Family, HostState, Nic, ReadError, Reading};
-use crate::config::{self, Config, Side};
 use crate::needs::reach::Reach;
 use crate::needs::{Link, Links};
-use crate::sys::xdp::drivers::DriverFacts;
-use crate::units::quoted;
 
 mod clock;
 mod cpu;
@@ -189,7 +189,7 @@ impl Captured<'_> {
         self.nic.told.driver.as_ref().map_or("unknown", |driver| driver.name.as_str())
     }
 
-    fn feature(&self, name: &str) -> Reading<crate::sys::net::ethtool::Feature> {
+    fn feature(&self, name: &str) -> Reading<sluice_base::sys::net::ethtool::Feature> {
         self.nic.told.features.as_ref().map_err(|unread| *unread)?.get(name).copied().ok_or(ReadError::Absent)
     }
 

@@ -2,8 +2,9 @@
 
 use core::net::SocketAddr;
 
+use sluice_base::units::{counted, size_text};
+
 use super::{Report, Rule};
-use crate::units::{counted, size_text};
 
 const RP_FILTER: Rule = Rule {
     id: "net.rp_filter",

@@ -2,10 +2,11 @@
 
 use core::net::IpAddr;
 
+use sluice_base::units::counted;
+
 use super::{Captured, Report, Rule};
 use crate::doctor::host::ReadError;
 use crate::needs::filters::{FilteredSide, NicFilters, filtered_sides};
-use crate::units::counted;
 
 const PRESENT: Rule = Rule {
     id: "nic.present",

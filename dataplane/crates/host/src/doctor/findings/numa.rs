@@ -1,7 +1,8 @@
 //! NUMA nodes of NICs, cores and memory.
 
+use sluice_runtime::config::Config;
+
 use super::{Captured, Report, Rule};
-use crate::config::Config;
 use crate::doctor::cpu_list;
 
 const NIC: Rule = Rule {

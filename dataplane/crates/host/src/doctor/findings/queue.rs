@@ -2,15 +2,16 @@
 
 use core::net::SocketAddr;
 
+use sluice_base::sys::net::steering::astray;
+use sluice_base::sys::xdp::added_queues::adds_queues;
+use sluice_base::units::{counted, quoted, size_text};
+use sluice_runtime::config::{AttachMode, Config, Through};
+
 use super::{Captured, Report, Rule};
-use crate::config::{AttachMode, Config, Through};
 use crate::doctor::drivers;
 use crate::doctor::host::{Nic, ReadError};
 use crate::needs::reach::{self, QueueChoice, ShortRings};
 use crate::needs::steering::{self, Detour, Remedy};
-use crate::sys::net::steering::astray;
-use crate::sys::xdp::added_queues::adds_queues;
-use crate::units::{counted, quoted, size_text};
 
 const COUNT: Rule = Rule {
     id: "queue.count",

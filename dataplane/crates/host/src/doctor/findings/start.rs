@@ -1,8 +1,9 @@
 //! Whether `run` starts with the configuration.
 
+use sluice_base::units::quoted;
+use sluice_runtime::config;
+
 use super::{Finding, Level, Report, Rule};
-use crate::config;
-use crate::units::quoted;
 
 const START: Rule = Rule { id: "run.start", why: "with this problem, run stops before it captures anything" };
 

@@ -1,13 +1,14 @@
 //! XDP and AF_XDP on the interfaces: the driver's abilities, other programs, known bugs, and the size of frames.
 
+use sluice_base::sys::xdp::drivers::DriverFacts;
+use sluice_base::sys::xdp::frame_size::{CHUNK_HEADROOM_BYTES, FrameChoice, FrameRemedy, working_mtu};
+use sluice_runtime::config::{AttachMode, Through, ZeroCopy};
+
 use super::{Captured, Level, Report, Rule, advice};
-use crate::config::{AttachMode, Through, ZeroCopy};
 use crate::doctor::drivers::{self, Release};
 use crate::doctor::host::{HostState, Nic, ReadError, Trial};
 use crate::needs;
 use crate::needs::ports::{OnlyGeneric, only_generic};
-use crate::sys::xdp::drivers::DriverFacts;
-use crate::sys::xdp::frame_size::{CHUNK_HEADROOM_BYTES, FrameChoice, FrameRemedy, working_mtu};
 
 const NATIVE: Rule = Rule {
     id: "xdp.native",

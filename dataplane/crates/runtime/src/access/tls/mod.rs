@@ -20,10 +20,9 @@ use rustls::server::{NoServerSessionStorage, UnbufferedServerConnection};
 use rustls::sign::CertifiedKey;
 use rustls::unbuffered::{ConnectionState, EncodeError, EncryptError, UnbufferedStatus};
 use rustls::{ServerConfig, version};
-
-use crate::sync::latest::Latest;
-use crate::sys::file::{SmallFileError, read_small};
-use crate::text_file;
+use sluice_base::sync::latest::Latest;
+use sluice_base::sys::file::{SmallFileError, read_small};
+use sluice_base::text_file;
 
 /// Largest file of certificates or of a key. A chain of ten with keys of 4,096 bits is below 32 KiB.
 pub const FILE_BYTES_MAX: u64 = 1 << 20;

@@ -53,7 +53,7 @@ pub fn warning_now(path: &Path) -> Option<String> {
 }
 
 pub(super) fn now() -> SystemTime {
-    SystemTime::UNIX_EPOCH + Duration::from_nanos(crate::sys::clock::utc_ns().max(0) as u64)
+    SystemTime::UNIX_EPOCH + Duration::from_nanos(sluice_base::sys::clock::utc_ns().max(0) as u64)
 }
 
 /// Version 1 is the default, so DER leaves it out. rustls takes only version 3.

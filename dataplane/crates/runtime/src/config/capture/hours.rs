@@ -15,10 +15,10 @@ use jiff::{SignedDuration, Timestamp};
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{Error, MapAccess, Unexpected, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use sluice_base::units::NANOS_PER_SECOND;
 
 pub use self::site::SiteHours;
 use crate::config::report::TimeOfDay;
-use crate::units::NANOS_PER_SECOND;
 
 /// Most sessions: nine for each weekday.
 const OPEN_MAX: usize = 63;

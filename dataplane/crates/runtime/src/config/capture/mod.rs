@@ -169,8 +169,8 @@ pub enum Trailer {
 impl Trailer {
     /// How the device writes its time.
     #[cfg(feature = "capture")]
-    pub fn format(self) -> crate::wire::packet::trailer::TrailerFormat {
-        use crate::wire::packet::trailer::TrailerFormat;
+    pub fn format(self) -> sluice_base::wire::packet::trailer::TrailerFormat {
+        use sluice_base::wire::packet::trailer::TrailerFormat;
         match self {
             Trailer::Metamako | Trailer::Cpacket => TrailerFormat::Metamako,
             Trailer::Exablaze => TrailerFormat::Exablaze,
@@ -509,7 +509,7 @@ impl Feed {
     /// A group is silent when others were live for so long without it.
     pub fn silent_after_ns(&self) -> i64 {
         // Most feeds send a heartbeat each second. A pause of a few seconds is not worth a warning.
-        const SILENT_NS_MIN: i64 = 10 * crate::units::NANOS_PER_SECOND;
+        const SILENT_NS_MIN: i64 = 10 * sluice_base::units::NANOS_PER_SECOND;
         let heartbeats_ns = protocols::SILENT_HEARTBEATS * self.protocol.slow_heartbeat_ns().unwrap_or(0);
         let default_ns = heartbeats_ns.max(SILENT_NS_MIN).max(self.side_timeout().map_or(0, Span::nanos));
         self.group_timeout.map_or(default_ns, Span::nanos)

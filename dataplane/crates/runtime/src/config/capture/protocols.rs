@@ -8,13 +8,13 @@ use std::fmt;
 use std::sync::{Mutex, OnceLock, PoisonError};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use sluice_base::units::NANOS_PER_SECOND;
+use sluice_base::wire::framing::form::Form;
+use sluice_base::wire::framing::known;
+use sluice_base::wire::framing::plan::Plan;
+use sluice_base::wire::framing::segment::{PlanId, Protocol};
 
-use crate::units::NANOS_PER_SECOND;
 use crate::values::near;
-use crate::wire::framing::form::Form;
-use crate::wire::framing::known;
-use crate::wire::framing::plan::Plan;
-use crate::wire::framing::segment::{PlanId, Protocol};
 
 /// Information about a built-in protocol, besides its description.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use sluice_base::wire::url_list;
+
 use super::Findings;
 use super::shared::lexical;
 use crate::config::finding::Finding;
@@ -10,7 +12,6 @@ use crate::config::limits::{CHUNK_MIN, SEQUENCE_MAX, WORKERS_MAX};
 use crate::config::listen::port::needless_insecure;
 use crate::config::root::Config;
 use crate::values::Bytes;
-use crate::wire::url_list;
 
 mod rpc;
 

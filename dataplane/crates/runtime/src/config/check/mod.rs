@@ -15,6 +15,9 @@ pub mod warnings;
 
 use std::collections::BTreeSet;
 
+use sluice_base::units::SIDES_MAX;
+use sluice_base::wire::url_secrets::without_secrets;
+
 use super::capture::side::SourceKind;
 use super::capture::{AttachMode, COPY_FRAME_BYTES, Feed, Idle, Interface, Record, Store, Through, ZeroCopy};
 use super::check::cores::check_cores;
@@ -30,9 +33,7 @@ use super::finding::{Finding, KeyNames};
 use super::limits::{Amount, RING_MIN, limit};
 use super::root::Config;
 use super::umem::frames_needed;
-use crate::units::SIDES_MAX;
 use crate::values::Bytes;
-use crate::wire::url_secrets::without_secrets;
 
 /// Longest name: an interface's other name has 127 bytes at most (ALTIFNAMSIZ).
 const NAME_BYTES_MAX: usize = 127;

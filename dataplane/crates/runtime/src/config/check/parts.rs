@@ -37,7 +37,7 @@ pub(super) fn check_feed_cores(config: &Config, feed: &Feed, findings: &mut Find
         );
         findings.add(key("cores"), what);
     } else if groups < count {
-        let groups = crate::units::counted(groups as u64, "group");
+        let groups = sluice_base::units::counted(groups as u64, "group");
         findings
             .add(key("cores"), format!("has {count} cores for {groups}, but a core takes whole groups: name fewer"));
     }

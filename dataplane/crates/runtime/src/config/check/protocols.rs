@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use sluice_base::wire::framing::plan::Plan;
+
 use super::Findings;
 use crate::config::capture::Feed;
 use crate::config::capture::protocols::{FeedProtocol, about_name};
 use crate::config::capture::side::SourceKind;
 use crate::config::root::Config;
-use crate::wire::framing::plan::Plan;
 
 /// The rules of a feed's protocol and groups. The third group of one side and the third of another are one stream.
 pub(super) fn check_feed_protocol(config: &Config, feed: &Feed, findings: &mut Findings) {

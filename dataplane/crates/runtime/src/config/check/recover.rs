@@ -1,10 +1,11 @@
 //! The rules of `[feed.recover]`.
 
+use sluice_base::units::SIDES_MAX;
+use sluice_base::wire::framing::segment::Protocol;
+
 use super::Findings;
 use crate::config::capture::Feed;
 use crate::config::root::Config;
-use crate::units::SIDES_MAX;
-use crate::wire::framing::segment::Protocol;
 
 pub(super) fn check_recover(config: &Config, feed: &Feed, findings: &mut Findings) {
     let Some(recover) = &feed.recover else { return };

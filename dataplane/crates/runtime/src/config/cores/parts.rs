@@ -2,10 +2,11 @@
 
 use std::path::PathBuf;
 
+use sluice_base::wire::parts::{ring_name, store_name};
+
 use crate::config::capture::{Feed, Store};
 use crate::config::root::Config;
 use crate::values::Bytes;
-use crate::wire::parts::{ring_name, store_name};
 
 /// The most cores of a feed.
 pub(crate) const CORES_MAX: usize = 64;

@@ -4,6 +4,7 @@
 use std::ops::Range;
 
 use serde::Deserialize;
+use sluice_base::wire::url_secrets::without_secrets;
 use toml::Spanned;
 use toml::de::{DeArray, DeTable, DeValue, Deserializer, Error};
 
@@ -13,7 +14,6 @@ use crate::config::finding::Finding;
 use crate::config::limits;
 use crate::config::root::Config;
 use crate::values::{self, near};
-use crate::wire::url_secrets::without_secrets;
 
 /// Most findings that are listed.
 const MISTAKES_MAX: usize = 64;

@@ -8,12 +8,12 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use serde::Deserialize;
+use sluice_base::sys::file;
+use sluice_base::wire::ring::BLOB_ALIGN;
 
 use crate::config::capture::Feed;
 use crate::config::root::Config;
-use crate::sys::file;
 use crate::values::Bytes;
-use crate::wire::ring::BLOB_ALIGN;
 
 /// With this arena, 64 MiB hold a new ring and the old one that readers still have.
 const SMALL: Bytes = Bytes(16 << 20);

@@ -5,8 +5,9 @@ use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 
+use sluice_base::text_file::{self, InvalidText, place};
+
 use crate::config::finding::Finding;
-use crate::text_file::{self, InvalidText, place};
 
 /// Longest configuration in bytes: enough for thousands of feeds.
 pub(crate) const TEXT_MAX: u64 = 4 << 20;

@@ -22,9 +22,9 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use crate::sys::durable::{self, AtomicFile, Durability};
-use crate::sys::modes;
-use crate::wire::url_secrets::without_secrets;
+use sluice_base::sys::durable::{self, AtomicFile, Durability};
+use sluice_base::sys::modes;
+use sluice_base::wire::url_secrets::without_secrets;
 
 /// Depth of the search for objects in a directory: partitions, and their objects.
 const DEPTH: usize = 2;

@@ -8,10 +8,10 @@ use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 use object_store::list::PaginatedListStore;
 use object_store::multipart::MultipartStore;
 use object_store::{ClientConfigKey, ObjectStore, RetryConfig};
+use sluice_base::wire::url_secrets::without_secrets;
 
 use super::large_request::is_on;
 use super::silence::Connector;
-use crate::wire::url_secrets::without_secrets;
 
 /// The client of one bucket.
 pub(super) struct Client {

@@ -17,10 +17,10 @@ use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService, ReqwestConnector,
 };
 use object_store::{ClientConfigKey, ClientOptions};
+use sluice_base::sys::clock;
 
 use super::large_request::{self, PIECE_BYTES};
 use super::{busy, failure};
-use crate::sys::clock;
 
 /// Longest silence, and longest time with busy answers, unless the client's option `read_timeout` sets another one.
 const SILENCE: Duration = Duration::from_secs(30);

@@ -7,10 +7,9 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
 use serde_json::{Value, json};
-
-use crate::sys::clock;
-use crate::sys::net::tcp::SendProgress;
-use crate::units::NANOS_PER_SECOND;
+use sluice_base::sys::clock;
+use sluice_base::sys::net::tcp::SendProgress;
+use sluice_base::units::NANOS_PER_SECOND;
 
 /// A client is listed after this time without progress. A lost segment is sent again several times within it.
 const STALLED_NS: i64 = 2 * NANOS_PER_SECOND;

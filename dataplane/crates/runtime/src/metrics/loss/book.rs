@@ -4,8 +4,9 @@
 
 use std::collections::BTreeMap;
 
+use sluice_base::units::NANOS_PER_SECOND;
+
 use super::{Loss, LossId};
-use crate::units::NANOS_PER_SECOND;
 
 /// Where no feed shows a new trading day, a loss counts for this long.
 const DAY_NS: i64 = 86_400 * NANOS_PER_SECOND;

@@ -2,11 +2,11 @@
 
 use serde::Deserialize;
 use serde_json::Value;
+use sluice_base::units::quoted;
 
 use super::{Advice, Level, Row, amount, moment};
 use crate::metrics::before_start::BeforeStart;
 use crate::metrics::fields::items;
-use crate::units::quoted;
 
 fn stores(status: &Value) -> impl Iterator<Item = BeforeStart> {
     items(&status["before_start"]).iter().flat_map(BeforeStart::deserialize)

@@ -2,11 +2,11 @@
 
 use serde::Deserialize;
 use serde_json::Value;
+use sluice_base::units::quoted;
 
 use super::{Advice, Answer, Level, Row};
 use crate::metrics::fields::items;
 use crate::metrics::last_day::{LastDay, Verdict};
-use crate::units::quoted;
 
 pub(super) const TOPIC: &str = "day";
 

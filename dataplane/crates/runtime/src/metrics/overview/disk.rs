@@ -1,12 +1,12 @@
 //! How long does the disk last?
 
 use serde_json::Value;
+use sluice_base::units::size_text;
 
 use super::{Advice, Answer, Level, Row};
 use crate::metrics::fields::{items, number, word};
 use crate::metrics::number_text::lasting;
 use crate::metrics::text;
-use crate::units::size_text;
 
 /// A mean over a shorter time is mostly the start.
 const MEASURED_SECONDS_MIN: u64 = 10;

@@ -1,13 +1,13 @@
 //! Do readers, mirrors and uploads keep up?
 
 use serde_json::Value;
+use sluice_base::units::NANOS_PER_SECOND;
 
 use super::{Advice, Answer, Level, Row, amount, loss_level, moment, sum};
 use crate::metrics::fields::{items, number, word};
 use crate::metrics::loss::{Dated, LossKind};
 use crate::metrics::number_text::{grouped, lasting};
 use crate::metrics::text;
-use crate::units::NANOS_PER_SECOND;
 
 /// A subscriber that is missing so many ledgers is about a minute behind the public network.
 const LEDGERS_BEHIND_MAX: u64 = 10;

@@ -1,9 +1,9 @@
 //! The last gaps, and the way to their records.
 
 use serde_json::{Value, json};
+use sluice_base::units::quoted;
 
 use crate::metrics::fields::{items, number, word};
-use crate::units::quoted;
 use crate::values::day::instant;
 
 /// The gaps in the overview. So many fit on the first screen.

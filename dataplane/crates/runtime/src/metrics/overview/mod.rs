@@ -17,13 +17,13 @@ pub mod text;
 
 use serde::Serialize;
 use serde_json::{Value, json};
+use sluice_base::units::NANOS_PER_SECOND;
 
 use super::fields::{items, number, word};
 use super::health_sign::HealthReason;
 use super::loss::Dated;
 use super::number_text::{grouped, lasting};
 use super::rates;
-use crate::units::NANOS_PER_SECOND;
 use crate::values::day::instant;
 
 /// A loss counts as present for this long. A health reason ends after the same time.

@@ -12,6 +12,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
 
+use sluice_base::sys::file;
+use sluice_base::units::{CaptureClock, Side, size_text};
+use sluice_base::wire::framing::envelope::{Envelope, Envelopes};
+use sluice_base::wire::framing::segment::{Segment, SegmentKind};
+use sluice_store::NO_TIME;
+use sluice_store::repair::difference::runs::Times;
+
 use self::queries::{Numbered, Offered, Query, rebuilt_side};
 use self::slices::Slices;
 use super::{Access, Item, Request, Take, check_stop};
@@ -23,12 +30,6 @@ use crate::offline::protocol::Transport;
 use crate::offline::repair::offer::Offer;
 use crate::offline::segments::Frames;
 use crate::offline::{Failure, inputs};
-use crate::store::NO_TIME;
-use crate::store::repair::difference::runs::Times;
-use crate::sys::file;
-use crate::units::{CaptureClock, Side, size_text};
-use crate::wire::framing::envelope::{Envelope, Envelopes};
-use crate::wire::framing::segment::{Segment, SegmentKind};
 
 /// The coverage has about 200 bytes for each span, so this is room for 600,000 gaps.
 const COVERAGE_BYTES_MAX: u64 = 256 << 20;

@@ -4,13 +4,14 @@
 
 use std::net::SocketAddr;
 
+use sluice_base::units::Side;
+use sluice_base::wire::packet;
+use sluice_store::coverage::addresses;
+use sluice_store::repair::difference::runs::{Run, Stretch, Times, common, count};
+
 use super::slices::{Phase, phases};
 use crate::offline::repair::offer::Offer;
 use crate::offline::repair::source::Request;
-use crate::store::coverage::addresses;
-use crate::store::repair::difference::runs::{Run, Stretch, Times, common, count};
-use crate::units::Side;
-use crate::wire::packet;
 
 /// An answer may have all channels if those with a loss are at least this fraction of them, and have this fraction of the traffic.
 /// It may have a named run whose loss lasts for this fraction of its time.

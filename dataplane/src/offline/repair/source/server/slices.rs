@@ -1,6 +1,6 @@
 //! Divides a long loss into requests whose answers have a bounded size. No I/O.
 
-use crate::store::repair::difference::runs::Times;
+use sluice_store::repair::difference::runs::Times;
 
 /// The slices of a range of times or numbers. Their length follows the size of the answers, because a feed's rate changes.
 pub(super) struct Slices {

@@ -6,8 +6,9 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use sluice_store::StoreError;
+
 use super::{Lake, LakeError};
-use crate::store::StoreError;
 
 #[cfg(feature = "parquet")]
 mod naming;

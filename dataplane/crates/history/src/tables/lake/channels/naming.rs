@@ -4,14 +4,15 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use sluice_base::wire::framing::segment::SessionKey;
+use sluice_store::read::stream_groups::of_answer;
+use sluice_store::{Answer, StoreError, parse_key, session_key};
+
 use super::samples::{self, Messages, Relation, SampleFiles, Sampled};
 use super::{KnownGroups, Positions};
-use crate::store::read::stream_groups::of_answer;
-use crate::store::{Answer, StoreError, parse_key, session_key};
 use crate::tables::lake::done::Done;
 use crate::tables::lake::{Lake, LakeError};
 use crate::tables::stream::name_and_run;
-use crate::wire::framing::segment::SessionKey;
 
 /// How often two hosts that name a new channel at the same time try to agree.
 const ATTEMPTS: usize = 4;

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
+use sluice_base::units::NANOS_PER_SECOND;
+use sluice_store::{Answer, Batch, FoundRecord, Reader, RecordKind, Select, Selection, StoreError, StreamInfo};
 
-use crate::store::{Answer, Batch, FoundRecord, Reader, RecordKind, Select, Selection, StoreError, StreamInfo};
 use crate::tables::lake::slice::{DAY_NS, date_of};
 use crate::tables::lake::{Lake, LakeError};
 use crate::tables::stream::{hash_of, send_time};
 use crate::tables::streams::Lookup;
-use crate::units::NANOS_PER_SECOND;
 
 /// Samples of a segment, and the fewest and the most of one stream.
 const ALL: usize = 4_096;

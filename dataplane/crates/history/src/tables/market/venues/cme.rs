@@ -5,7 +5,8 @@
 
 use std::sync::Arc;
 
-use crate::store::StoreError;
+use sluice_store::StoreError;
+
 use crate::tables::layout::CME_TRADES;
 use crate::tables::market::definitions::Definitions;
 use crate::tables::market::events::{Consumer, Market};

@@ -1,12 +1,13 @@
 //! IEX TOPS 1.6, DEEP 1.08 and DEEP+ 1.0. The offsets are those of the specifications; the schema has checked each length.
 
+use sluice_base::wire::framing::iextp::{DEEP_1_0, DEEP_PLUS_1_0};
+use sluice_store::StoreError;
+
 use super::field;
-use crate::store::StoreError;
 use crate::tables::market::ahead::Peeked;
 use crate::tables::market::events::{Change, Hint, Market};
 use crate::tables::market::levels::Side;
 use crate::tables::market::trades::Trade;
-use crate::wire::framing::iextp::{DEEP_1_0, DEEP_PLUS_1_0};
 
 /// Without this flag, the symbol's book is in transition (DEEP, "Consuming Price Level Update Messages").
 const EVENT_COMPLETE: u8 = 1;

@@ -2,8 +2,9 @@
 //!
 //! The offsets are those of the specification; the schema has checked each length. A stock locate is the index of its instrument.
 
+use sluice_store::StoreError;
+
 use super::field;
-use crate::store::StoreError;
 use crate::tables::definition_files::AS_SENT;
 use crate::tables::market::ahead::Peeked;
 use crate::tables::market::calendar::Calendar;

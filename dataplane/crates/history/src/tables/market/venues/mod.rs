@@ -10,6 +10,8 @@ mod plain;
 
 use std::sync::Arc;
 
+use sluice_store::{StoreError, StreamInfo, parse_key};
+
 use self::cme::Cme;
 use self::iex::Iex;
 use self::itch::Itch;
@@ -20,7 +22,6 @@ use super::ahead::{Check, ReadAhead};
 use super::definitions::Definitions;
 use super::events::Market;
 use super::prices::{CME_SCALE, PRICE, STOCK_SCALE};
-use crate::store::{StoreError, StreamInfo, parse_key};
 use crate::tables::columns::{SHORT_DIGITS, Type};
 use crate::tables::definition_files::NYSE_SCALE;
 use crate::tables::layout::{Family, Layout, Source};

@@ -4,9 +4,11 @@
 
 use std::sync::Arc;
 
+use sluice_base::units::NANOS_PER_SECOND;
+use sluice_store::StoreError;
+
 use super::class::Class;
 use super::field;
-use crate::store::StoreError;
 use crate::tables::definition_files::nyse_factor;
 use crate::tables::market::ahead::Peeked;
 use crate::tables::market::calendar::nearest_second;
@@ -14,7 +16,6 @@ use crate::tables::market::definitions::Definitions;
 use crate::tables::market::events::{Change, Hint, Market};
 use crate::tables::market::levels::{Side, symbol_text};
 use crate::tables::market::trades::{Kind, Trade};
-use crate::units::NANOS_PER_SECOND;
 
 const TIME_REFERENCE: u16 = 2;
 const MAPPING: u16 = 3;

@@ -2,15 +2,16 @@
 //!
 //! Cboe appends fields and adds types without notice. So a message can be longer, and an unknown type is skipped.
 
+use sluice_base::units::NANOS_PER_SECOND;
+use sluice_store::StoreError;
+
 use super::class::Class;
 use super::field;
-use crate::store::StoreError;
 use crate::tables::market::ahead::Peeked;
 use crate::tables::market::calendar::{Calendar, nearest_second};
 use crate::tables::market::events::{Change, Hint, Market};
 use crate::tables::market::levels::Side;
 use crate::tables::market::trades::Trade;
-use crate::units::NANOS_PER_SECOND;
 
 const TIME: u8 = 0x20;
 const ADD_LONG: u8 = 0x21;

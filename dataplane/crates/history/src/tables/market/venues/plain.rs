@@ -2,9 +2,10 @@
 
 use std::ops::ControlFlow;
 
+use sluice_store::{RecordKind, Selection, StoreError, parse_key};
+
 use super::class::Class;
 use super::{pillar, pitch};
-use crate::store::{RecordKind, Selection, StoreError, parse_key};
 use crate::tables::absent::SymbolOf;
 use crate::tables::streams::Lookup;
 
