@@ -82,9 +82,11 @@ impl LiveStores {
 
     /// The coverage while a disk does not answer.
     pub fn unknown(&self) -> Vec<DayCoverage> {
-        let line = "The coverage is unknown: the disk did not answer in time. Run \"sluice store coverage\".";
-        let of_store =
-            |store: &LiveStore| DayCoverage { store: store.name.clone(), complete: false, lines: vec![line.into()] };
+        let of_store = |store: &LiveStore| {
+            let command = sluice_store::coverage::verdict_command(&store.path);
+            let line = format!("The coverage is unknown: the disk did not answer in time. Run \"{command}\".");
+            DayCoverage { store: store.name.clone(), complete: false, lines: vec![line] }
+        };
         self.stores.iter().map(of_store).collect()
     }
 }

@@ -192,8 +192,9 @@ fn nothing_found(status: &Value, asked: &FileFeed) -> Option<String> {
     let reasons = queue["raw_only"].as_object().into_iter().flatten();
     let reasons = text(reasons.map(|(reason, count)| (number(count), reason.clone()))).join(", ");
     Some(format!(
-        "feed \"{name}\": none of its {} frames is a packet of this feed ({reasons}): compare protocol and groups with the file; \"sluice feed gaps {file}\" shows its feeds",
-        grouped(received)
+        "feed \"{name}\": none of its {} frames is a packet of this feed ({reasons}): compare protocol and groups with the file; \"{}\" shows its feeds",
+        grouped(received),
+        sluice_store::coverage::verdict_command(&asked.file)
     ))
 }
 

@@ -59,7 +59,7 @@ pub(super) fn parsed(given: &[OsString], version: &'static str) -> Result<Progra
         };
         command.mut_args(words).mut_subcommands(in_any_case)
     }
-    let mut command = in_any_case(help::command().version(version));
+    let mut command = in_any_case(help::for_terminal().version(version));
     let matches = command.try_get_matches_from_mut(given)?;
     let program = Program::from_arg_matches(&matches).map_err(|error| error.format(&mut command))?;
     MATCHES.get_or_init(|| matches);

@@ -34,6 +34,11 @@ pub(super) fn with_command(mut given: Vec<OsString>) -> Vec<OsString> {
     given
 }
 
+/// Whether `sluice PATH` reads this path as captures. It does not if the path is named like a command, for example.
+pub(super) fn is_read_as_captures(path: &str) -> bool {
+    with_command(vec!["sluice".into(), path.into()]) == ["sluice", "feed", "gaps", path]
+}
+
 fn is_store(path: &Path) -> bool {
     if is_archive_url(path) {
         return path.extension().is_none() || !(has_capture_name(path) || is_segment(path));

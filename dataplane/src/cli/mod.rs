@@ -64,16 +64,16 @@ enum Noun {
     Report(report::Args),
     /// Watch a running process in this terminal: rates, counters, sides, stores, rings, ledgers, health.
     Top(top::Args),
-    /// Check, merge, decode and play captures of data feeds.
+    /// Merge, generate and play captures of data feeds.
     #[command(subcommand)]
     Feed(feed::Command),
-    /// Show, search, verify, repair, export and prune a store, and write its tables.
+    /// Query and export a store or a capture. Verify, repair and prune a store.
     #[command(subcommand)]
     Store(store::Command),
-    /// Serve, mirror, show and test shared-memory rings.
+    /// Serve, mirror, show and record shared-memory rings.
     #[command(subcommand)]
     Ring(ring::Command),
-    /// Serve, follow, measure, export and import ledgers.
+    /// Serve, follow, export and import ledgers.
     #[command(subcommand)]
     Ledger(ledger::Command),
     /// Print the script that completes commands and flags in a shell.

@@ -95,7 +95,7 @@ impl CaptureList {
         self.files.len() > 1 || self.files != self.given
     }
 
-    /// The shortest arguments that give the same files, as words for a shell. A pattern such as `day/*` becomes its folder.
+    /// The shortest arguments that give the same files. A pattern such as `day/*` becomes its folder.
     pub fn arguments(&self) -> Vec<String> {
         /// A user has typed so many names, and would miss them.
         const TYPED_MAX: usize = 4;
@@ -105,8 +105,8 @@ impl CaptureList {
             Listing::of(folder).is_ok_and(|all| own == all.captures.iter().map(|file| without_dot(file)).collect())
         };
         match common_folder(&self.given).filter(|_| self.given.len() > TYPED_MAX).filter(has_same_files) {
-            Some(folder) => vec![quoted(&folder.to_string_lossy())],
-            None => self.given.iter().map(|path| quoted(path)).collect(),
+            Some(folder) => vec![folder.to_string_lossy().into_owned()],
+            None => self.given.clone(),
         }
     }
 }

@@ -57,7 +57,8 @@ impl Kind {
             Kind::Capture => (
                 if path.is_dir() { "a folder of captures" } else { "a capture" },
                 format!(
-                    "\"sluice feed gaps {shown}\" finds its gaps, \"sluice feed decode {shown}\" prints its messages"
+                    "\"{}\" finds its gaps, \"sluice store query {shown}\" prints its messages",
+                    sluice_store::coverage::verdict_command(path)
                 ),
             ),
             Kind::DayFile => {

@@ -18,7 +18,7 @@ pub mod split;
 /// The verbs of `sluice feed`.
 #[derive(clap::Subcommand, Debug)]
 pub enum Command {
-    /// Check whether captures are complete, and report the gaps, duplicates and reordering of each stream.
+    /// The long form of `sluice FILE`: check whether captures are complete, and report the gaps of each stream.
     Gaps(gaps::Args),
     /// Create sides A and B from one capture, with chosen losses and delays, and list what each side has lost.
     Split(split::Args),
@@ -27,7 +27,7 @@ pub enum Command {
     /// Measure how fast this host processes a capture, for each stage. Sends nothing.
     #[command(name = "bench", alias = "replay")]
     Replay(replay::Args),
-    /// Decode every message of a capture, one row for each message.
+    /// Print each message of a capture or an interface in one fixed set of columns. For tables, use `store query`.
     Decode(decode::Args),
     /// Write a generated session of a protocol as pcapng. The same flags give the same file.
     ///

@@ -1,4 +1,4 @@
-//! The layout of the help: an example for each command, `-o`, and a heading for rare flags.
+//! The layout of the help: an example for each command, `-o`, and headings for rare flags and for benchmarks.
 //!
 //! The parser, the reference, the manual pages and the completions all use [`command`].
 
@@ -18,6 +18,28 @@ const COLUMNS_MAX: usize = 100;
 /// The complete command line.
 pub(super) fn command() -> Command {
     with_help(Program::command().max_term_width(COLUMNS_MAX), "sluice")
+}
+
+/// [`command`] for the parser, whose help lists the benchmarks under their own heading.
+///
+/// clap has only one heading for commands. So these are hidden from it, and named in the text after the options.
+pub(super) fn for_terminal() -> Command {
+    let all = table::BENCHMARKS.map(|(noun, verb, about)| format!("{:<12}  {about}", format!("{noun} {verb}")));
+    let mut program = with_benchmarks(command(), &all);
+    for (noun, verb, about) in table::BENCHMARKS {
+        program = program.mut_subcommand(noun, |noun| {
+            with_benchmarks(noun.mut_subcommand(verb, |verb| verb.hide(true)), &[format!("{verb}  {about}")])
+        });
+    }
+    program
+}
+
+/// Puts these lines before the examples.
+fn with_benchmarks(command: Command, lines: &[String]) -> Command {
+    let style = command.get_styles().get_header();
+    let examples = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+    let text = format!("{style}Benchmarks and stress tests:{style:#}\n  {}\n\n{examples}", lines.join("\n  "));
+    command.after_help(text)
 }
 
 /// Adds the row of the table to the command `name`, and to all commands below it.

@@ -25,9 +25,16 @@ impl Help {
     }
 }
 
+/// The commands that only measure, by noun and verb. Each text fits a line of the first help.
+pub(super) const BENCHMARKS: [(&str, &str, &str); 3] = [
+    ("feed", "bench", "Measure how fast this host processes a capture"),
+    ("ring", "stress", "Measure how a ring and its mirror deliver records"),
+    ("ledger", "bench", "Measure the time until a client has verified a ledger"),
+];
+
 /// A command without a row has its example in its own `after_help`.
 pub(super) const COMMANDS: &[Help] = &[
-    help("sluice", &["# What is in this capture, and is it complete?\nsluice day.pcap.gz", "# Show its trades, or another table of decoded messages.\nsluice store query day.pcap.gz --table trades --symbol AAPL", "# Write a configuration for this feed on this host.\nsluice init day.pcap.gz --interface eth1 --out site.toml", "# Capture the feed.\nsluice run site.toml"]).usage("sluice <FILE>\nsluice <COMMAND>"),
+    help("sluice", &["# Is this capture, folder or store complete? With --help, see the options.\nsluice day.pcap.gz", "# Show its trades, or another table of decoded messages.\nsluice store query day.pcap.gz --table trades --symbol AAPL", "# Write a configuration for this feed on this host.\nsluice init day.pcap.gz --interface eth1 --out site.toml", "# Capture the feed.\nsluice run site.toml"]).usage("sluice <PATH> [OPTIONS]\nsluice <COMMAND>"),
     help("sluice run", &["sluice run site.toml", "sluice run site.toml --for 10s --report status.json"]).rare("force"),
     help("sluice check", &["sluice check site.toml --here"]).rare("schema as"),
     help("sluice doctor", &["sluice doctor site.toml"]).rare("from capture trial-bind as"),
@@ -35,7 +42,7 @@ pub(super) const COMMANDS: &[Help] = &[
     help("sluice stat", &["sluice stat site.toml", "sluice stat --control 127.0.0.1:9480 --check"]).rare("from ready"),
     help("sluice report", &["sluice report site.toml --day 2024-03-15"]).rare("dir"),
     help("sluice top", &["sluice top site.toml"]),
-    help("sluice feed", &["sluice feed gaps day.pcap.gz"]),
+    help("sluice feed", &["sluice feed arbitrate a.pcap b.pcap --out store"]),
     help("sluice feed gaps", &["sluice feed gaps day.pcap.gz", "sluice feed gaps --interface eth1 --group 233.215.21.4:10378 --for 10s"]).rare("source promiscuous replace force jump-max trailer pair resent"),
     help("sluice feed split", &["sluice feed split day.pcap.gz --out sides --loss-a 2% --loss-b 2%"]).rare("jitter-a jitter-b silence-a silence-b duplicate reorder seed trailer"),
     help("sluice feed arbitrate", &["sluice feed arbitrate a.pcap b.pcap --out store"]).rare("truth window hold side-timeout start-session fingerprints trailer pair resent"),

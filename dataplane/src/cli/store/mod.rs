@@ -39,9 +39,9 @@ const INCOMPLETE: &str = "the answer is incomplete; --partial accepts this";
 pub enum Command {
     /// Show the segments, streams, sequence numbers and times of a store.
     Info(info::Args),
-    /// Show whether a store contains all messages of a time range, and why any are missing.
+    /// The long form of `sluice DIR`: check whether a store is complete, and say why any messages are missing.
     Coverage(coverage::Args),
-    /// Print the records of a time range, or of a range of sequence numbers.
+    /// Print the trades, the book, other decoded messages or the records of a store or a capture.
     Query(query::Args),
     /// Check every checksum of a store, and the order of its records.
     Verify(verify::Args),

@@ -12,6 +12,14 @@ fn help(words: &[&str], flag: &str) -> String {
     text(&output.stdout)
 }
 
+const BENCHMARKS: &str = "Benchmarks and stress tests:\n";
+
+/// The first word of each entry under a heading.
+fn listed<'a>(page: &'a str, heading: &str) -> impl Iterator<Item = &'a str> {
+    let list = page.split_once(heading).map_or("", |(_, list)| list).lines().take_while(|line| !line.is_empty());
+    list.filter(|line| !line.starts_with("   ")).filter_map(|line| line.split_whitespace().next())
+}
+
 /// Checks the help of a command, and of all commands that it lists. Returns their number.
 fn check(words: &[&str]) -> usize {
     let short = help(words, "-h");
@@ -27,9 +35,11 @@ fn check(words: &[&str]) -> usize {
             assert!(!page.contains(old), "{words:?} shows {old}");
         }
     }
-    let list = short.split_once("Commands:\n").map_or("", |(_, list)| list).lines().take_while(|line| !line.is_empty());
-    let verbs = list.filter(|line| !line.starts_with("   ")).filter_map(|line| line.split_whitespace().next());
-    1 + verbs.filter(|verb| *verb != "help").map(|verb| check(&[words, &[verb]].concat())).sum::<usize>()
+    let mut verbs = Vec::from_iter(listed(&short, "Commands:\n"));
+    // The first help has the benchmarks of all nouns.
+    verbs.extend(listed(&short, BENCHMARKS).filter(|_| !words.is_empty()));
+    verbs.retain(|verb| *verb != "help");
+    1 + verbs.into_iter().map(|verb| check(&[words, &[verb]].concat())).sum::<usize>()
 }
 
 #[test]
@@ -51,6 +61,20 @@ fn the_first_help_shows_three_commands_and_rare_flags_come_last() {
         usual.contains("--multicast <") && rare.contains("--linger-us") && !usual.contains("--linger-us"),
         "{page}"
     );
+}
+
+#[test]
+fn benchmarks_have_their_own_heading_and_keep_their_completions() {
+    let first = help(&[], "--help");
+    assert_eq!(Vec::from_iter(listed(&first, BENCHMARKS)), ["feed", "ring", "ledger"], "{first}");
+
+    let completions = text(&sluice(&["completions", "fish"]).stdout);
+    for (noun, verb) in [("feed", "bench"), ("ring", "stress"), ("ledger", "bench")] {
+        let page = help(&[noun], "--help");
+        assert_eq!(Vec::from_iter(listed(&page, BENCHMARKS)), [verb], "{page}");
+        assert!(listed(&page, "Commands:\n").all(|usual| usual != verb), "{page}");
+        assert!(completions.contains(&format!("{noun}; and __fish_seen_subcommand_from {verb}")), "{noun} {verb}");
+    }
 }
 
 #[test]

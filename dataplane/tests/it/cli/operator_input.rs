@@ -118,7 +118,7 @@ fn a_path_that_is_not_a_store_is_named_with_the_right_command() {
     for verb in ["info", "verify", "prune"] {
         let bound = if verb == "prune" { &["--max-bytes", "1G"][..] } else { &[] };
         let args = [&["store", verb, &capture][..], bound].concat();
-        is_refused(&args, &["is a capture, not a store", &format!("sluice feed gaps {capture}")]);
+        is_refused(&args, &["is a capture, not a store", &format!("\"sluice {capture}\"")]);
     }
     is_refused(&["ring", "stat", &capture], &["is a capture, not a ring"]);
     is_refused(&["ring", "tail", &at("")], &["is a folder of captures, not a ring"]);

@@ -1,6 +1,6 @@
 //! The commands that `feed gaps` suggests at its end. They repeat the user's arguments, so they can be pasted.
 
-use sluice_base::units::NANOS_PER_MILLI;
+use sluice_base::units::{NANOS_PER_MILLI, quoted};
 use sluice_base::wire::framing::iextp;
 use sluice_runtime::values::day::{DAY_NS, Day};
 use sluice_store::coverage::{Cause, State};
@@ -8,6 +8,7 @@ use sluice_store::coverage::{Cause, State};
 use crate::appliance::coverage_advice::quiet_flags;
 use crate::appliance::coverage_times::range_text;
 use crate::cli::arguments::typed;
+use crate::cli::file::is_read_as_captures;
 use crate::offline::gaps::{Judged, Settings};
 use crate::offline::inputs::is_pipe;
 
@@ -24,7 +25,8 @@ pub(super) fn print(settings: &Settings, judged: &Judged) {
         return;
     }
     let arguments = settings.files.arguments();
-    let input = arguments.join(" ") + &typed(&["protocol"]);
+    let input = Vec::from_iter(arguments.iter().map(|path| quoted(path))).join(" ") + &typed(&["protocol"]);
+    let check = if is_read_as_captures(&arguments[0]) { input.clone() } else { format!("feed gaps {input}") };
 
     // `arbitrate` and `init` take two files as two sides.
     let is_one = arguments.len() == 1;
@@ -34,15 +36,15 @@ pub(super) fn print(settings: &Settings, judged: &Judged) {
         () if are_sides && !report.copies.is_empty() => {
             (format!("feed arbitrate {input} --out merged"), "merge the sides into a store")
         }
-        () if verdict.has_losses() => (format!("feed gaps {input} --csv"), "list each gap"),
+        () if verdict.has_losses() => (format!("{check} --csv"), "list each gap"),
         () if is_one && has_trades => (format!("store query {input} --table trades --limit 5"), "show trades"),
-        () if is_one => (format!("feed decode {input} | head"), "show messages"),
+        () if is_one => (format!("store query {input} --json --fields --limit 5"), "show messages"),
         () => (format!("feed arbitrate --side-a {input} --out merged"), "store the messages"),
     };
 
     let init = format!("init {input} --interface eth1 --out site.toml");
     let steps = [
-        narrower_check(settings, judged, &input),
+        narrower_check(settings, judged, &check),
         Some(Step { command, purpose }),
         are_sides.then_some(Step { command: init, purpose: "capture this feed live" }),
     ];
@@ -52,8 +54,8 @@ pub(super) fn print(settings: &Settings, judged: &Judged) {
     }
 }
 
-/// For files that lack only what lies before and after them: the check that they can pass.
-fn narrower_check(settings: &Settings, judged: &Judged, input: &str) -> Option<Step> {
+/// For files that lack only what lies before and after them: the check that they can pass. `check` judges them as a whole.
+fn narrower_check(settings: &Settings, judged: &Judged, check: &str) -> Option<Step> {
     let Judged { verdict, coverage, .. } = judged;
     let is_whole_input = settings.question.times.is_none() && settings.question.day.is_none();
     let mut faults = coverage.all_spans().filter(|span| span.cause.state() != State::Complete);
@@ -79,7 +81,7 @@ fn narrower_check(settings: &Settings, judged: &Judged, input: &str) -> Option<S
         let from_ns = times.iter().map(|own| own.0).max()?.saturating_add(NANOS_PER_MILLI);
         let to_ns = times.iter().map(|own| own.1).min()?.saturating_sub(NANOS_PER_MILLI);
         return (0 < from_ns && from_ns < to_ns).then(|| Step {
-            command: format!("feed gaps {input} --time {}{hours}{kept}{quiet}", range_text((from_ns, to_ns))),
+            command: format!("{check} --time {}{hours}{kept}{quiet}", range_text((from_ns, to_ns))),
             purpose: "check only the time that the files cover",
         });
     }
@@ -87,7 +89,7 @@ fn narrower_check(settings: &Settings, judged: &Judged, input: &str) -> Option<S
     let date = Day::at(first_ns.midpoint(last_ns), 0);
     let hours = if hours.is_empty() { " --hours hours.toml" } else { &hours };
     (last_ns.saturating_sub(first_ns) > DAY_NS / 2).then(|| Step {
-        command: format!("feed gaps {input} --day {date}{hours}{kept}{quiet}"),
+        command: format!("{check} --day {date}{hours}{kept}{quiet}"),
         purpose: "check one trading day, by the [feed.hours] in that file",
     })
 }

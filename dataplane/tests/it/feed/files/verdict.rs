@@ -264,14 +264,18 @@ fn each_suggested_command_runs() {
     folder.capture("plain", session(1, &[]));
     folder.capture("lossy", session(1, &[5]));
     folder.capture("both", [session(1, &[5]), session(2, &[])].concat());
-    let verbs = ["store query", "feed decode", "feed gaps", "feed arbitrate", "store info"];
+    let verbs = ["store query iex --table", "store query plain --json", "lossy --csv", "feed arbitrate", "store info"];
     for (path, verb) in ["iex", "plain", "lossy", "both", "merged"].into_iter().zip(verbs) {
         let code = i32::from(path == "lossy");
         let text = folder.ends(code, path).out;
         let next = text.lines().find_map(|line| line.strip_prefix("next: sluice ")).expect("a next command");
         assert!(next.starts_with(verb), "{text}");
-        assert!(!folder.ends(code, next.split(['#', '|']).next().expect("a command").trim()).out.is_empty(), "{next}");
+        assert!(!folder.ends(code, next.split('#').next().expect("a command").trim()).out.is_empty(), "{next}");
     }
+    // The short form would start the command of this name.
+    folder.capture("run", session(1, &[5]));
+    assert!(folder.ends(1, "feed gaps run").out.contains("next: sluice feed gaps run --csv"));
+
     folder.judges(0, "merged", &["Complete: 1 channel"]);
     assert!(folder.ends(2, "check plain").err.contains("is a capture, not a configuration"));
     assert!(folder.ends(4, "absent.pcap").err.contains("absent.pcap"));

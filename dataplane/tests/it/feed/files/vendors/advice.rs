@@ -50,7 +50,7 @@ fn files_that_are_cut_at_midnight_get_the_flag_or_the_folder_that_they_need() {
     folder.ends(0, &format!("{line} --hours hours.toml"));
 
     let whole = folder.ends(1, "xnas/22 xnas/23");
-    assert_eq!(whole.next_command(), "feed gaps xnas/22 xnas/23 --day 2026-09-22 --hours hours.toml");
+    assert_eq!(whole.next_command(), "xnas/22 xnas/23 --day 2026-09-22 --hours hours.toml");
 
     // The date without quotes is a holiday.
     assert!(folder.ends(0, "xnas/21 --day 2026-09-23 --hours hours.toml").out.starts_with("Closed"));
@@ -186,7 +186,7 @@ fn next_steps_repeat_the_arguments_and_can_be_run() {
     for (input, repeated) in [(files.join(" "), "day".into()), (files[..6].join(" "), files[..6].join(" "))] {
         let ran = folder.ends(1, &format!("{input} --protocol own.toml"));
         assert!(
-            ran.next_command().starts_with(&format!("feed gaps {repeated} --protocol own.toml --time ")),
+            ran.next_command().starts_with(&format!("{repeated} --protocol own.toml --time ")),
             "{ran:?}"
         );
         assert_eq!(ran.err, "");
