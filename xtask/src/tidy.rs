@@ -29,6 +29,9 @@ struct File {
     text: String,
 }
 
+/// The crates that are one module of `sluice` each.
+const ONE_MODULE: &[&str] = &["feed", "capture", "store", "ring", "ledger"];
+
 /// Modules that can reach `sys`, but must not call the kernel through it.
 const WITHOUT_SYS: &[&str] = &["units", "wire", "sync", "measure", "feed"];
 
@@ -134,7 +137,7 @@ fn rust_file(name: &str, text: &str, used: &mut Vec<String>) -> Findings {
     let mut findings = unfinished(name, &all);
     findings.extend(own_skip_marks(name, text));
     findings.extend(unsafe_code(name, &all));
-    let Some((_, inside)) = in_crate(name) else { return findings };
+    let Some(inside) = &in_product(name) else { return findings };
     if inside.ends_with("tests.rs") || inside.contains("/tests/") {
         return findings;
     }
@@ -155,7 +158,14 @@ fn in_crate(name: &str) -> Option<(&str, &str)> {
     is_product.then(|| (&name[..package.len() + "/src".len()], inside))
 }
 
-/// The module of a file in a `src` folder: its folder, or its name at the top.
+/// The path of a product's source file from its module on, such as `store/parts.rs` or `wire/packet/mod.rs`.
+fn in_product(name: &str) -> Option<String> {
+    let (sources, inside) = in_crate(name)?;
+    let module = ONE_MODULE.iter().find(|module| sources == format!("dataplane/crates/{module}/src"));
+    Some(module.map_or(inside.into(), |module| format!("{module}/{inside}")))
+}
+
+/// The module of a path from [`in_product`]: its first folder, or its name at the top.
 fn module_of(inside: &str) -> &str {
     match inside.split_once('/') {
         Some((folder, _)) => folder,
@@ -209,13 +219,16 @@ fn is_pure(inside: &str) -> bool {
 }
 
 /// The first-level module that a path in the file `inside` leads to. `None` if the path does not begin at the root of a
-/// crate.
+/// crate, or stays in a crate of one module.
 fn target_module<'a>(inside: &str, path: &'a source::Path) -> Option<&'a str> {
     let first = path.segments.first()?.as_str();
     let segment = |index: usize| path.segments.get(index).map(String::as_str);
     match first {
+        _ if let Some(name) = first.strip_prefix("sluice_") => {
+            if ONE_MODULE.contains(&name) { Some(name) } else { segment(1) }
+        }
+        _ if ONE_MODULE.contains(&module_of(inside)) => None,
         "crate" => segment(1),
-        _ if first.starts_with("sluice_") => segment(1),
         "super" => {
             let ups = path.segments.iter().take_while(|segment| *segment == "super").count();
             let parts = inside.trim_end_matches(".rs").split('/');
@@ -333,7 +346,11 @@ mod tests {
     use super::*;
 
     fn check(name: &str, text: &str) -> Findings {
-        rust_file(&format!("{BASE}/{name}"), text, &mut Vec::new())
+        let name = match name.split_once('/') {
+            Some((module, rest)) if ONE_MODULE.contains(&module) => format!("dataplane/crates/{module}/src/{rest}"),
+            _ => format!("{BASE}/{name}"),
+        };
+        rust_file(&name, text, &mut Vec::new())
     }
 
     fn assert_finds(findings: &Findings, part: &str) {
@@ -358,12 +375,12 @@ mod tests {
 
     #[test]
     fn only_plans_and_workers_use_the_runtime() {
-        assert_eq!(check("store/worker/store_worker/mod.rs", "use crate::runtime::Worker;"), Findings::new());
-        assert_eq!(check("capture/plan.rs", "use crate::runtime::Worker;"), Findings::new());
-        assert_eq!(check("ring/replication/step.rs", "use crate::runtime::Worker;"), Findings::new());
-        assert_finds(&check("ring/raw.rs", "use crate::runtime::Worker;"), "only plan.rs and *_worker.rs");
-        assert_finds(&check("store/reader.rs", "use crate::runtime::Worker;"), "only plan.rs and *_worker.rs");
-        assert_eq!(check("cli/run.rs", "use crate::runtime::Worker;"), Findings::new());
+        assert_eq!(check("store/worker/store_worker/mod.rs", "use sluice_runtime::runtime::Worker;"), Findings::new());
+        assert_eq!(check("capture/plan.rs", "use sluice_runtime::runtime::Worker;"), Findings::new());
+        assert_eq!(check("ring/replication/step.rs", "use sluice_runtime::runtime::Worker;"), Findings::new());
+        assert_finds(&check("ring/raw.rs", "use sluice_runtime::runtime::Worker;"), "only plan.rs and *_worker.rs");
+        assert_finds(&check("store/reader.rs", "use sluice_runtime::runtime::Worker;"), "only plan.rs and *_worker.rs");
+        assert_eq!(check("cli/run.rs", "use sluice_runtime::runtime::Worker;"), Findings::new());
     }
 
     #[test]
@@ -389,8 +406,8 @@ mod tests {
 
     #[test]
     fn the_commands_of_the_store_use_no_ledger() {
-        assert_finds(&check("cli/store/serve.rs", "use crate::ledger::reload;"), "may not use \"ledger\"");
-        assert_eq!(check("cli/ledger/serve.rs", "use crate::ledger::reload;"), Findings::new());
+        assert_finds(&check("cli/store/serve.rs", "use sluice_ledger::reload;"), "may not use \"ledger\"");
+        assert_eq!(check("cli/ledger/serve.rs", "use sluice_ledger::reload;"), Findings::new());
     }
 
     #[test]

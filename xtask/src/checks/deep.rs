@@ -111,25 +111,17 @@ fn miri(_: &Args) -> Result<String, String> {
         return Err(format!("miri is not installed: \"{install}\""));
     }
     // Miri runs no C code, so only the parts without system calls. There, the ring's memory is on the heap.
-    let mut cargo = shell::command("cargo");
-    cargo.args([
-        "+nightly",
-        "miri",
-        "test",
-        "--all-features",
-        "-p",
-        "sluice-base",
-        "-p",
-        "sluice-feed",
-        "-p",
-        "sluice-ring",
-    ]);
-    cargo.args(["--lib", "--", "--include-ignored", "units::", "sync::", "wire::", "feed::"]);
-    cargo.args(["ring::raw::", "sys::shared_memory::tests::rows_are_found_with_a_mask"]);
-    cargo.args(["sys::shared_memory::tests::nothing_outside_is_given_out"]);
-    cargo.env_remove("RUSTUP_TOOLCHAIN").env("CARGO_TARGET_DIR", shell::target_folder().join("miri"));
-    cargo.env("MIRIFLAGS", "-Zmiri-disable-isolation").env("PROPTEST_CASES", "8");
-    tests(&mut cargo)
+    let shared_memory = "sys::shared_memory::tests::";
+    let base = format!("units:: sync:: wire:: {shared_memory}rows_are_found_with_a_mask {shared_memory}nothing_outside_is_given_out");
+
+    all([("sluice-base", base.as_str()), ("sluice-feed", ""), ("sluice-ring", "raw::")].map(|(package, names)| {
+        let mut cargo = shell::command("cargo");
+        cargo.args(["+nightly", "miri", "test", "--all-features", "-p", package, "--lib", "--", "--include-ignored"]);
+        cargo.args(names.split_whitespace());
+        cargo.env_remove("RUSTUP_TOOLCHAIN").env("CARGO_TARGET_DIR", shell::target_folder().join("miri"));
+        cargo.env("MIRIFLAGS", "-Zmiri-disable-isolation").env("PROPTEST_CASES", "8");
+        (package, tests(&mut cargo))
+    }))
 }
 
 fn features(_: &Args) -> Result<String, String> {

@@ -1,6 +1,6 @@
 //! The layers of the store: each of its folders uses only lower ones, so it can be read without those above it.
 //!
-//! The check of circles cannot see this alone. It allows each use of a parent, and `store/mod.rs` exports items of all layers.
+//! The check of circles cannot see this alone. It allows each use of a parent, and `lib.rs` exports items of all layers.
 
 use std::collections::HashMap;
 
@@ -10,7 +10,7 @@ use super::{File, Findings};
 
 const SOURCES: &str = "dataplane/crates/store/src";
 
-/// The modules directly in `store`, from the top down. `store/mod.rs` and docs/architecture.md give their jobs.
+/// The modules at the root, from the top down. `lib.rs` and docs/architecture.md give their jobs.
 const LAYERS: &[&str] = &[
     "worker",
     "repair",
@@ -34,7 +34,7 @@ const LAYERS: &[&str] = &[
 pub fn check(files: &[File]) -> Findings {
     let sources = Vec::from_iter(files.iter().filter_map(|file| Some((file, module(&file.name)?))));
     let text_of = |path: &[&str]| sources.iter().find(|(_, module)| module == path).map_or("", |(file, _)| &file.text);
-    let exports = exports(text_of(&[SOURCES, "store"]));
+    let exports = exports(text_of(&[SOURCES]));
     let mut findings = Vec::new();
     for (file, from) in &sources {
         let Some(own) = name_in_store(from) else { continue };
@@ -45,8 +45,8 @@ pub fn check(files: &[File]) -> Findings {
         let tokens = without_visibility(&source::without_tests(&source::tokens(&file.text)));
         for used in source::paths(&tokens) {
             let Some(to) = target(from, &used.segments) else { continue };
-            if to == [SOURCES, "store"] || name_in_store(&to) == Some("self") {
-                findings.push(format!("{}:{}: import the items of \"store\" by their names", file.name, used.line));
+            if to == [SOURCES] || name_in_store(&to) == Some("self") {
+                findings.push(format!("{}:{}: import the crate's items by their names", file.name, used.line));
             }
             let used_layer = name_in_store(&to).and_then(|name| layer(name).or(exports.get(name).copied()));
             if let Some(higher) = used_layer.filter(|&used_layer| used_layer < own_layer) {
@@ -72,10 +72,10 @@ fn without_visibility(tokens: &[Token]) -> Vec<Token> {
     kept
 }
 
-/// The name that follows `store` in a path.
+/// The first name of a path in the store's crate.
 fn name_in_store(path: &Module) -> Option<&str> {
     match &path[..] {
-        [sources, store, name, ..] if sources == SOURCES && store == "store" => Some(name),
+        [sources, name, ..] if sources == SOURCES => Some(name),
         _ => None,
     }
 }
@@ -84,12 +84,12 @@ fn layer(name: &str) -> Option<usize> {
     LAYERS.iter().position(|layer| *layer == name)
 }
 
-/// The layer of each name that `store/mod.rs` imports, also under another name.
+/// The layer of each name that `lib.rs` imports, also under another name.
 fn exports(text: &str) -> HashMap<String, usize> {
     let tokens = source::tokens(text);
     let mut exports = HashMap::new();
     for path in source::paths(&tokens) {
-        let inside = path.segments.iter().find(|segment| !matches!(segment.as_str(), "self" | "crate" | "store"));
+        let inside = path.segments.iter().find(|segment| !matches!(segment.as_str(), "self" | "crate"));
         if let Some((layer, name)) = inside.and_then(|name| layer(name)).zip(path.segments.last()) {
             exports.insert(name.clone(), layer);
         }
@@ -113,28 +113,28 @@ mod tests {
 
     fn findings(name: &str, text: &str) -> Findings {
         let root = "pub use read::reader::{Reader, list as readers}; pub use self::error::StoreError;";
-        let file = |name: &str, text: &str| File { name: format!("{SOURCES}/store/{name}"), text: text.into() };
-        check(&[file("mod.rs", root), file(name, text)])
+        let file = |name: &str, text: &str| File { name: format!("{SOURCES}/{name}"), text: text.into() };
+        check(&[file("lib.rs", root), file(name, text)])
     }
 
     #[test]
     fn a_folder_may_use_itself_and_lower_ones() {
-        let text = "use super::Answer; use crate::store::{Reader, StoreError, coverage::Span}; use crate::sys::file;";
-        assert_eq!(findings("parts.rs", "pub(in crate::store) fn f() {}"), Findings::new());
+        let text = "use super::Answer; use crate::{Reader, StoreError, coverage::Span}; use sluice_base::sys::file;";
+        assert_eq!(findings("parts.rs", "pub(in crate::read) fn f() {}"), Findings::new());
         assert_eq!(findings("read/query.rs", text), Findings::new());
     }
 
     #[test]
     fn a_higher_folder_is_found_by_each_path() {
         let expected = format!(
-            "{SOURCES}/store/parts.rs:1: \"parts\" may not use \"read\", which is above it: move what both need down"
+            "{SOURCES}/parts.rs:1: \"parts\" may not use \"read\", which is above it: move what both need down"
         );
         for text in [
-            "use crate::store::read::query::Query;",
+            "use crate::read::query::Query;",
             "use super::read;",
-            "pub use crate::store::Reader;",
-            "use crate::store::{StoreError, Reader};",
-            "fn f() { crate::store::readers() }",
+            "pub use crate::Reader;",
+            "use crate::{StoreError, Reader};",
+            "fn f() { crate::readers() }",
         ] {
             assert_eq!(findings("parts.rs", text), [&expected[..]], "{text}");
         }
@@ -142,7 +142,7 @@ mod tests {
 
     #[test]
     fn a_path_that_hides_its_layer_is_found() {
-        for text in ["use crate::store;", "use crate::store::{self, StoreError};"] {
+        for text in ["use crate::{self as store};", "use crate::{self, StoreError};"] {
             assert_eq!(findings("parts.rs", text).len(), 1, "{text}");
         }
     }
