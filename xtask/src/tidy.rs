@@ -225,7 +225,11 @@ fn target_module<'a>(inside: &str, path: &'a source::Path) -> Option<&'a str> {
     let segment = |index: usize| path.segments.get(index).map(String::as_str);
     match first {
         _ if let Some(name) = first.strip_prefix("sluice_") => {
-            if ONE_MODULE.contains(&name) { Some(name) } else { segment(1) }
+            if ONE_MODULE.contains(&name) {
+                Some(name)
+            } else {
+                segment(1)
+            }
         }
         _ if ONE_MODULE.contains(&module_of(inside)) => None,
         "crate" => segment(1),

@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use sluice_base::units::quoted;
 use sluice_capture::source::file::{FileSource, SourceError};
 
 use super::Failure;

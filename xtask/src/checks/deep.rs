@@ -112,7 +112,9 @@ fn miri(_: &Args) -> Result<String, String> {
     }
     // Miri runs no C code, so only the parts without system calls. There, the ring's memory is on the heap.
     let shared_memory = "sys::shared_memory::tests::";
-    let base = format!("units:: sync:: wire:: {shared_memory}rows_are_found_with_a_mask {shared_memory}nothing_outside_is_given_out");
+    let base = format!(
+        "units:: sync:: wire:: {shared_memory}rows_are_found_with_a_mask {shared_memory}nothing_outside_is_given_out"
+    );
 
     all([("sluice-base", base.as_str()), ("sluice-feed", ""), ("sluice-ring", "raw::")].map(|(package, names)| {
         let mut cargo = shell::command("cargo");

@@ -107,13 +107,11 @@ impl Links {
     }
 
     /// Sets whether each interface of a side is lost, and the signs for that.
-    #[cfg(feature = "cli")]
     pub fn set_lost(&self, interfaces: BTreeMap<String, bool>, signs: Vec<Sign>) {
         *self.lost() = Lost { interfaces, signs };
     }
 
     /// Sets the signs for the other programs that lose packets to the capture.
-    #[cfg(feature = "cli")]
     pub fn set_other_programs(&self, signs: Vec<Sign>) {
         *self.other_programs() = signs;
     }
@@ -149,7 +147,6 @@ impl Links {
     }
 
     /// The same for the NIC's counters of bad frames. `errors` contains `too_long`, and each frame counts once.
-    #[cfg(any(feature = "cli", test))]
     pub fn set_bad_frames(&self, interface: &str, too_long: u64, errors: u64) {
         let Some(link) = self.0.iter().find(|link| link.interface == interface) else { return };
         let too_long = link.too_long.step(too_long);

@@ -119,7 +119,6 @@ impl CopyScanner {
     }
 
     /// A scanner that only finds the copies. As one side, every second packet would be a duplicate, which is slow to count.
-    #[cfg(feature = "cli")]
     pub fn of_paths(settings: GapSettings) -> CopyScanner {
         CopyScanner { joins_paths: false, ..CopyScanner::new(settings) }
     }

@@ -23,7 +23,6 @@ impl Groups {
     }
 
     /// Each group with its place.
-    #[cfg(feature = "cli")]
     pub(crate) fn places(&self) -> impl Iterator<Item = (SocketAddr, u16)> {
         self.places.iter().map(|(to, place)| (*to, *place))
     }

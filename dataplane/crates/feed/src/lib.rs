@@ -6,8 +6,6 @@
 //! This crate is internal: programs use `sluice`, which exports a list of these items. The others can change in each release.
 #![allow(missing_docs)]
 #![forbid(unsafe_code)]
-// A library for one job does not use all of the shared code.
-#![cfg_attr(not(feature = "cli"), allow(dead_code))]
 
 pub mod arbiter;
 pub mod bursts;

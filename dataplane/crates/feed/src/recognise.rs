@@ -114,18 +114,15 @@ fn fit(protocol: Protocol, group: SocketAddr, samples: &[&Sample]) -> Option<Fit
 }
 
 /// Whether a group may have a protocol that another group has shown. Losses, jumps and some foreign packets do not speak against it.
-#[cfg(feature = "cli")]
 pub fn admits(protocol: Protocol, group: SocketAddr, samples: &[Sample]) -> bool {
     may_have(protocol, group, samples, false)
 }
 
 /// As [`admits`], for a protocol that the user has named. Its sessions can then have any name.
-#[cfg(feature = "cli")]
 pub fn admits_named(protocol: Protocol, group: SocketAddr, samples: &[Sample]) -> bool {
     may_have(protocol, group, samples, true)
 }
 
-#[cfg(feature = "cli")]
 fn may_have(protocol: Protocol, group: SocketAddr, samples: &[Sample], is_named: bool) -> bool {
     let samples: Vec<&Sample> = samples.iter().filter(|sample| sample.to == group).collect();
     let (found, _) = examine(protocol, &samples, is_named);

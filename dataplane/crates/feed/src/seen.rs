@@ -85,7 +85,6 @@ impl Seen {
     }
 
     /// Adds the frames of another input.
-    #[cfg(feature = "cli")]
     pub fn add(&mut self, other: &Seen) {
         self.frames += other.frames;
         self.cut = (self.cut.0 + other.cut.0, self.cut.1.max(other.cut.1));

@@ -10,9 +10,7 @@
 
 #[cfg(feature = "ledger")]
 pub mod archive;
-#[cfg(feature = "ledger")]
 mod arrivals;
-#[cfg(feature = "ledger")]
 mod backlog;
 #[cfg(feature = "ledger")]
 pub mod bench;
@@ -32,9 +30,7 @@ pub mod meta_stream;
 pub mod metrics;
 #[cfg(feature = "ledger")]
 pub mod node;
-#[cfg(feature = "ledger")]
 pub mod pacing;
-#[cfg(feature = "ledger")]
 mod paged;
 #[cfg(feature = "ledger")]
 pub mod plan;
@@ -42,7 +38,6 @@ pub mod plan;
 pub mod pool;
 #[cfg(feature = "ledger")]
 pub mod preflight;
-#[cfg(feature = "ledger")]
 pub mod ranges;
 #[cfg(feature = "ledger")]
 pub mod reload;

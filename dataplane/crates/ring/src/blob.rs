@@ -173,7 +173,6 @@ impl<M: Record, S: InlineSender> BlobProducer<M, S> {
     }
 
     /// The writer, for a run of records.
-    #[cfg(feature = "capture")]
     #[inline(always)]
     pub(super) fn lossy_writer(&mut self) -> &mut super::writer::Writer {
         assert!(self.core.flow.is_none(), "a run waits for no reader");

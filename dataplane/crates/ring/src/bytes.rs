@@ -188,7 +188,6 @@ impl BytesProducer {
     }
 
     /// Whether a process serves the ring to mirrors.
-    #[cfg(feature = "capture")]
     pub fn is_served(&self) -> bool {
         self.writer().is_served()
     }

@@ -102,7 +102,6 @@ pub fn inspect(path: &Path) -> Result<Inspected, RingError> {
 
 /// The first record that a reader can get, and the number of such records. Sequences that a mirror never had do not count, nor do
 /// records whose blob is overwritten. For such rings it reads every slot.
-#[cfg(feature = "cli")]
 pub fn held_records(path: &Path) -> Result<(u64, u64), RingError> {
     let view = MappedRing::open(path, WritablePart::ReadOnly, false)?;
     let head = view.head();
@@ -117,7 +116,6 @@ pub fn held_records(path: &Path) -> Result<(u64, u64), RingError> {
 }
 
 /// Whether the ring has the record, and its blob.
-#[cfg(feature = "cli")]
 fn is_held(view: &MappedRing, sequence: u64) -> bool {
     use sluice_base::sync::slots::SlotRead;
     use sluice_base::wire::ring::Descriptor;
@@ -128,7 +126,6 @@ fn is_held(view: &MappedRing, sequence: u64) -> bool {
 }
 
 /// The sequence below which a reader at `cursor` can read nothing any more. Blobs can be overwritten before their slots.
-#[cfg(feature = "cli")]
 pub(crate) fn first_readable(path: &Path, ring: &Inspected, cursor: u64) -> u64 {
     let (mut low, mut high) = (cursor.max(ring.oldest), ring.head + 1);
     // A sparse ring also lacks records that it never had.

@@ -38,7 +38,6 @@ pub fn note_of(ring: &Path) -> PathBuf {
 }
 
 /// The path of the ring whose note has this path.
-#[cfg(feature = "capture")]
 pub(super) fn ring_of(note: &Path) -> Option<PathBuf> {
     let name = note.file_name()?.to_str()?.strip_prefix('.')?.strip_suffix(".last")?;
     Some(note.with_file_name(name))

@@ -102,7 +102,6 @@ impl RawReader {
     }
 
     /// Shows the producer that the ring is served to mirrors, until this reader is dropped.
-    #[cfg(feature = "mirror")]
     pub(super) fn mark_served(&self) {
         if let Some(file) = &self.view.file {
             file.share_byte(sluice_base::wire::ring::SERVED_BYTE);

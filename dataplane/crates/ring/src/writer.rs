@@ -4,7 +4,6 @@ mod copy;
 mod keeper;
 pub(super) mod report;
 mod restore;
-#[cfg(feature = "capture")]
 pub(super) mod run;
 
 use std::path::Path;
@@ -317,7 +316,6 @@ impl Writer {
     }
 
     /// Whether a process serves the ring to mirrors.
-    #[cfg(feature = "capture")]
     pub fn is_served(&self) -> bool {
         self.keeper.as_ref().is_some_and(Keeper::is_served)
     }

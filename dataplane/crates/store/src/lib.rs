@@ -52,7 +52,6 @@ pub use block::block_writer::settings::{
 pub use coverage::verdict::lost_segments::LostStream;
 pub use error::{StoreError, some_keys};
 pub use headers::{count_envelopes, is_header};
-#[cfg(feature = "ring")]
 pub use parts::has_parts;
 pub use parts::later_format::refuse_later_format;
 pub use parts::list as parts_of;
@@ -67,12 +66,10 @@ pub use read::numberings::{Numbering, Numberings};
 pub use read::query::batch::{Batch, Located, Step};
 #[doc(inline)]
 pub use read::query::{FoundRecord, QueryCost, QueryResult, Select};
-#[cfg(feature = "ring")]
 pub use read::reader::without_parts;
 #[doc(inline)]
 pub use read::reader::{Reader, StreamInfo, Wanted};
 pub use read::repair_scan::{RepairScan, RepairedRange};
-#[cfg(all(feature = "capture", feature = "ring"))]
 pub use read::whole_store::WholeStore;
 pub use segments::codec::Packer;
 pub use segments::copies::SegmentCopy;

@@ -85,7 +85,6 @@ pub(crate) fn noted_count(store: &Path) -> Option<usize> {
 }
 
 /// Whether a directory has parts, or should have them.
-#[cfg(feature = "ring")]
 pub fn has_parts(store: &Path) -> bool {
     store.join(COUNT_NAME).is_file() || numbers(store).is_ok_and(|numbers| !numbers.is_empty())
 }

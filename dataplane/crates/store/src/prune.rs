@@ -136,7 +136,6 @@ impl Plan {
         self.staying = staying;
     }
 
-    #[cfg(feature = "cli")]
     pub fn destinations(&self) -> &Destinations {
         &self.destinations
     }

@@ -140,8 +140,7 @@ fn exports_are_read_back_and_a_foreign_reader_counts_the_same() {
     }
     let out = directory.path().join("out.parquet");
     let output = sluice(&["store", "export", path, "--format", "parquet", "--out", out.to_str().unwrap()]);
-    let expected = if cfg!(feature = "parquet") { 3 } else { 2 };
-    assert_eq!((output.status.code(), out.exists()), (Some(expected), expected == 3), "{output:?}");
+    assert_eq!((output.status.code(), out.exists()), (Some(3), true), "{output:?}");
 }
 
 #[test]

@@ -1,17 +1,13 @@
 //! A store over HTTP: `curl` gets the output of the commands, and the writer loses nothing.
 
 use std::collections::BTreeMap;
-#[cfg(feature = "parquet")]
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 use std::process::Command;
 
-#[cfg(feature = "parquet")]
 use arrow_array::{RecordBatch, cast::AsArray, types::Int64Type};
-#[cfg(feature = "parquet")]
 use arrow_ipc::reader::{FileReader, StreamReader};
-#[cfg(feature = "parquet")]
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 use serde_json::Value;
 use sluice::internal::feed::generate::{Product, Settings};
@@ -110,7 +106,6 @@ fn store_serve_answers_as_the_commands_print() {
 }
 
 /// The only batch of a small output.
-#[cfg(feature = "parquet")]
 fn only<E: std::fmt::Debug>(mut batches: impl Iterator<Item = Result<RecordBatch, E>>) -> RecordBatch {
     let batch = batches.next().expect("a batch").expect("readable");
     assert!(batches.next().is_none());
@@ -118,7 +113,6 @@ fn only<E: std::fmt::Debug>(mut batches: impl Iterator<Item = Result<RecordBatch
 }
 
 #[test]
-#[cfg(feature = "parquet")]
 fn arrow_has_the_rows_and_types_of_parquet_over_http_and_in_files() {
     let directory = tempfile::tempdir().expect("a directory");
     let data = directory.path().join("store");

@@ -2,16 +2,13 @@
 
 mod book;
 mod built_in;
-#[cfg(feature = "parquet")]
 mod cases;
 mod first_rows;
 mod flows;
-#[cfg(feature = "parquet")]
 pub mod lake;
 mod layouts;
 mod sbe;
 mod select;
-#[cfg(feature = "parquet")]
 mod trades;
 mod venues;
 

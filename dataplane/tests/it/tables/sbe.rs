@@ -160,7 +160,6 @@ fn a_real_capture_has_the_totals_also_with_a_newer_schema_beside_its_own() {
     assert_eq!(10_273 - other, 203);
 }
 
-#[cfg(feature = "parquet")]
 #[test]
 #[ignore = "slow"]
 fn the_real_pair_of_cme_has_its_messages_by_template() {

@@ -129,8 +129,7 @@ fn query_export_and_http_have_the_same_rows() {
     assert_eq!(csv.lines().count(), 11);
     let first = "iex-tp/0x8003/1/0x42870000,0,3,0,A,1710460800000000000,,2024-03-15T00:00:00.000000Z,,0,1710460800000000000,AWP,100,0.0003,0";
     assert_eq!(csv.lines().nth(1), Some(first));
-    let formats = ["csv", "pcap", "parquet", "arrow"];
-    for format in &formats[..if cfg!(feature = "parquet") { 4 } else { 2 }] {
+    for format in ["csv", "pcap", "parquet", "arrow"] {
         let (told, _) =
             run(folder, 0, &format!("store export store --table trade --symbol AWP --format {format} --out {format}"));
         assert!(told.contains(" written, 10 read back"), "{told}");

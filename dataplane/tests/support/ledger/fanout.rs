@@ -53,7 +53,6 @@ pub struct Extra {
     pub archive: Option<Archive>,
     pub tokens: Option<TokenCheck>,
     pub awaits_run: bool,
-    #[cfg(feature = "ledger-tls")]
     pub tls: Option<sluice::internal::access::tls::TlsServer>,
 }
 
@@ -109,7 +108,6 @@ impl Fanout {
             awaits_run: extra.awaits_run,
             archive: extra.archive,
             tokens: extra.tokens,
-            #[cfg(feature = "ledger-tls")]
             tls: extra.tls,
             load: load.clone(),
             books,

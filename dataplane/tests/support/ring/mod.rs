@@ -2,7 +2,5 @@
 
 pub mod lines;
 pub mod memory;
-#[cfg(feature = "appliance")]
 pub mod mirrors;
-#[cfg(feature = "appliance")]
 pub mod rings;

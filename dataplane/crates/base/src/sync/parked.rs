@@ -42,13 +42,11 @@ impl Parked {
     }
 
     /// Notes the beginning or the end of a nap. No fence is needed: a nap ends by itself, and a writer asks again.
-    #[cfg(feature = "runtime")]
     pub fn set_nap(&self, naps: bool) {
         self.1.store(naps, Ordering::Relaxed);
     }
 
     /// Whether the writer can end a nap. True once for each nap.
-    #[cfg(feature = "runtime")]
     pub fn take_nap(&self) -> bool {
         self.1.load(Ordering::Relaxed) && self.1.swap(false, Ordering::Relaxed)
     }

@@ -30,7 +30,6 @@ pub fn prefetch_after<T: ?Sized>(value: &T, bytes: usize) {
 }
 
 /// As [`prefetch_after`], for a line that will be written: other caches give it up now.
-#[cfg(feature = "capture")]
 #[inline(always)]
 pub fn prefetch_for_write(value: &[u8], bytes: usize) {
     let at = value.as_ptr().wrapping_add(bytes);
@@ -45,14 +44,12 @@ pub fn prefetch_for_write(value: &[u8], bytes: usize) {
 }
 
 /// Loads the lines of so many values from `first` on.
-#[cfg(feature = "capture")]
 #[inline(always)]
 pub fn prefetch_from<T>(first: &T, count: usize) {
     (0..count * size_of::<T>()).step_by(LINE_BYTES).for_each(|bytes| prefetch_after(first, bytes));
 }
 
 /// As [`prefetch`], for a frame. Most frames have two to four lines, and no branch depends on that: a short one repeats its last line.
-#[cfg(feature = "capture")]
 #[inline(always)]
 pub fn prefetch_frame(frame: &[u8]) {
     const USUAL_LINES: usize = 4;

@@ -199,7 +199,6 @@ pub fn has_access_list(path: &Path) -> bool {
 }
 
 /// The ACL of a file in the kernel's format; `None` if it has none.
-#[cfg(feature = "runtime")]
 pub(crate) fn access_list(path: &Path) -> Option<Vec<u8>> {
     /// `XATTR_SIZE_MAX` (linux/limits.h).
     const BYTES_MAX: usize = 65_536;
@@ -213,7 +212,6 @@ pub(crate) fn access_list(path: &Path) -> Option<Vec<u8>> {
 }
 
 /// Whether a path is on a mount that allows no writing.
-#[cfg(feature = "cli")]
 pub fn is_read_only(path: &Path) -> bool {
     nix::sys::statvfs::statvfs(path).is_ok_and(|stat| stat.flags().contains(nix::sys::statvfs::FsFlags::ST_RDONLY))
 }
@@ -312,7 +310,6 @@ pub fn next_data(file: &File, offset: u64) -> io::Result<Option<u64>> {
 }
 
 /// Whether an error is a lack of descriptors or memory (open(2), ERRORS).
-#[cfg(feature = "store")]
 pub fn is_shortage(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE | libc::ENOMEM))
 }

@@ -16,14 +16,12 @@ pub fn wait(word: &AtomicU32, value: u32, timeout: Duration) {
 }
 
 /// Most words of [`wait_any`]: `FUTEX_WAITV_MAX` in linux/futex.h.
-#[cfg(feature = "ring")]
 pub const WORDS_MAX: usize = 128;
 
 /// Sleeps while each word has its value, at most until `until_ns` of the monotonic clock. Also returns when a signal comes.
 /// False if the kernel cannot do it: before Linux 5.16, or under a seccomp filter.
 ///
 /// `sys_futex_waitv` in kernel/futex/syscalls.c takes an absolute time, and treats a word without the private flag as shared.
-#[cfg(feature = "ring")]
 pub fn wait_any<'a>(words: impl Iterator<Item = (&'a AtomicU32, u32)>, until_ns: i64) -> bool {
     /// `struct futex_waitv` of linux/futex.h.
     #[derive(Clone, Copy)]

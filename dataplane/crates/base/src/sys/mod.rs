@@ -8,7 +8,6 @@ pub mod clock;
 pub mod durable;
 #[cfg(feature = "runtime")]
 pub mod file;
-#[cfg(feature = "ring")]
 pub mod futex;
 #[cfg(feature = "runtime")]
 pub mod io_uring;
@@ -18,15 +17,12 @@ mod lock;
 pub mod marks;
 pub mod modes;
 pub mod net;
-#[cfg(any(feature = "runtime", feature = "ledger-client"))]
 pub mod poll;
 pub mod process;
 #[cfg(all(feature = "ring", feature = "store"))]
 pub mod process_lock;
-#[cfg(any(feature = "ring", feature = "ledger-client"))]
 pub mod random;
 #[cfg(feature = "ring")]
 pub mod shared_memory;
-#[cfg(any(feature = "capture", feature = "ledger"))]
 pub mod wait;
 pub mod xdp;

@@ -55,7 +55,6 @@ pub fn wait<'a>(
 }
 
 /// The bytes in a pipe that no process has read yet. It works on both ends (pipe(7), FIONREAD).
-#[cfg(feature = "appliance")]
 pub fn unread_bytes(pipe: BorrowedFd<'_>) -> io::Result<usize> {
     let mut bytes: libc::c_int = 0;
     // SAFETY: FIONREAD writes one int, and `bytes` is one.

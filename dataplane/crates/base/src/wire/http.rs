@@ -68,7 +68,6 @@ impl<'a> Request<'a> {
     }
 
     /// Whether the client understands an answer in chunks (RFC 9112, 6.1).
-    #[cfg(feature = "cli")]
     pub fn takes_chunks(&self) -> bool {
         self.minor_version >= 1
     }

@@ -8,6 +8,7 @@ pub mod absent;
 pub mod erf;
 #[cfg(feature = "ring")]
 pub mod feed_record;
+#[cfg(feature = "runtime")]
 pub mod framing;
 #[cfg(feature = "ledger-client")]
 pub mod http;
@@ -19,11 +20,9 @@ pub mod mirror;
 pub mod output;
 #[cfg(feature = "capture")]
 pub mod packet;
-#[cfg(any(feature = "ring", feature = "runtime"))]
 pub mod parts;
 #[cfg(feature = "capture")]
 pub mod pcap;
-#[cfg(feature = "ledger-client")]
 pub mod query;
 #[cfg(feature = "ring")]
 pub mod ring;
@@ -31,7 +30,6 @@ pub mod ring;
 pub mod template;
 #[cfg(feature = "store")]
 pub mod tri;
-#[cfg(any(feature = "runtime", feature = "ledger-client"))]
 pub mod url_list;
 pub mod url_secrets;
 #[cfg(feature = "ledger-client")]

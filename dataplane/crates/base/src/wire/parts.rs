@@ -1,7 +1,6 @@
 //! The names of the parts of a store and of a ring. docs/reference/stores.md and docs/reference/rings.md describe both directories.
 
 /// The name of a part's directory in a store.
-#[cfg(feature = "runtime")]
 pub fn store_name(part: usize) -> String {
     format!("part-{part}")
 }
@@ -12,7 +11,6 @@ pub fn ring_name(part: usize, parts: usize) -> String {
 }
 
 /// The part and the number of parts, if this is a [`ring_name`].
-#[cfg(feature = "ring")]
 pub fn parse_ring_name(name: &str) -> Option<(usize, usize)> {
     let (part, parts) = name.strip_prefix("part-")?.split_once("-of-")?;
     let (part, parts) = (part.parse().ok()?, parts.parse().ok()?);

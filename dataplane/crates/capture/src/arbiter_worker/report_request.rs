@@ -115,12 +115,10 @@ impl ReportRequest {
     }
 
     /// The same since [`ReportRequest::begin_day`].
-    #[cfg(feature = "cli")]
     pub(crate) fn day_bursts(&self) -> Vec<Vec<SideBursts>> {
         self.arbiters().filter_map(|part| Some(part.own_report()?.day_bursts.clone())).collect()
     }
 
-    #[cfg(feature = "cli")]
     pub(crate) fn begin_day(&self) {
         for part in self.arbiters() {
             part.is_new_day.store(true, Ordering::Release);

@@ -94,7 +94,6 @@ impl FrameFaults {
         }
     }
 
-    #[cfg(feature = "cli")]
     pub fn set_nic_removes_tags(&self, removes: bool) {
         self.nic_removes_tags.store(removes, Ordering::Relaxed);
     }

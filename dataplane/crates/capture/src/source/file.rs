@@ -3,7 +3,6 @@
 //! The first bytes decide the format, not the name. Joined files are read one after the other. Damage is reported with its offset in the
 //! uncompressed stream. All complete packets before and after it are read.
 
-#[cfg(feature = "cli")]
 pub mod cursor;
 
 use std::fs::File;
@@ -144,14 +143,12 @@ impl FileSource {
     }
 
     /// Lets a second thread read and decompress the rest of a large file. A pipe gets none: a packet must not wait for the next ones.
-    #[cfg(feature = "cli")]
     pub fn read_ahead(&mut self) {
         self.input.wants_thread = self.input.is_file();
     }
 
     /// The short path of [`FileSource::next`]. Nearly every packet is in the buffer already, and needs nothing but its header. For all
     /// others this returns `None`, and changes nothing.
-    #[cfg(feature = "cli")]
     #[inline(always)]
     pub fn next_ordinary(&mut self) -> Option<FilePacket<'_>> {
         if self.trailer.is_some() {
@@ -161,14 +158,12 @@ impl FileSource {
     }
 
     /// The bytes of the packet that came last.
-    #[cfg(feature = "cli")]
     #[inline(always)]
     pub fn last_frame(&self) -> &[u8] {
         self.input.bytes(self.last.0, self.last.1)
     }
 
     /// A cursor at `last`, the packet that came last. `None` unless that is a whole Ethernet frame with the time of the file.
-    #[cfg(feature = "cli")]
     pub fn cursor<'a>(&'a self, last: &FilePacket<'a>) -> Option<cursor::Cursor<'a>> {
         let is_whole = last.link == LinkType::Ethernet && last.data.len() == last.original_bytes as usize;
         (is_whole && last.stamped && self.trailer.is_none() && !self.ended)
@@ -176,7 +171,6 @@ impl FileSource {
     }
 
     /// Goes to a cursor that has advanced: its packet is the next one.
-    #[cfg(feature = "cli")]
     pub fn skip(&mut self, skipped: cursor::Skipped) {
         self.input.consume(skipped.bytes);
         self.packets += skipped.packets - 1;

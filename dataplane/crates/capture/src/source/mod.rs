@@ -4,7 +4,6 @@
 
 pub mod af_xdp;
 mod classic;
-#[cfg(feature = "cli")]
 pub mod day_file;
 mod erf;
 mod errors;

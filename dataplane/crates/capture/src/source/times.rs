@@ -28,13 +28,11 @@ impl WrongTimes {
     }
 
     /// Goes on after packets with right times.
-    #[cfg(feature = "cli")]
     pub fn skip_to(&mut self, last_ns: i64) {
         self.last_ns = Some(last_ns);
     }
 
     /// Adds those of another file.
-    #[cfg(feature = "cli")]
     pub fn join(&mut self, other: WrongTimes) {
         (self.back, self.zero) = (self.back + other.back, self.zero + other.zero);
     }

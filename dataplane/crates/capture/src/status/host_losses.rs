@@ -9,7 +9,6 @@ use crate::host_loss::{HostLoss, LOST_FRAMES, LossFacts, LossReason};
 use crate::plan::{FeedView, QueueView, SideView};
 use crate::stats::{QueueCounter, SideCounter};
 
-#[cfg(feature = "cli")]
 impl CaptureStatus {
     /// Sets the sides whose frames a NIC's filter is expected to drop, once.
     pub fn set_filtered(&self, filtered: Vec<HostLoss>) {

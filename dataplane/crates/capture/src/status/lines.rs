@@ -12,7 +12,6 @@ use super::recent_lead::RecentLeads;
 use crate::metrics::{BURST_AT_MOST, LATENCY_PACKETS, LATENCY_SUM, LEAD_PACKETS, LEAD_SUM};
 use crate::plan::FeedView;
 use crate::quality::bursts::BurstBound;
-#[cfg(feature = "cli")]
 use crate::quality::lines::{DelayRecorder, LineDay};
 
 /// What the status remembers of one feed's reports.
@@ -21,7 +20,6 @@ pub(super) struct Lines {
     leads: RecentLeads,
     /// For sides A and B: whether the log has called it late.
     is_late: [bool; 2],
-    #[cfg(feature = "cli")]
     day: DelayRecorder,
 }
 
@@ -73,7 +71,6 @@ impl CaptureStatus {
     }
 }
 
-#[cfg(feature = "cli")]
 impl CaptureStatus {
     /// Each side since the start or [`CaptureStatus::begin_day`], as of the last reports.
     pub fn lines_of_day(&self) -> Vec<LineDay> {

@@ -161,7 +161,6 @@ impl CaptureStatus {
     }
 
     /// The unplaced packets since the start.
-    #[cfg(feature = "cli")]
     pub fn unplaced(&self) -> quality::unplaced::UnplacedPackets {
         let mut all = quality::unplaced::UnplacedPackets::default();
         for feed in &self.feeds {

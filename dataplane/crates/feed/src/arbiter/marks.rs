@@ -2,7 +2,6 @@
 
 use core::net::SocketAddr;
 
-#[cfg(feature = "cli")]
 use sluice_base::wire::framing::marks::Marks;
 
 use super::{Arbiter, Arrival, Live, SIDE_TIMEOUT_NS_LIVE, Sink};
@@ -36,7 +35,6 @@ impl Arbiter {
     }
 
     /// Adds the marks of a stored run, directly after its `last` packet. They are left out if no run has taken that packet.
-    #[cfg(feature = "cli")]
     #[doc(hidden)]
     pub fn add_marks(&mut self, last: &Arrival<'_>, marks: &Marks) {
         let Some(at) = self.index.find(&last.segment.session) else { return };

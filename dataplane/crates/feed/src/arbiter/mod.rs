@@ -297,14 +297,12 @@ impl Arbiter {
     }
 
     /// Reports list up to `most` streams that have lost their slot, if they pass the test. The others are summed up.
-    #[cfg(feature = "cli")]
     #[doc(hidden)]
     pub fn keep_reports(&mut self, most: usize, is_kept: fn(&StreamReport) -> bool) {
         (self.stream_slots.reports_max, self.stream_slots.is_kept) = (most, is_kept);
     }
 
     /// Adds slots for packets that repeat the beginning of their run. Call it before the first packet.
-    #[cfg(feature = "cli")]
     #[doc(hidden)]
     pub fn reserve_repeats(&mut self, slots: u32) {
         self.suspects = SlotPool::new(self.settings.suspect_slots() + slots);

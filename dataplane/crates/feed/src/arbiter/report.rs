@@ -186,7 +186,6 @@ impl Arbiter {
     }
 
     /// The leads of each channel, if [reports are kept](Arbiter::keep_reports).
-    #[cfg(feature = "cli")]
     #[doc(hidden)]
     pub fn leads(&self) -> super::Leads {
         let mut leads = self.stream_slots.leads.clone();

@@ -42,7 +42,6 @@ impl Arbiter {
     /// Processes a packet of a group of resent packets. It fills gaps of its session, and changes nothing else.
     ///
     /// Returns how many of its messages were missing.
-    #[cfg(feature = "cli")]
     #[doc(hidden)]
     pub fn on_resent<S: Sink>(&mut self, arrival: &Arrival<'_>, frame: Frame<'_>, now: i64, sink: &mut S) -> u64 {
         self.on_tick(now, sink);

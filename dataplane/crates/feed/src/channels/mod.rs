@@ -194,7 +194,6 @@ impl Channels {
     }
 
     /// For an input in which each group got a place of its own in `groups`: the place of its channel. Other places stay.
-    #[cfg(feature = "cli")]
     pub fn of_places(
         &mut self,
         groups: &super::groups::Groups,

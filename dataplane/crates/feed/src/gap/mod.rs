@@ -338,7 +338,6 @@ impl GapScanner {
     }
 
     /// The edges of each of [`GapScanner::streams`], after [`GapScanner::finish`].
-    #[cfg(feature = "cli")]
     #[doc(hidden)]
     pub fn edges(&self) -> Vec<&Edges> {
         let runs = self.sessions.iter().flat_map(|session| session.runs.as_slice());
@@ -346,7 +345,6 @@ impl GapScanner {
     }
 
     /// As [`GapScanner::edges`], for the verdict.
-    #[cfg(feature = "cli")]
     #[doc(hidden)]
     pub fn traces(&self) -> Vec<&Trace> {
         let runs = self.sessions.iter().flat_map(|session| session.runs.as_slice());

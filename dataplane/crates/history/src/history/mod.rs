@@ -24,7 +24,6 @@ mod play;
 mod position;
 mod reader;
 mod record;
-#[cfg(feature = "cli")]
 mod returned_gaps;
 mod ring_records;
 mod stored;
@@ -42,7 +41,6 @@ pub use reader::{Begin, HistorySettings};
 // For the simulation.
 pub use reader::{Host, Reader, Step};
 pub use record::RingRecorder;
-#[cfg(feature = "cli")]
 pub use returned_gaps::ReturnedGaps;
 pub use whole::HistoryReader;
 

@@ -421,13 +421,11 @@ impl<H: Host> Reader<H> {
     }
 
     /// Whether it has warned of repaired messages that it does not return, or could not search for.
-    #[cfg(feature = "cli")]
     pub(super) fn has_missed_repair(&self) -> bool {
         self.later_repairs.has_missed
     }
 
     /// Whether it has warned of an outage that began after its opening.
-    #[cfg(feature = "cli")]
     pub(super) fn has_met_outage(&self) -> bool {
         self.outages.has_warned
     }

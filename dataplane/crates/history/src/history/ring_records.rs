@@ -52,7 +52,6 @@ impl RingStream {
     }
 
     /// The record, the application's flags and the blob in a stored body; `None` if the body has another length.
-    #[cfg(feature = "capture")]
     pub fn split<'a>(&self, body: &'a [u8]) -> Option<(&'a [u8], u32, &'a [u8])> {
         let (record, rest) = body.split_at_checked(self.records.bytes)?;
         if !self.records.blobs {

@@ -263,28 +263,24 @@ impl HistoryReader {
     }
 
     /// Whether it has warned of an outage that began after its opening.
-    #[cfg(feature = "cli")]
     #[doc(hidden)]
     pub fn has_met_outage(&self) -> bool {
         self.0.has_met_outage()
     }
 
     /// Whether it has warned of repaired messages that it does not return.
-    #[cfg(feature = "cli")]
     #[doc(hidden)]
     pub fn has_missed_repair(&self) -> bool {
         self.0.has_missed_repair()
     }
 
     /// Whether it is attached to a ring.
-    #[cfg(feature = "cli")]
     #[doc(hidden)]
     pub fn has_ring(&self) -> bool {
         self.0.has_ring()
     }
 
     /// The earliest and the latest capture time in the store, UTC ns.
-    #[cfg(feature = "cli")]
     #[doc(hidden)]
     pub fn stored_times(&self) -> Option<(i64, i64)> {
         self.0.stored_times()

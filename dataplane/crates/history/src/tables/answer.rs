@@ -20,7 +20,6 @@ use super::schemas::Schemas;
 const BATCH_ROWS: usize = 128 * 1024;
 const BATCH_BYTES: usize = 32 << 20;
 /// The values of a small batch. They stay in the CPU's second cache until they are written.
-#[cfg(feature = "cli")]
 const SMALL_BATCH_VALUES: usize = 32 << 10;
 /// Rows between two checks of the bytes.
 const CHECKED_ROWS: usize = 256;
@@ -318,7 +317,6 @@ impl TableAnswer {
     }
 
     /// The rows of the last step, column by column.
-    #[cfg(feature = "cli")]
     pub(super) fn batch(&self) -> (&Table, &Rows) {
         (self.table(), &self.rows)
     }
@@ -347,7 +345,6 @@ impl TableAnswer {
     }
 }
 
-#[cfg(feature = "cli")]
 impl TableAnswer {
     /// Whether a name can mean the table `book`.
     #[doc(hidden)]

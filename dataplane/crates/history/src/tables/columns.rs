@@ -30,7 +30,6 @@ pub enum Type {
 }
 
 /// The digits in the type of a decimal column.
-#[cfg(any(feature = "cli", feature = "arrow"))]
 pub(super) fn precision(digits: u8) -> u8 {
     digits.max(SHORT_DIGITS)
 }
@@ -151,7 +150,6 @@ pub(super) const OWN: usize = 9;
 /// The places of the tables of [`Table::fixed`].
 pub(super) const OTHER: usize = 0;
 pub(super) const UNPLACED: usize = 1;
-#[cfg(feature = "cli")]
 pub(super) const RANGES: usize = 2;
 pub(super) const SYMBOLS: usize = 3;
 

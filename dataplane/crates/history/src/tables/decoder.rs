@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use foldhash::HashMap;
 use sluice_store::RecordKind;
-#[cfg(feature = "cli")]
 use sluice_store::{Answer, FoundRecord, StoreError, StreamInfo};
 
 use super::cells::{Fields, Rows};
@@ -14,7 +13,6 @@ use super::layout::{Layout, Pinned, Source};
 use super::message::Message;
 use super::schemas::{BuiltIn, Owner, Schemas};
 use super::stream::Stream;
-#[cfg(feature = "cli")]
 use super::streams::{Lookup, Streams};
 
 /// Most streams that it remembers. Then it begins again.
@@ -90,14 +88,12 @@ impl Decoder {
 }
 
 /// Decodes single records of a store. Each stream has the same schemas as in a table.
-#[cfg(feature = "cli")]
 pub struct StoreDecoder {
     infos: Vec<StreamInfo>,
     streams: Streams,
     rows: Vec<Option<Rows>>,
 }
 
-#[cfg(feature = "cli")]
 impl StoreDecoder {
     /// For the records of this answer.
     pub fn new(answer: &Answer, schemas: &Schemas) -> StoreDecoder {

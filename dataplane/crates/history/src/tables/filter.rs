@@ -19,7 +19,6 @@ use super::symbols::{Symbols, Verdict, trimmed};
 use super::tally::Tally;
 
 /// The tables that a store with these streams can have.
-#[cfg(feature = "cli")]
 pub fn table_names(schemas: &Schemas, streams: &[StreamInfo]) -> Vec<String> {
     Layout::of_streams(schemas, streams).names()
 }
@@ -162,7 +161,6 @@ impl Filter {
     }
 
     /// Whether a record has a selected message. A gap is kept, because it can hide one.
-    #[cfg(feature = "cli")]
     pub fn keeps(&mut self, found: &FoundRecord<'_>) -> Result<bool, StoreError> {
         let mut is_kept = matches!(found.header.kind, RecordKind::Gap | RecordKind::Lost);
         if !self.skips(found.stream, found.header.kind, found.body)? {

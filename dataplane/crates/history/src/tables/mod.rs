@@ -30,6 +30,5 @@ mod tally;
 pub use answer::TableAnswer;
 pub use cells::{Entries, Fields, Value};
 pub use decoder::Decoder;
-#[cfg(feature = "cli")]
 pub use decoder::StoreDecoder;
 pub use schemas::Schemas;

@@ -59,7 +59,6 @@ struct Written {
     records: Index,
     /// The ledgers whose file a reader did not find, until they are removed or written again.
     hidden: Ranges,
-    #[cfg_attr(not(feature = "appliance"), allow(dead_code))]
     network: [u8; 8],
 }
 
@@ -254,7 +253,6 @@ impl History {
     }
 
     /// The network of their run; zeros if it is not known.
-    #[cfg(feature = "appliance")]
     pub fn written_network(&self) -> [u8; 8] {
         self.lock_written().network
     }

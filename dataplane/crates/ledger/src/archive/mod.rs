@@ -35,7 +35,6 @@ mod reads;
 pub(crate) mod room;
 mod run;
 mod sample;
-#[cfg(feature = "cli")]
 mod take_back;
 mod wall_clock;
 pub mod writer;
@@ -50,7 +49,6 @@ pub use frames::StoredFrames;
 use history::History;
 pub use index::INDEX_BYTES_PER_LEDGER;
 use inventory::Inventory;
-#[cfg(feature = "cli")]
 pub use reader::watch::Watch;
 pub use reader::{ReadError, Reader};
 use reads::Reads;
@@ -58,7 +56,6 @@ pub use reads::{LostLedger, OUTSIDE_BYTES_MAX, ReadCounters};
 use room::Refusal;
 use run::are_different;
 use sample::{Sampled, Sampler};
-#[cfg(feature = "cli")]
 pub use take_back::{TakeBackError, take_back};
 
 /// How many tags of completions an archive uses, from [`ArchivePort::tag`] on.
@@ -586,7 +583,6 @@ impl Archive {
 ///
 /// # Errors
 /// One line for the user.
-#[cfg(feature = "cli")]
 pub fn delete_all(directory: &Path) -> Result<u64, String> {
     let bounds = Bounds { ledgers_max: Some(u32::MAX), bytes_max: None, age_ns_max: None };
     let keeper = WriterSettings { bounds, ..WriterSettings::default() };

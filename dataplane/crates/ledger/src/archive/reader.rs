@@ -14,7 +14,6 @@ use crate::client::query::Range;
 use crate::meta_stream::chain::Link;
 use crate::ranges::Ranges;
 
-#[cfg(feature = "cli")]
 pub(super) mod watch;
 
 /// Segments that a reader keeps open. Several readers fit into the usual limit of 1,024 descriptors.

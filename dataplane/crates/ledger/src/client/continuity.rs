@@ -60,13 +60,11 @@ pub(crate) struct Continuity {
 
 impl Continuity {
     /// Continues after a ledger of an earlier process. It came with `run`.
-    #[cfg(feature = "ledger")]
     pub(crate) fn continue_after(&mut self, latest: Link, run: Option<String>) {
         (self.latest, self.run) = (Some(latest), run);
     }
 
     /// Forgets the ledgers so far.
-    #[cfg(feature = "ledger")]
     pub(crate) fn begin_again(&mut self) {
         (self.latest, self.generated) = (None, false);
     }
@@ -77,7 +75,6 @@ impl Continuity {
     }
 
     /// The run that the last ledger came with.
-    #[cfg(feature = "ledger")]
     pub(crate) fn run(&self) -> Option<&str> {
         self.run.as_deref()
     }
@@ -110,7 +107,6 @@ impl Continuity {
     }
 
     /// Whether this ledger follows the last one by its hash, but not by its number.
-    #[cfg(feature = "ledger")]
     pub(crate) fn is_misnumbered(&self, sequence: u32, bytes: &[u8]) -> bool {
         Link::of(sequence, bytes).zip(self.latest).is_some_and(|(link, latest)| link.is_misnumbered(&latest))
     }

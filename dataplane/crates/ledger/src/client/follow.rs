@@ -251,7 +251,6 @@ impl<F: FnMut(Notice<'_>)> Follower<F> {
     }
 
     /// The next call of [`Follower::next`] first provides the memory for a ledger of `bytes`.
-    #[cfg(any(feature = "ledger", feature = "ledger-async"))]
     #[doc(hidden)]
     pub fn expect_bytes(&mut self, bytes: usize) {
         self.room_bytes = bytes;

@@ -347,7 +347,6 @@ impl Client {
     }
 
     /// A warning if this connection may leave out ledgers that came while the client waited for its first one.
-    #[cfg(feature = "ledger")]
     pub(crate) fn late_start_warning(&self) -> Option<String> {
         let next = self.late_start?;
         Some(format!(
@@ -371,7 +370,6 @@ impl Client {
     }
 
     /// Takes the memory for ledgers from the client that this one replaces, and what it has learned about flows.
-    #[cfg(feature = "ledger")]
     pub(crate) fn take_over(&mut self, before: &mut Client) {
         self.exchange(before.exchange(Vec::new()));
         self.needs_one_flow |= before.needs_one_flow;

@@ -180,7 +180,6 @@ pub struct Suspect {
 
 impl Suspect {
     /// Whether the ledgers before it are known to be of the network's history.
-    #[cfg(feature = "ledger")]
     pub(crate) fn is_alone(self) -> bool {
         self.evidence != Evidence::NotFollowed
     }

@@ -2,12 +2,10 @@
 //!
 //! Two nodes write the changes of a ledger in another order, and their events can differ. The copy that is there stays.
 
-#[cfg(feature = "ledger")]
 use std::sync::Once;
 
 use super::chain::{Link, OtherHistory};
 use super::contents;
-#[cfg(feature = "ledger")]
 use super::emitted::Emitted;
 
 /// The result of [`compare`].
@@ -38,7 +36,6 @@ pub(crate) fn compare(sequence: u32, held: &[u8], new: &[u8]) -> Copies {
 }
 
 /// Warns once if a command chooses the copy with fewer events, or the one that it cannot decode.
-#[cfg(feature = "ledger")]
 pub(crate) struct PoorerCopy(Once);
 
 #[cfg(feature = "ledger")]

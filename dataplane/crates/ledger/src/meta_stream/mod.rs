@@ -12,11 +12,9 @@ pub(crate) mod copies;
 pub(crate) mod emitted;
 pub mod header;
 pub mod newer;
-#[cfg(feature = "ledger")]
 pub mod order;
 #[cfg(feature = "ledger")]
 pub mod packed;
-#[cfg(feature = "ledger")]
 pub(crate) mod passphrase;
 #[cfg(feature = "ledger")]
 pub(crate) mod vote;

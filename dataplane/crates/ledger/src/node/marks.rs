@@ -76,7 +76,6 @@ pub(crate) fn save_floor(directory: &Path, floor: Option<u32>) -> io::Result<()>
 }
 
 /// Forgets the node's failures, and lets its next start rebuild it.
-#[cfg(feature = "cli")]
 pub(crate) fn request_rebuild(directory: &Path) -> io::Result<()> {
     // An earlier file is replaced, because its time counts.
     let path = directory.join(RESET);
@@ -86,7 +85,6 @@ pub(crate) fn request_rebuild(directory: &Path) -> io::Result<()> {
 }
 
 /// As [`request_rebuild`], after all ledgers were deleted.
-#[cfg(feature = "cli")]
 pub(crate) fn reset(directory: &Path) -> io::Result<()> {
     request_rebuild(directory)?;
     save_floor(directory, None)

@@ -7,15 +7,12 @@ pub mod captive;
 pub(crate) mod common_disk;
 pub mod file;
 pub(crate) mod gate;
-#[cfg(feature = "ledger")]
 pub mod generator;
 mod paced;
 pub mod pipe;
 mod read_ahead;
-#[cfg(feature = "ledger")]
 pub mod relay_worker;
 mod replay_pace;
-#[cfg(feature = "ledger")]
 pub mod source_worker;
 pub mod start_when_ready;
 pub mod synthetic;

@@ -207,7 +207,6 @@ fn ends_of(
 }
 
 /// Reads the objects of some ledgers. The faults are objects that are damaged, wrong, of another network or of another history.
-#[cfg(feature = "cli")]
 pub fn verify(
     place: &Location,
     listing: &Listing,

@@ -3,10 +3,8 @@
 #[cfg(feature = "cli")]
 pub mod directory;
 pub mod follow;
-#[cfg(feature = "capture")]
 pub mod indexes;
 mod keys;
-#[cfg(feature = "capture")]
 pub mod names;
 pub mod part_files;
 #[cfg(feature = "capture")]

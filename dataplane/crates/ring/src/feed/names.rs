@@ -99,7 +99,6 @@ impl StreamNames {
     /// Lets `write` put so many messages of one stream into the ring, if no key falls due before any of them. Returns whether it did.
     ///
     /// Their bodies have at most `bytes_max` together. `write` returns the bytes that they take in the arena.
-    #[cfg(feature = "capture")]
     #[inline(always)]
     pub(super) fn without_keys(
         &mut self,

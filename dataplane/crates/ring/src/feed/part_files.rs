@@ -32,7 +32,6 @@ fn count_in(name: &str) -> Option<usize> {
 }
 
 /// The same for a ring's path.
-#[cfg(any(feature = "capture", feature = "mirror"))]
 pub(crate) fn count_of(ring: &Path) -> Option<usize> {
     count_in(ring.file_name()?.to_str()?)
 }
@@ -67,7 +66,6 @@ pub fn ring_files(path: &Path) -> Result<Vec<PathBuf>, RingError> {
 }
 
 /// Whether the path is a directory with rings of parts.
-#[cfg(feature = "cli")]
 pub fn has_ring_parts(path: &Path) -> bool {
     let mut entries = fs::read_dir(path).into_iter().flatten().flatten();
     entries.any(|entry| entry.file_name().to_str().and_then(count_in).is_some())

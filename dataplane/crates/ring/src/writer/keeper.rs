@@ -78,7 +78,6 @@ impl Keeper {
     }
 
     /// Whether a process serves the ring to mirrors.
-    #[cfg(feature = "capture")]
     pub fn is_served(&self) -> bool {
         self.counts.is_served.load(Ordering::Relaxed)
     }

@@ -41,7 +41,6 @@ fn warn(path: &Path, text: &str) {
 }
 
 /// The counters by path, because a mirror has a new writer for each history.
-#[cfg(feature = "mirror")]
 pub(crate) mod counts {
     use std::collections::BTreeMap;
     use std::path::{Path, PathBuf};

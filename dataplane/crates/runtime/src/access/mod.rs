@@ -15,7 +15,6 @@ use crate::config::AccessKeys;
 
 #[cfg(feature = "cli")]
 pub mod blocking;
-#[cfg(feature = "cli")]
 pub mod clients;
 #[cfg(feature = "cli")]
 pub mod requests;

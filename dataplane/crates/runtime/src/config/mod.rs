@@ -38,12 +38,10 @@ pub use diff::{Change, changes};
 pub use finding::{Finding, KeyNames};
 #[cfg(feature = "cli")]
 pub use ledger::flags::AccessFlags;
-#[cfg(feature = "cli")]
 pub use ledger::rpc::Rpc;
 pub use ledger::{Compress, Ledger, LedgerServe, LedgerSource, LedgerSpin, LedgerSync, LedgerTrial};
 pub use limits::UMEM_BYTES_MAX;
 pub use listen::Listen;
-#[cfg(feature = "ledger")]
 pub(crate) use listen::access::AccessKeys;
 pub use listen::port::{Guard, Port};
 #[cfg(feature = "cli")]

@@ -5,9 +5,7 @@
 
 #[cfg(feature = "capture")]
 pub(crate) mod destination;
-#[cfg(feature = "capture")]
 pub mod ending;
-#[cfg(feature = "capture")]
 mod error;
 #[cfg(feature = "ledger")]
 pub mod location;
@@ -15,7 +13,6 @@ pub mod location;
 pub(crate) mod mark;
 #[cfg(feature = "capture")]
 pub mod output;
-#[cfg(feature = "ledger")]
 pub mod threads;
 #[cfg(any(feature = "capture", feature = "ledger"))]
 pub mod unpack;

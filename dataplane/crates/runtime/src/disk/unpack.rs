@@ -13,7 +13,6 @@ pub const MAGIC_BYTES: usize = 13;
 /// Base-2 logarithm of the largest zstd window: that of `zstd --long=31`.
 const ZSTD_WINDOW_LOG_MAX: u32 = 31;
 /// Most memory of an xz decoder: enough for the largest dictionary that xz writes, 1.5 GiB.
-#[cfg(feature = "capture")]
 const XZ_BYTES_MAX: u64 = 2 << 30;
 
 /// A compression format.
@@ -88,7 +87,6 @@ impl<'a> Peeked<'a> {
     }
 
     /// As [`Peeked::new`], with the bytes of `first` before the others.
-    #[cfg(feature = "capture")]
     pub fn behind(first: &[u8], reader: Box<dyn Read + Send + 'a>) -> Peeked<'a> {
         Peeked { buffer: first.to_vec(), ..Peeked::new(reader) }
     }
@@ -335,7 +333,6 @@ impl<'a> Xz<'a> {
 }
 
 /// The compressions of a stream, outermost first: `gzip`, `xz in gzip`.
-#[cfg(feature = "capture")]
 pub fn names(packings: &[Packing]) -> String {
     let names: Vec<&str> = packings.iter().rev().map(|packing| packing.name()).collect();
     names.join(" in ")

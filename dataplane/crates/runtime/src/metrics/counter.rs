@@ -36,7 +36,6 @@ impl<I> CounterReader<I> {
     }
 
     /// One reader for the counters of several writers. `combine` makes one value of two.
-    #[cfg(feature = "capture")]
     pub fn joined<'a>(readers: impl Iterator<Item = &'a Self>, combine: fn(I, u64, u64) -> u64) -> Self
     where
         I: 'a,

@@ -3,7 +3,6 @@
 //! So health does not flap: a sign must last for its reason's own time, and a reason stays for a while after its last sign.
 
 mod growth;
-#[cfg(any(feature = "ledger", feature = "mirror"))]
 pub mod slow_clients;
 
 use std::fmt::Write;

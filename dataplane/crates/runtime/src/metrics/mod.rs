@@ -2,29 +2,24 @@
 //!
 //! Never does: write a counter of a job.
 
-#[cfg(feature = "cli")]
 pub mod before_start;
 #[cfg(feature = "cli")]
 pub mod client;
 pub mod counter;
 pub mod counter_table;
-#[cfg(feature = "cli")]
 pub mod fields;
 pub mod health;
 pub mod health_sign;
 pub mod history;
 pub mod http;
-#[cfg(feature = "cli")]
 pub mod last_day;
 pub mod loop_counter;
 pub mod loss;
-#[cfg(feature = "capture")]
 pub mod number_text;
 #[cfg(feature = "cli")]
 pub mod overview;
 pub mod page;
 pub mod process;
-#[cfg(feature = "cli")]
 pub mod rates;
 pub mod refusal_log;
 pub mod refused;
@@ -34,5 +29,4 @@ pub mod summary;
 pub mod table;
 #[cfg(feature = "cli")]
 pub mod tables;
-#[cfg(feature = "cli")]
 pub mod text;

@@ -30,7 +30,6 @@ pub struct Sample {
 }
 
 /// Joins the samples with the same name and labels, because Prometheus keeps only one of them. `combine` gives the new value.
-#[cfg(any(feature = "capture", feature = "mirror"))]
 pub fn join_equal(samples: Vec<Sample>, combine: impl Fn(&Sample, f64) -> f64) -> Vec<Sample> {
     let (mut joined, mut places) = (Vec::<Sample>::new(), std::collections::HashMap::new());
     for sample in samples {

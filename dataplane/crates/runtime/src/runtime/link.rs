@@ -118,7 +118,6 @@ impl<T> LinkSender<T> {
     }
 }
 
-#[cfg(feature = "capture")]
 impl<T> LinkSender<T> {
     /// Whether so many items fit. It asks the reader's core only if the places that it knows of are too few.
     #[inline(always)]
@@ -133,7 +132,6 @@ impl<T> LinkSender<T> {
     }
 }
 
-#[cfg(feature = "capture")]
 impl<T> LinkReceiver<T> {
     /// The oldest `count` items, which must be there. The writer gets their places back at once.
     #[inline(always)]

@@ -6,9 +6,7 @@ pub mod launch;
 #[cfg(feature = "capture")]
 pub mod lending;
 pub mod link;
-#[cfg(feature = "capture")]
 pub mod link_poller;
-#[cfg(feature = "mirror")]
 pub mod log_once;
 pub mod worker;
 

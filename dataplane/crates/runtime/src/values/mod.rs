@@ -4,7 +4,6 @@
 
 mod address;
 mod count;
-#[cfg(any(feature = "capture", feature = "store"))]
 pub mod day;
 mod duration;
 mod near;

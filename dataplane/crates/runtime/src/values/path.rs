@@ -57,7 +57,6 @@ pub fn path_or_url(text: &str) -> Result<PathBuf, String> {
 }
 
 /// While `read` runs, [`path()`] uses these variables instead of those of this process.
-#[cfg(feature = "cli")]
 pub fn with_variables<T>(variables: BTreeMap<String, String>, read: impl FnOnce() -> T) -> T {
     let before = VARIABLES.replace(Some(variables));
     let result = read();
@@ -73,7 +72,6 @@ pub fn path_argument() -> impl clap::builder::TypedValueParser<Value = PathBuf> 
 }
 
 /// Whether a path is a URL at which a store can be uploaded.
-#[cfg(feature = "cli")]
 pub fn is_archive_url(path: &Path) -> bool {
     matches!(path.to_str().and_then(|text| text.split_once("://")), Some(("s3" | "gs" | "az" | "file", _)))
 }

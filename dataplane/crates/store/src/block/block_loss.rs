@@ -183,7 +183,6 @@ impl LossLog {
     }
 
     /// The key of the stream of each range.
-    #[cfg(feature = "capture")]
     pub(crate) fn keys(&self) -> impl Iterator<Item = Option<&str>> {
         self.keys.iter().map(Option::as_deref)
     }

@@ -18,15 +18,12 @@ pub use manifest::file_notes::FileNotes;
 pub(super) use manifest::maintenance::note_pruned;
 pub use manifest::maintenance::repair;
 pub use manifest::notes::{FileProgress, Notes};
-#[cfg(feature = "cli")]
 pub use manifest::{maintenance::describe, stored_descriptions::stored_descriptions};
 pub use report::{CAN_DIFFER, CHECKSUM_DAMAGE, Channel, PacketDoubt, Reason, Report, Span};
 pub use time_range::ALL_TIMES;
-#[cfg(feature = "cli")]
 pub use verdict::empty_files::remove_refilled;
 pub use verdict::query_warnings::{Shortfall, Warnings, pruned_start, verdict_command, warnings};
 pub(super) use verdict::query_warnings::{losses_among, not_restored, pruned_span};
-#[cfg(feature = "cli")]
 pub(super) use verdict::store_facts::is_closed_at;
 pub(super) use verdict::store_facts::scopes;
 pub use verdict::store_facts::{answer, complete_from, kept_from, marks, read};

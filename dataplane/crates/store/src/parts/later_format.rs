@@ -22,7 +22,6 @@ pub fn refuse_later_format(store: &Path) -> Result<(), StoreError> {
 }
 
 /// The same for a capture, which loses packets while it starts. It skips the segments in the index, except the newest of each part.
-#[cfg(feature = "capture")]
 pub(crate) fn refuse_later_format_at_start(store: &Path) -> Result<(), StoreError> {
     for part in parts::list(store)?.0 {
         let index = crate::segments::index_file::IndexedSegments::read(&part);

@@ -22,5 +22,4 @@ pub(super) mod snapshot;
 pub mod stream_groups;
 pub mod verify;
 mod whole_packets;
-#[cfg(all(feature = "capture", feature = "ring"))]
 pub(crate) mod whole_store;

@@ -21,7 +21,6 @@ pub fn of_streams(reader: &mut Reader) -> Vec<SideGroups> {
 }
 
 /// The capture time, the key and the groups of each beginning of a stream. The lines of the file come first, with the lowest time.
-#[cfg(feature = "capture")]
 pub(crate) fn beginnings(reader: &mut Reader) -> Vec<(i64, String, SideGroups)> {
     let mut found = Vec::new();
     each_beginning(reader, |stream, header, groups| found.push((header.capture_ns, stream, groups)));
@@ -38,7 +37,6 @@ pub(crate) fn beginnings(reader: &mut Reader) -> Vec<(i64, String, SideGroups)> 
 }
 
 /// The groups of each stream of an answer.
-#[cfg(feature = "cli")]
 pub fn of_answer(answer: &mut crate::Answer) -> Vec<SideGroups> {
     let mut groups = vec![SideGroups::default(); answer.streams().len()];
     answer.each_part(|reader, places| {

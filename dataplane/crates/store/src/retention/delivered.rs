@@ -32,7 +32,6 @@ pub struct Label {
 
 impl Label {
     /// `place` is all that decides where a segment arrives.
-    #[cfg(any(feature = "cli", all(test, feature = "capture")))]
     pub fn new(kind: &str, target: &str, place: &str) -> Label {
         let id = format!("{:016x}", xxhash_rust::xxh3::xxh3_64(place.as_bytes()));
         Label { kind: kind.into(), target: target.into(), id }

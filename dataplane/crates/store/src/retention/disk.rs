@@ -31,11 +31,9 @@ struct SharedState {
 }
 
 /// The file systems of the stores of a process, by device. Deleting for free space begins when this is dropped.
-#[cfg(feature = "cli")]
 #[derive(Default)]
 pub struct Disks(std::collections::HashMap<u64, Arc<Mutex<SharedState>>>);
 
-#[cfg(feature = "cli")]
 impl Disks {
     /// Adds a directory, and creates it if necessary.
     pub(crate) fn join(&mut self, directory: &Path, has_limit: bool) -> Result<Member, StoreError> {
@@ -54,7 +52,6 @@ impl Disks {
     }
 }
 
-#[cfg(feature = "cli")]
 impl Drop for Disks {
     fn drop(&mut self) {
         self.0.values().flat_map(|state| state.lock()).for_each(|mut state| state.has_all = true);
@@ -131,7 +128,7 @@ impl Shortage {
     }
 }
 
-#[cfg(all(test, feature = "cli"))]
+#[cfg(test)]
 mod tests {
     use std::fs::{self, File};
     use std::time::{Duration, UNIX_EPOCH};

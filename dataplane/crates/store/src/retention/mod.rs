@@ -385,7 +385,6 @@ pub(crate) struct RetainedTime {
     /// The thread for files reads a segment that a crash left, and answers no request meanwhile.
     pub(crate) is_recovering: AtomicBool,
     /// When a repair last added messages, UTC ns; 0: never.
-    #[cfg(feature = "capture")]
     pub(crate) repaired_ns: AtomicU64,
 }
 

@@ -38,7 +38,6 @@ pub(crate) struct Share {
 
 impl Share {
     /// A place for each of so many parts.
-    #[cfg(any(test, feature = "cli"))]
     pub(crate) fn of(parts: usize, writers: u64) -> Vec<Share> {
         let state = Arc::new(Mutex::new(SharedState { parts: vec![None; parts] }));
         (0..parts).map(|place| Share { state: state.clone(), place, writers, disk: None }).collect()

@@ -16,7 +16,6 @@ pub(crate) fn is_bad_sector(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EIO | libc::EBADMSG | libc::EUCLEAN))
 }
 
-#[cfg(feature = "capture")]
 impl crate::StoreError {
     pub(crate) fn is_bad_sector(&self) -> bool {
         matches!(self, Self::Io { source, .. } if is_bad_sector(source))

@@ -55,7 +55,6 @@ impl IndexedSegment {
     }
 
     /// The name of its file.
-    #[cfg(feature = "capture")]
     pub(crate) fn name(&self) -> &str {
         &self.name
     }
@@ -184,7 +183,6 @@ impl IndexedSegments {
     }
 
     /// Whether a file of this name has an entry.
-    #[cfg(feature = "capture")]
     pub(crate) fn has(&self, path: &Path) -> bool {
         path.file_name().and_then(|name| name.to_str()).is_some_and(|name| self.0.contains_key(name))
     }

@@ -67,7 +67,6 @@ pub struct KnownFiles {
     /// The other files with records: a crash left them, or their footer is damaged.
     pub(crate) others: Vec<(PathBuf, SegmentSummary)>,
     /// Another process writes to the directory.
-    #[cfg(feature = "capture")]
     pub(crate) is_live: bool,
 }
 

@@ -24,7 +24,6 @@ pub(crate) fn originals(segment: &Path) -> impl Iterator<Item = PathBuf> {
 }
 
 /// Whether a segment is the copy of a damaged one.
-#[cfg(feature = "capture")]
 pub fn is_salvaged(segment: &Path) -> bool {
     originals(segment).next().is_some()
 }

@@ -1,6 +1,5 @@
 //! Creates a store's worker, its thread for files and its status from the configuration.
 
-#[cfg(feature = "cli")]
 pub mod parts;
 
 use std::collections::BTreeMap;

@@ -46,7 +46,6 @@ struct StoredSession {
 type StoredSessions = BTreeMap<SessionKey, StoredSession>;
 
 /// Adds the runs of one part. A session that has moved continues where it stood last.
-#[cfg(feature = "capture")]
 pub(crate) fn add_newest(all: &mut BTreeMap<SessionKey, StoredRun>, part: BTreeMap<SessionKey, StoredRun>) {
     let place = |run: &StoredRun| (run.run, run.next, run.last_ns);
     for (session, run) in part {

@@ -11,7 +11,6 @@ fn a_released_store_gives_the_same_trades() {
     }
 }
 
-#[cfg(feature = "parquet")]
 #[test]
 fn a_second_conversion_doubles_no_released_row() {
     use std::collections::BTreeMap;

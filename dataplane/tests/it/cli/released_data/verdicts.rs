@@ -97,7 +97,6 @@ fn a_run_continues_a_released_upload_in_its_top_folder() {
     assert_eq!(folders, ["days"]);
 }
 
-#[cfg(feature = "object-store")]
 #[test]
 fn a_released_upload_is_judged_and_restored() {
     let Some(released) = Released::copy(FIFTH) else { return };

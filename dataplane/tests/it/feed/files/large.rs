@@ -72,7 +72,6 @@ fn a_compressed_store_has_the_same_records() {
     folder.ends(2, "feed arbitrate part.pcap part.pcap --out other --zstd 20");
 }
 
-#[cfg(feature = "parquet")]
 #[test]
 fn the_benchmark_of_the_commands_runs() {
     let Some(data) = data() else { return };

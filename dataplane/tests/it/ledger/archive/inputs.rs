@@ -353,9 +353,6 @@ fn ledger_tls_that_does_not_fit_names_its_cause() {
 #[test]
 fn a_newer_protocol_is_warned_of_once() {
     let Some(data) = support::data() else { return };
-    if cfg!(not(feature = "check-xdr")) {
-        return;
-    }
     let stream = fs::read(data.join("reported/ledger/p28-signed.xdr")).expect("read");
     let server = LedgerServer::start();
     let mut hash = Sha256::digest([]);

@@ -337,10 +337,6 @@ fn places_that_cannot_be_are_refused_before_anything_is_touched() {
     let home = tempfile::tempdir().expect("a directory");
     let said = export(2, home.path(), Path::new("ftp://x/y"), &[]);
     assert!(said.contains("s3://"), "{said}");
-    if !cfg!(feature = "object-store") {
-        let said = export(2, home.path(), Path::new("s3://bucket/ledgers"), &[]);
-        assert!(said.contains("--features object-store"), "{said}");
-    }
     let said = export(2, home.path(), home.path(), &["--galexie"]);
     assert!(said.contains("--network-passphrase"), "{said}");
     export(2, home.path(), home.path(), &["--galexie", "--network-passphrase", "x", "--ledgers-per-file", "0"]);

@@ -277,11 +277,6 @@ fn metas_are_checked_inside_where_the_program_can() {
     let args = ["--start", "5", "--end", "5", "--check-xdr"];
     let output = run_follow(&[&[&server.url()[..]], &args[..]].concat());
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
-    if cfg!(not(feature = "check-xdr")) {
-        assert_eq!(output.status.code(), Some(2), "{stderr}");
-        assert!(stderr.contains("built without the feature \"check-xdr\""), "{stderr}");
-        return;
-    }
     assert_eq!(output.status.code(), Some(1), "{stderr}");
     assert!(stderr.contains("ledger 5: not a LedgerCloseMeta of 7 bytes"), "{stderr}");
     let Some(data) = support::data() else { return };

@@ -1,6 +1,5 @@
 //! Sealed segments leave the host: `on_seal` and `upload` of a store, in runs over a capture file.
 
-#[cfg(feature = "object-store")]
 mod bucket;
 mod days;
 mod manifest;

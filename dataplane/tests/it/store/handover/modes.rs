@@ -46,7 +46,6 @@ fn a_member_reads_a_new_store_and_cannot_change_it() {
 }
 
 #[test]
-#[cfg(feature = "parquet")]
 #[ignore = "slow"]
 fn only_a_folder_that_exists_passes_on_the_groups_right_to_write() {
     let folder = folder(&format!("tables = \"lake\"\n{KEYS}"));

@@ -80,7 +80,6 @@ fn each_reader_reports_a_deleted_end() {
         "store verify s",
         "store query s --sequence 149..150",
         "store export s --sequence 149..150 --out a.pcap",
-        #[cfg(feature = "parquet")]
         "store tables s --out lake --feed f --box b",
         "ring tail ring --store s --from oldest",
         "ring play s ring --flat-out --readers=0 --capacity=4096 --arena=1MiB",

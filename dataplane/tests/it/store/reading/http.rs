@@ -96,12 +96,11 @@ fn an_empty_range_is_an_empty_table_and_a_plus_is_an_offset() {
     let all = text(&body);
     assert_eq!((code, status, all.matches("\narrival,stream,").count()), (Some(0), 200, 1), "{all}");
     assert!(field(&all, "Sluice-Note").unwrap().ends_with("the stream has 1 to 100"), "{all}");
-    #[cfg(feature = "parquet")]
-    {
-        let body = server.curl("?time=2030&format=arrow&partial=1", &[]).2;
-        let table = arrow_ipc::reader::StreamReader::try_new(&body[..], None).unwrap();
-        assert_eq!((table.schema().fields().len(), table.count()), (12, 0));
-    }
+
+    let body = server.curl("?time=2030&format=arrow&partial=1", &[]).2;
+    let table = arrow_ipc::reader::StreamReader::try_new(&body[..], None).unwrap();
+    assert_eq!((table.schema().fields().len(), table.count()), (12, 0));
+
     for time in [
         "2024-03-15T14:30:00.091+01:00..",
         "2024-03-15+14:30:00.091%2B01:00..",

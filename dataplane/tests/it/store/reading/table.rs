@@ -33,13 +33,11 @@ const WAYS: &[Way] = &[
     Way::Query,
     Way::Export("csv"),
     Way::Export("pcapng"),
-    #[cfg(feature = "parquet")]
     Way::Export("parquet"),
     Way::Verify,
     Way::Arbitrate,
     Way::Http("csv"),
     Way::Http("pcap"),
-    #[cfg(feature = "parquet")]
     Way::Http("arrow"),
     Way::HttpRange,
     Way::RingPlay,

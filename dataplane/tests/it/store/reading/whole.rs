@@ -81,7 +81,6 @@ fn a_gap_fails_each_selection_that_overlaps_it_and_no_other() {
     for command in ["store query s --table trade", "store query a.pcap", "ring tail ring --store s --from oldest"] {
         assert_eq!(ended(folder, command, 3).0, ended(folder, &format!("{command} --partial"), 0).0);
     }
-    #[cfg(feature = "parquet")]
     assert!(ended(folder, "store tables s --out lake --feed f --box b", 3).0.contains("1 segment converted"));
 
     // The reader does not meet the gap's record.

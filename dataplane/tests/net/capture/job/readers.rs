@@ -52,7 +52,6 @@ fn check_commands(directory: &Path, (first, last): (u64, u64)) {
         "store verify store",
         &format!("store query store --sequence {first}..{last}"),
         &format!("store export store --sequence {first}..{last} --out a.pcap"),
-        #[cfg(feature = "parquet")]
         "store tables store --out lake --feed f --box b",
         "ring play store ring --flat-out --readers=0 --capacity=4096 --arena=1MiB",
     ] {
@@ -64,9 +63,7 @@ fn check_commands(directory: &Path, (first, last): (u64, u64)) {
     ended(&format!("ring tail none --store store --from {} --cursor cursor --count 1", first - 1), 0);
     ended("ring tail none --store store --cursor cursor --count 9", 3);
     ended(&format!("ring tail none --store store --from {last} --count 9"), 3);
-    if cfg!(feature = "parquet") {
-        assert_eq!(json(&ended("store tables store --out lake --feed f --box b --json", 3))["converted"], 0);
-    }
+    assert_eq!(json(&ended("store tables store --out lake --feed f --box b --json", 3))["converted"], 0);
 }
 
 fn check_server(directory: &Path) {

@@ -22,7 +22,6 @@ pub mod send_batch;
 #[cfg(test)]
 mod socket_tests;
 mod sockets;
-#[cfg(any(feature = "ledger", feature = "mirror"))]
 pub mod tcp;
 
 pub use choice::backend;

@@ -14,7 +14,6 @@ pub mod interface;
 pub mod multicast;
 #[cfg(feature = "ledger")]
 pub mod namespace;
-#[cfg(feature = "capture")]
 pub(crate) mod netlink;
 #[cfg(feature = "capture")]
 pub mod nic_time;

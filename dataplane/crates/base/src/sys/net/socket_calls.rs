@@ -24,7 +24,6 @@ pub(crate) fn set_option<T>(fd: impl AsRawFd, level: libc::c_int, option: libc::
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-#[cfg(any(test, feature = "mirror"))]
 pub(crate) fn get_option(fd: impl AsRawFd, level: libc::c_int, option: libc::c_int) -> io::Result<libc::c_int> {
     let mut value: libc::c_int = 0;
     let mut bytes = size_of::<libc::c_int>() as libc::socklen_t;

@@ -105,11 +105,9 @@ pub fn astray_from(rules: &[FlowRule], group: SocketAddr, is_right: impl Fn(u32)
 }
 
 /// The reason why an interface cannot steer any group.
-#[cfg(feature = "cli")]
 pub const NO_RULES: &str = "the driver has no steering rules";
 
 /// The field by which a driver can steer a group, as the sources of Linux 6.12 have it.
-#[cfg(feature = "cli")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RuleKind {
     /// ice, i40e, ixgbe, mlx5, bnxt and sfc, and every unknown driver.
@@ -118,7 +116,6 @@ pub enum RuleKind {
     Mac,
 }
 
-#[cfg(feature = "cli")]
 impl RuleKind {
     /// igc has 16 places for addresses (`IGC_RAR_ENTRIES`), and its own address takes one.
     pub const MACS_MAX: usize = 15;
@@ -142,7 +139,6 @@ impl RuleKind {
 
 impl Interface {
     /// The size of its table of rules; `None` if the driver does not report it.
-    #[cfg(feature = "cli")]
     pub fn flow_rules_max(&self) -> Option<u32> {
         // SAFETY: `read_rules_max` gives a `struct ethtool_rxnfc` with room for as many locations as it asks for.
         read_rules_max(|words| unsafe { self.ethtool(words) })
@@ -179,7 +175,6 @@ fn read_rules(ask: impl Fn(&mut [u32]) -> io::Result<()>) -> io::Result<Vec<Flow
 }
 
 /// ice, i40e, bnxt and sfc report the size with the number of rules. ixgbe, igc and mlx5 report it only with the list.
-#[cfg(feature = "cli")]
 fn read_rules_max(ask: impl Fn(&mut [u32]) -> io::Result<()>) -> Option<u32> {
     /// A flag in the size: the driver can choose the location of a rule.
     const RX_CLS_LOC_SPECIAL: u32 = 0x8000_0000;
@@ -354,7 +349,6 @@ mod tests {
     }
 
     #[test]
-    #[cfg(feature = "cli")]
     fn the_size_of_the_table_comes_with_the_count_or_with_the_list() {
         assert_eq!(read_rules_max(driver(&[udp("239.1.1.1:9000", 3, 7)])), Some(1_024));
         let with_flag = |words: &mut [u32]| {

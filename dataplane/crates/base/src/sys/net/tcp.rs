@@ -187,7 +187,6 @@ pub fn tune_patiently(fd: BorrowedFd<'_>, dead_after: Duration) -> io::Result<()
 
 /// Lets sends wait while this many bytes have not left (`TCP_NOTSENT_LOWAT`). 0 is the system's limit, which is none by default.
 /// A send that waits already continues at once (`do_tcp_setsockopt` in Linux's net/ipv4/tcp.c).
-#[cfg(feature = "mirror")]
 pub fn limit_unsent(fd: BorrowedFd<'_>, bytes: u32) {
     // An error means that the connection is closed already.
     let _ = set_option(fd, libc::IPPROTO_TCP, libc::TCP_NOTSENT_LOWAT, &bytes);
@@ -195,7 +194,6 @@ pub fn limit_unsent(fd: BorrowedFd<'_>, bytes: u32) {
 
 /// Starts BBR afresh, if the kernel has it: it doubles its rate in each round trip until the path is full. Any user may choose it
 /// (`TCP_CONG_NON_RESTRICTED` in Linux's net/ipv4/tcp_bbr.c). Only a change of the algorithm resets it (`tcp_set_congestion_control`).
-#[cfg(feature = "mirror")]
 pub fn measure_path_again(fd: BorrowedFd<'_>) {
     let choose = |name: &[u8; 4]| set_option(fd, libc::IPPROTO_TCP, libc::TCP_CONGESTION, name);
     // Without BBR the system's choice stays.
@@ -203,7 +201,6 @@ pub fn measure_path_again(fd: BorrowedFd<'_>) {
 }
 
 /// Sends what the socket takes at once, and returns the number of bytes. 0 also after an error: the next send then fails too.
-#[cfg(feature = "mirror")]
 pub fn send_now(fd: BorrowedFd<'_>, bytes: &[u8]) -> usize {
     let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
     // SAFETY: the kernel reads `bytes` and keeps nothing.
@@ -214,7 +211,6 @@ pub fn send_now(fd: BorrowedFd<'_>, bytes: &[u8]) -> usize {
 ///
 /// A receive that empties the socket sends an ACK before it returns (`tcp_cleanup_rbuf` in Linux's net/ipv4/tcp.c). That takes as
 /// long as the way of the bytes themselves: 4.5 µs over loopback. Here the ACK waits for [`discard`].
-#[cfg(feature = "mirror")]
 pub fn peek(fd: BorrowedFd<'_>, bytes: &mut Vec<u8>, max: usize) -> io::Result<usize> {
     let room = &mut bytes.spare_capacity_mut()[..max];
     // SAFETY: the kernel writes at most `max` bytes of the spare capacity.
@@ -227,7 +223,6 @@ pub fn peek(fd: BorrowedFd<'_>, bytes: &mut Vec<u8>, max: usize) -> io::Result<u
 }
 
 /// Removes waiting bytes from the socket without a copy, at most `max`. Returns their number.
-#[cfg(feature = "mirror")]
 pub fn discard(fd: BorrowedFd<'_>, max: usize) -> io::Result<usize> {
     // SAFETY: with MSG_TRUNC a TCP socket writes to no buffer (tcp(7)).
     let count = unsafe { libc::recv(fd.as_raw_fd(), std::ptr::null_mut(), max, libc::MSG_DONTWAIT | libc::MSG_TRUNC) };

@@ -55,7 +55,6 @@ impl UdpSocket {
     }
 
     /// A socket that only sends, from this socket's port and the address `from`. It has a send buffer of its own.
-    #[cfg(feature = "mirror")]
     pub fn sibling(&self, from: IpAddr) -> io::Result<UdpSocket> {
         let address = SocketAddr::new(from, self.local_address()?.port());
         // Both sockets need the option during the bind (`udp_lib_lport_inuse` in Linux's net/ipv4/udp.c). If it stayed, other
@@ -439,7 +438,6 @@ mod tests {
         assert_eq!(sender.send(Some(&to), &vec![0; 65_508], None), Sent::TooLong);
     }
 
-    #[cfg(feature = "mirror")]
     #[test]
     fn a_sibling_sends_from_the_same_port_and_receives_nothing() {
         for bound in [[0, 0, 0, 0], [127, 0, 0, 2]] {

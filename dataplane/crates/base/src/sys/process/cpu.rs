@@ -96,7 +96,6 @@ impl Event {
     }
 
     /// Sleeps until it is readable, for at most `time`. Then it is 0 again.
-    #[cfg(feature = "runtime")]
     pub fn wait(&self, time: std::time::Duration) {
         let mut wanted = [nix::poll::PollFd::new(self.as_fd(), nix::poll::PollFlags::POLLIN)];
         if nix::poll::ppoll(&mut wanted, Some(time.into()), None) == Ok(1) {

@@ -1,8 +1,6 @@
 //! This process and its children: CPUs, signals, privileges, resource usage.
 
-#[cfg(any(feature = "ring", feature = "runtime"))]
 pub mod background;
-#[cfg(feature = "runtime")]
 pub mod cgroup;
 #[cfg(any(feature = "capture", feature = "ledger"))]
 pub mod child;
@@ -24,7 +22,6 @@ pub mod signal;
 pub mod spawn;
 #[cfg(feature = "runtime")]
 pub mod stop;
-#[cfg(any(feature = "store", feature = "ledger"))]
 pub mod threads;
 #[cfg(feature = "runtime")]
 pub mod usage;

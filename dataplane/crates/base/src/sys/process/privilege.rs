@@ -278,14 +278,12 @@ pub fn user_name(user: u32) -> String {
 }
 
 /// A group's name, or its number where it has none.
-#[cfg(feature = "cli")]
 pub fn group_name(group: u32) -> String {
     let known = Group::from_gid(Gid::from_raw(group)).ok().flatten();
     known.map_or_else(|| group.to_string(), |known| known.name)
 }
 
 /// A user's home directory.
-#[cfg(feature = "cli")]
 pub fn home(identity: &Identity) -> Option<PathBuf> {
     Some(User::from_uid(identity.user).ok()??.dir)
 }
@@ -313,19 +311,16 @@ impl Rights {
     }
 
     /// The rights of a user who owns no file, and has only this group.
-    #[cfg(feature = "cli")]
     pub fn of_member(group: u32) -> Rights {
         Rights { user: u32::MAX, groups: vec![group] }
     }
 
     /// The same user with more groups.
-    #[cfg(feature = "cli")]
     pub fn with_groups(mut self, groups: Vec<u32>) -> Rights {
         self.groups.extend(groups);
         self
     }
 
-    #[cfg(feature = "cli")]
     pub fn groups(&self) -> &[u32] {
         &self.groups
     }
@@ -341,7 +336,6 @@ impl Rights {
     }
 
     /// Whether it may run a program or enter a directory; if not, the obstacle.
-    #[cfg(feature = "cli")]
     pub fn may_run(&self, path: &Path) -> Result<(), Barrier> {
         self.reaches(path, 0o1)
     }

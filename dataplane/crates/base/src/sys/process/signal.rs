@@ -36,7 +36,6 @@ static STOP_WAS_READ: AtomicBool = AtomicBool::new(false);
 static INTERRUPT_WAS_READ: AtomicBool = AtomicBool::new(false);
 
 /// Whether the service manager restarts this process. The unit has `RestartKillSignal=SIGINT`: see systemd.kill(5).
-#[cfg(feature = "cli")]
 pub fn is_restart() -> bool {
     INTERRUPT_WAS_READ.load(Ordering::Relaxed) && std::env::var_os("NOTIFY_SOCKET").is_some()
 }
@@ -46,7 +45,6 @@ pub(super) fn note_stop() {
 }
 
 /// Whether SIGTERM or SIGINT has come, also if no thread has read it yet. The calling thread must block both.
-#[cfg(feature = "cli")]
 pub fn stop_has_come() -> bool {
     let mut pending = std::mem::MaybeUninit::<libc::sigset_t>::zeroed();
     // SAFETY: the set is a valid, exclusive pointer for the duration of the calls, and zeros are an empty set.
@@ -58,7 +56,6 @@ pub fn stop_has_come() -> bool {
 }
 
 /// Whether a write to `output` would wait for its reader.
-#[cfg(feature = "cli")]
 pub fn is_blocked(output: impl AsFd) -> bool {
     poll(&mut [PollFd::new(output.as_fd(), PollFlags::POLLOUT)], PollTimeout::ZERO) == Ok(0)
 }
@@ -67,7 +64,6 @@ pub fn is_blocked(output: impl AsFd) -> bool {
 ///
 /// The kernel drops a signal for process 1 that has no handler and is not blocked (`sig_task_ignored` in kernel/signal.c).
 /// A command that waits for these signals blocks them, so this handler does not run there.
-#[cfg(feature = "cli")]
 pub fn end_as_first_process() {
     extern "C" fn end(signal: libc::c_int) {
         // A shell reports this code for a process that the signal has ended.

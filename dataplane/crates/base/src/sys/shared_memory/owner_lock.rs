@@ -30,7 +30,6 @@ impl RingFile {
     }
 
     /// Locks one byte together with other handles, until this one is closed. The file may be open only for reading.
-    #[cfg(feature = "mirror")]
     pub fn share_byte(&self, offset: u64) {
         self.byte_lock(libc::F_OFD_SETLK, libc::F_RDLCK, offset, 1);
     }

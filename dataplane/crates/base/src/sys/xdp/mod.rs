@@ -11,5 +11,4 @@ pub mod frame_size;
 pub mod program;
 #[cfg(feature = "capture")]
 pub mod socket;
-#[cfg(feature = "capture")]
 pub mod trial;

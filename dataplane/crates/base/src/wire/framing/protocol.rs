@@ -68,7 +68,6 @@ impl Protocol {
     }
 
     /// The segment, if `payload` is one readable segment and nothing else.
-    #[cfg(feature = "cli")]
     #[inline(always)]
     #[doc(hidden)]
     pub fn only_segment(self, payload: &[u8]) -> Option<Segment<'_>> {
@@ -76,7 +75,6 @@ impl Protocol {
     }
 
     /// As [`Protocol::only_segment`], but it may not check the lengths of the messages. The caller does that, or has done it.
-    #[cfg(feature = "capture")]
     #[inline(always)]
     #[doc(hidden)]
     pub fn only_header(self, payload: &[u8]) -> Option<Segment<'_>> {
@@ -84,7 +82,6 @@ impl Protocol {
     }
 
     /// The first segment, if `payload` has several, and they are data of one session with consecutive numbers.
-    #[cfg(feature = "capture")]
     #[doc(hidden)]
     pub fn first_of_several(self, payload: &[u8]) -> Option<Segment<'_>> {
         let rest = self.next(payload)?;
@@ -97,14 +94,12 @@ impl Protocol {
         Some(first)
     }
 
-    #[cfg(feature = "capture")]
     #[inline(always)]
     fn alone<'a>(self, payload: &[u8], segment: Segment<'a>) -> Option<Segment<'a>> {
         if self.next(payload).is_some() || self.leaves_bytes(payload, &segment) { None } else { Some(segment) }
     }
 
     /// Whether `payload` has bytes that belong neither to the header of its first segment nor to a message. Zeros are padding.
-    #[cfg(feature = "capture")]
     #[inline(always)]
     #[doc(hidden)]
     pub fn leaves_bytes(self, payload: &[u8], segment: &Segment<'_>) -> bool {
@@ -113,7 +108,6 @@ impl Protocol {
     }
 
     /// Whether the first packet in `payload` is a whole header and nothing else.
-    #[cfg(feature = "capture")]
     #[doc(hidden)]
     pub fn is_only_header(self, payload: &[u8]) -> bool {
         let Protocol::Described(plan) = self else { return false };
@@ -122,7 +116,6 @@ impl Protocol {
     }
 
     /// `end` is that of the last message; a heartbeat has none.
-    #[cfg(feature = "capture")]
     #[inline(never)]
     fn has_more(self, payload: &[u8], end: Option<usize>) -> bool {
         let packet = &payload[..payload.len() - self.next(payload).map_or(0, <[u8]>::len)];
@@ -177,7 +170,6 @@ impl Protocol {
     }
 
     /// Whether a packet can say that the numbers begin again.
-    #[cfg(feature = "capture")]
     #[doc(hidden)]
     pub fn has_reset_mark(self) -> bool {
         matches!(self, Protocol::Described(plan) if plan.get().form().reset.is_some())

@@ -6,15 +6,10 @@
 //! [`udp_checksum_ok`].
 
 pub mod checksum;
-#[cfg(feature = "capture")]
 pub mod destination;
-#[cfg(feature = "capture")]
 pub mod layers;
 pub mod lent;
-#[cfg(feature = "capture")]
-#[cfg(feature = "capture")]
 pub mod trailer;
-#[cfg(feature = "capture")]
 pub(crate) mod tunnel;
 
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};

@@ -33,13 +33,10 @@ pub const SEQUENCE_BYTES: usize = 8;
 pub const BLOB_ALIGN: u64 = 64;
 
 /// The file has lost its path, and has all records so far. Another file of the same ring may be at the path.
-#[cfg(feature = "ring")]
 pub const MOVING: u64 = 0x4D4F_5645_0000_0001;
 /// The writer has left the file, and continues the ring in the one at the path.
-#[cfg(feature = "ring")]
 pub const MOVED: u64 = 0x4D4F_5645_0000_0002;
 /// A process that serves the ring to mirrors holds a read lock on this byte of the file.
-#[cfg(feature = "ring")]
 pub const SERVED_BYTE: u64 = 0;
 
 /// Position of each header field, in bytes from the start of the file.
@@ -59,7 +56,6 @@ pub mod offset {
     pub const SOURCE: usize = 60;
     pub const READ_SEQ: usize = 64;
     /// Ours, in a word that only several producers use: [`super::MOVING`], [`super::MOVED`] or 0.
-    #[cfg(feature = "ring")]
     pub const MOVE: usize = READ_SEQ;
     pub const SCHEMA_SIG: usize = 72;
     pub const ARENA_OFFSET: usize = 80;

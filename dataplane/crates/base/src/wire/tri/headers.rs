@@ -143,7 +143,6 @@ impl Headers {
     }
 
     /// The space that an envelope needs in addition to [`DERIVED_ROOM`]. `None` if it is too long.
-    #[cfg(feature = "capture")]
     #[inline(always)]
     pub(super) fn room_for(&self, envelope_bytes: usize) -> Option<usize> {
         Some(differences_bytes(envelope_bytes)).filter(|room| DERIVED_ROOM + room <= self.room_max)
@@ -226,7 +225,6 @@ impl Headers {
 
     /// As [`Headers::set`] and [`Headers::note`], for a [plain](Envelope::is_plain) envelope whose protocol has no derived headers.
     /// `index_bytes` grows by the space that this reserves.
-    #[cfg(feature = "capture")]
     #[inline(always)]
     pub(super) fn note_plain(
         &mut self,

@@ -54,7 +54,6 @@ impl Stream {
         is_new_message
     }
 
-    #[cfg(feature = "cli")]
     pub(in crate::arbiter) fn add_marks(&mut self, marks: &Marks) {
         self.marks.seen.add(marks);
     }

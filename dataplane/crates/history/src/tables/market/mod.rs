@@ -21,5 +21,4 @@ mod trades;
 mod venues;
 
 pub(super) use answer::{MarketAnswer, MarketTable};
-#[cfg(feature = "cli")]
 pub(super) use {prices::RAW_PRICE, trades::COLUMNS as TRADES_COLUMNS};

@@ -69,7 +69,6 @@ impl Resume {
     }
 
     /// A real ledger in the directory that the missing ones must fit: the nearest, or the one before it if its header is cut.
-    #[cfg(feature = "cli")]
     pub fn anchor(&self) -> Option<Link> {
         let nearest = self.nearest?;
         let is_short = || files::length(&self.directory, nearest).is_ok_and(|bytes| bytes < PREFIX_BYTES as u64);
@@ -85,7 +84,6 @@ impl Resume {
     }
 
     /// Whether the directory has a complete copy of a ledger that [`Resume::admit`] has accepted.
-    #[cfg(feature = "cli")]
     pub fn has(&self, sequence: u32, bytes: &[u8]) -> bool {
         files::read(&self.directory, sequence).is_ok_and(|held| !is_incomplete(sequence, &held, bytes))
     }

@@ -106,7 +106,6 @@ impl Servers {
 }
 
 /// For `sluice ledger follow`.
-#[cfg(feature = "cli")]
 impl<F: FnMut(Notice<'_>)> Follower<F> {
     /// Checks that each real ledger has the hash of the one before it. Otherwise only the first of each connection is checked.
     #[doc(hidden)]
@@ -130,7 +129,6 @@ impl<F: FnMut(Notice<'_>)> Follower<F> {
 impl<F: FnMut(Notice<'_>)> Follower<F> {
     /// For ledgers that the caller can do without: one server that lacks them is enough to give up. With `only_stored`, so is one that
     /// does not have them yet, or is silent.
-    #[cfg(feature = "ledger")]
     #[doc(hidden)]
     pub fn fetch_only(&mut self, only_stored: bool) {
         (self.servers.one_round, self.servers.only_stored) = (true, only_stored);

@@ -32,10 +32,8 @@ const AGAIN_NS: i64 = 5 * SECOND_NS;
 /// For this time no working upstream is left for one that sent wrong ledgers.
 const DISTRUST_NS: i64 = 60 * SECOND_NS;
 /// A relay accepts a gap after this time if the other upstreams cannot be reached. A server restarts in less time.
-#[cfg(feature = "ledger")]
 const GAP_NS: i64 = 5 * SECOND_NS;
 /// The same while an upstream answers and may still get the ledger: six ledgers at one every 5 s.
-#[cfg(feature = "ledger")]
 const GAP_WHILE_SILENT_NS: i64 = 30 * SECOND_NS;
 
 /// Parses the addresses of a list, which has commas between them.
@@ -75,7 +73,6 @@ impl Trouble {
     }
 
     /// Its word in logs and metrics.
-    #[cfg(feature = "ledger")]
     pub(crate) fn word(self) -> &'static str {
         match self {
             Trouble::Lost => "lost",
@@ -384,7 +381,6 @@ impl Upstreams {
     }
 }
 
-#[cfg(feature = "ledger")]
 impl Upstreams {
     /// Chooses the upstream with the smallest gap, or else one with another run, when it is time to give the next ledger up.
     pub(crate) fn break_off(&mut self, now: i64) -> Option<Trouble> {
@@ -407,5 +403,5 @@ impl Upstreams {
     }
 }
 
-#[cfg(all(test, feature = "ledger"))]
+#[cfg(test)]
 mod tests;

@@ -24,7 +24,6 @@ const KNOWN_MAX: usize = 1024;
 pub(super) enum Compare {
     All,
     /// The last of each range. Its hash covers the headers before it.
-    #[cfg(feature = "cli")]
     Last,
 }
 
@@ -172,7 +171,6 @@ impl<'a> Lake<'a> {
         let (shared, staying) = (chosen.minus(&new), self.held().minus(&new));
         let shared = match compare {
             Compare::All => shared,
-            #[cfg(feature = "cli")]
             Compare::Last => shared.iter().map(|(_, last)| (layout.batch(last).begins(), last)).collect(),
         };
         self.judge(stored, batches(layout, &shared).map(|batch| (batch.last, batch)), None)?;

@@ -2,7 +2,6 @@
 //!
 //! Never does: stop a capture, or read a clock. The zone's rules are read once, with the configuration.
 
-#[cfg(any(feature = "capture", feature = "store"))]
 mod days;
 mod site;
 

@@ -1,6 +1,5 @@
 //! The sections of the capture job.
 
-#[cfg(feature = "cli")]
 pub mod checked;
 pub mod hours;
 pub mod protocols;

@@ -146,13 +146,11 @@ pub fn own_form(protocol: Protocol) -> Option<&'static Form> {
 }
 
 /// Several descriptions as TOML, for [`know_all`] in another process.
-#[cfg(feature = "cli")]
 pub fn all_to_toml(forms: &[Form]) -> String {
     toml::to_string(&File { protocols: forms.into() }).expect("a form is plain data")
 }
 
 /// Makes the protocols of [`all_to_toml`] known to this process.
-#[cfg(all(feature = "cli", feature = "parquet"))]
 pub fn know_all(text: &str) -> Result<(), String> {
     let file: File = toml::from_str(text).map_err(|error| error.to_string())?;
     file.protocols

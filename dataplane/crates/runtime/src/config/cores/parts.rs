@@ -11,7 +11,6 @@ use crate::values::Bytes;
 /// The most cores of a feed.
 pub(crate) const CORES_MAX: usize = 64;
 /// The least items of a link from a queue to a part: four batches.
-#[cfg(feature = "capture")]
 const PART_LINK_MIN: u32 = 256;
 
 impl Feed {
@@ -21,13 +20,11 @@ impl Feed {
     }
 
     /// The part that takes the group at this position of a side's list.
-    #[cfg(feature = "capture")]
     pub fn part_of(&self, group_place: usize) -> usize {
         group_place % self.cores.len().max(1)
     }
 
     /// Its number, if it is a part from [`Config::in_parts`].
-    #[cfg(any(test, feature = "capture"))]
     pub fn part(&self) -> Option<usize> {
         self.cores.iter().position(|core| *core == self.core)
     }
@@ -38,7 +35,6 @@ impl Feed {
     }
 
     /// Items of a link from a queue to an arbiter. The parts share `link`, so a queue needs no more frames than for one core.
-    #[cfg(feature = "capture")]
     pub fn queue_link(&self) -> u32 {
         (self.link / self.cores.len().max(1) as u32).max(PART_LINK_MIN).min(self.link)
     }

@@ -7,7 +7,6 @@ use crate::config::listen::Listen;
 use crate::values::{Bytes, Span};
 
 /// The default of stellar-rpc's `--max-healthy-ledger-latency`.
-#[cfg(feature = "appliance")]
 const LATENCY_MAX: Span = Span(std::time::Duration::from_secs(30));
 
 /// `[rpc]`: answers `getHealth`, `getNetwork`, `getLatestLedger` and `getLedgers` as stellar-rpc does, with the ledgers of
@@ -42,7 +41,6 @@ impl Rpc {
     }
 
     /// The age of the latest ledger from which `getHealth` fails.
-    #[cfg(feature = "appliance")]
     pub fn latency_max(&self, has_source: bool) -> Option<std::time::Duration> {
         self.latency_max.or(has_source.then_some(LATENCY_MAX)).map(|span| span.0).filter(|most| !most.is_zero())
     }

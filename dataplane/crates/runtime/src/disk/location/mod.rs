@@ -73,7 +73,6 @@ pub struct Refusal {
     pub code: String,
 }
 
-#[cfg(feature = "cli")]
 impl LocationError {
     /// The user or the credentials lack the right. Google also answers so for an object under a retention policy.
     pub fn is_denied(&self) -> bool {
@@ -117,7 +116,6 @@ impl Location {
     }
 
     /// As [`Location::parse`], for a caller that tries [`Location::send_opened`] again itself. An outage is reported within seconds.
-    #[cfg(feature = "cli")]
     pub fn for_files(text: &str) -> Result<Location, LocationError> {
         Location::open(text, true)
     }
@@ -149,7 +147,6 @@ impl Location {
     }
 
     /// Its absolute path or its URL, and the server that the environment names. It does not read a file system.
-    #[cfg(feature = "cli")]
     pub fn identity(&self) -> (String, String) {
         match self {
             Location::Directory(path) => {
@@ -162,7 +159,6 @@ impl Location {
     }
 
     /// Why the server of a bucket will refuse every upload. An outage is no refusal.
-    #[cfg(feature = "cli")]
     pub fn refusal(&self) -> Option<&'static str> {
         match self {
             Location::Directory(_) => None,
@@ -298,7 +294,6 @@ impl Location {
     }
 
     /// Deletes an object, if it exists. And the two folders above it, if they are empty then.
-    #[cfg(all(feature = "cli", feature = "parquet"))]
     pub fn remove(&self, key: &str) -> Result<(), LocationError> {
         match self {
             Location::Directory(top) => {

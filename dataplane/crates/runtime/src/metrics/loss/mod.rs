@@ -70,7 +70,6 @@ impl Loss {
     }
 
     /// For example `1,200 records not stored`.
-    #[cfg(feature = "capture")]
     pub fn text(&self, count: u64) -> String {
         let Some(unit) = self.kind.words().unit else { return self.state.clone() };
         let bound = if self.kind == LossKind::ReaderLapped { "at least " } else { "" };
@@ -79,7 +78,6 @@ impl Loss {
     }
 
     /// The whole loss in one line, with its cause and the next step.
-    #[cfg(feature = "capture")]
     pub fn line(&self) -> String {
         let usual = || format!("{}: {}: {}: {}", self.subject(), self.text(self.count), self.cause, self.next_step);
         self.sentence.clone().unwrap_or_else(usual)

@@ -3,12 +3,10 @@
 //! An object only gains facts: the store reads it, adds its own, and writes it back. So local retention erases nothing there.
 
 mod gather;
-#[cfg(feature = "capture")]
 mod identity;
 mod object;
 #[cfg(feature = "capture")]
 mod plain;
-#[cfg(feature = "capture")]
 mod sorting;
 #[cfg(all(test, feature = "capture"))]
 mod tests;
@@ -17,12 +15,10 @@ mod update;
 mod uploaded;
 
 pub(crate) use gather::{Gathered, gather};
-#[cfg(feature = "capture")]
 pub(crate) use identity::{Identity, Owner};
 pub(crate) use object::DayObject;
 #[cfg(feature = "capture")]
 pub(crate) use plain::{empty_manifest, plain_copy};
 #[cfg(feature = "capture")]
 pub(crate) use update::{Folder, Updater, is_unused};
-#[cfg(feature = "capture")]
 pub(crate) use uploaded::Uploaded;

@@ -13,7 +13,6 @@ pub(crate) struct Uploaded {
     /// Whether the manifest beside the days is readable.
     pub(super) lists_days: bool,
     /// Of the manifest beside the days; `None` without that object.
-    #[cfg(feature = "capture")]
     pub(super) hash: Option<u128>,
 }
 
@@ -29,13 +28,11 @@ impl Uploaded {
             lists_days: of_days.whole().is_some(),
             found: plain.join(of_days),
             is_ahead_of_days,
-            #[cfg(feature = "capture")]
             hash: bytes.as_deref().map(xxhash_rust::xxh3::xxh3_128),
         })
     }
 
     /// The number of the newest segment that it names, or 0.
-    #[cfg(feature = "capture")]
     pub(crate) fn newest(&self) -> u64 {
         self.found.whole().map_or(0, |manifest| manifest.newest.number)
     }

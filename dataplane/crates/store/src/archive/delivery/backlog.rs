@@ -312,7 +312,6 @@ impl Backlog {
     }
 
     /// Lets the input continue, because the workers must finish their data.
-    #[cfg(feature = "cli")]
     pub fn release_input(&self) {
         self.change(|state| state.is_released = true);
     }

@@ -181,7 +181,6 @@ pub(crate) fn retire(store: &str, directory: &Path) {
 }
 
 /// For each of `labels`, whether it has received a segment of this store at some time. True if that is not known.
-#[cfg(feature = "cli")]
 pub fn has_worked(directory: &Path, labels: &[Label]) -> Vec<bool> {
     match delivered::read(directory) {
         Ok(entries) => adopt(entries, labels).iter().take(labels.len()).map(|entry| entry.has_worked).collect(),

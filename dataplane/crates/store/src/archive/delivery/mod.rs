@@ -29,11 +29,9 @@ use sluice_base::units::NANOS_PER_SECOND;
 
 pub(crate) use self::backlog::{Backlog, DestinationStatus};
 use self::backlog::{Next, Outcome};
-#[cfg(feature = "cli")]
 pub use self::command::command_within;
 pub use self::folder_choice::StoreFolder;
 use self::journal::Journal;
-#[cfg(feature = "cli")]
 pub use self::journal::has_worked;
 pub(crate) use self::journal::retire;
 use self::manifest_upload::Attempt;
@@ -84,19 +82,16 @@ impl Patience {
     }
 
     /// Reports that the destination has accepted a part. So it no longer counts as failing.
-    #[cfg(feature = "cli")]
     pub fn progress(&self) {
         self.has_progress.store(true, Ordering::Relaxed);
     }
 
     /// Reports that the destination gets only the readable part of the segment.
-    #[cfg(feature = "cli")]
     pub fn note_damage(&self) {
         self.met_damage.store(true, Ordering::Relaxed);
     }
 
     /// Lets the later segments pass this one, if the try fails.
-    #[cfg(feature = "cli")]
     pub fn blame_segment(&self) {
         self.is_segment_at_fault.store(true, Ordering::Relaxed);
     }

@@ -41,13 +41,11 @@ impl<B: BlockBuffer> StoreWriter<B> {
     }
 
     /// The number of blocks that wait for compression.
-    #[cfg(feature = "capture")]
     pub(crate) fn unpacked_blocks(&self) -> usize {
         self.sealed.len() - self.first_unpacked()
     }
 
     /// The number of blocks that are being written, or wait for a segment or for space.
-    #[cfg(feature = "capture")]
     pub(crate) fn blocks_for_disk(&self) -> usize {
         self.slots.len() - self.free.len() - usize::from(self.filling.is_some()) - self.unpacked_blocks()
     }

@@ -242,7 +242,6 @@ impl<B: BlockBuffer> StoreWriter<B> {
     }
 
     /// The newest live stream of each number, with its stored and its lost data records.
-    #[cfg(feature = "capture")]
     pub(crate) fn current_streams(&self) -> impl Iterator<Item = (&StreamName, [u64; 2])> {
         let live = self.repairs.as_ref().map_or(usize::MAX, |repairs| repairs.first_id as usize);
         self.streams.iter().take(live).flatten().map(|stream| (&stream.name, [stream.stored, stream.lost]))
@@ -440,7 +439,6 @@ impl<B: BlockBuffer> StoreWriter<B> {
     }
 
     /// Whether the disk works, and has not finished a block or the segment for the next one.
-    #[cfg(feature = "capture")]
     pub(crate) fn awaits_disk(&self) -> bool {
         (self.blocks_for_disk() > 0 || self.asked) && !self.is_failing()
     }

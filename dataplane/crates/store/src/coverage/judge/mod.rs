@@ -35,7 +35,6 @@ pub(crate) use self::facts::{CapturePeriod, ChannelConfig};
 use self::time_set::TimeSet;
 use self::timeline::Timeline;
 pub use self::trading_day::HOW_TO_GIVE_HOURS;
-#[cfg(feature = "cli")]
 pub(crate) use self::trading_day::around as around_day;
 use self::trading_day::{ChannelDay, NEEDS_HOURS};
 use super::report::{DayRange, Report, Span};

@@ -142,12 +142,10 @@ impl ManifestState {
         if let ManifestState::Whole(manifest) = self { Some(manifest) } else { None }
     }
 
-    #[cfg(feature = "capture")]
     pub(crate) fn has_imports(&self) -> bool {
         self.whole().is_some_and(|manifest| !manifest.imports.is_empty())
     }
 
-    #[cfg(feature = "cli")]
     pub(crate) fn imports(&self) -> Vec<Import> {
         self.whole().map(|manifest| manifest.imports.clone()).unwrap_or_default()
     }

@@ -74,7 +74,6 @@ impl FileNotes {
     }
 
     /// The calls of [`Notes::lap_repaired`].
-    #[cfg(feature = "cli")]
     pub(crate) fn repaired_laps(&self) -> impl Iterator<Item = (i64, i64)> {
         self.facts.iter().filter_map(|fact| match Evidence::parse(fact)? {
             (_, Evidence::LapRepaired(times)) => Some(times),

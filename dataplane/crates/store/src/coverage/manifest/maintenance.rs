@@ -46,7 +46,6 @@ pub fn repair(path: &Path, forget_imports: bool) -> Result<Vec<String>, StoreErr
 }
 
 /// Adds the description of a user's own protocol to each part without a writer. Returns whether a part has lacked it.
-#[cfg(feature = "cli")]
 pub fn describe(store: &Path, protocol: sluice_base::wire::framing::segment::Protocol) -> Result<bool, StoreError> {
     let mut is_new = false;
     for part in parts::list(store)?.0 {

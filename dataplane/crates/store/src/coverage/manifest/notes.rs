@@ -167,7 +167,6 @@ impl Notes {
     }
 
     /// As [`Notes::mark`], for a core: exchanges `marks` for an empty table. It never waits, so it can also change nothing.
-    #[cfg(feature = "capture")]
     pub(crate) fn offer_marks(&self, marks: &mut HashMap<Arc<str>, Marks>) {
         if let Ok(mut offered) = self.offered.try_lock()
             && offered.is_empty()

@@ -1,13 +1,11 @@
 //! Tells a start, an import or a reader how far the streams had come in segments that are deleted or damaged now.
 
 use std::collections::BTreeMap;
-#[cfg(feature = "capture")]
 use std::{collections::BTreeSet, path::Path};
 
 use crate::StoreError;
 use crate::coverage::manifest::fact::{Fact, Kind};
 use crate::coverage::manifest::part::{Part, Source};
-#[cfg(feature = "capture")]
 use crate::coverage::manifest::{
     part::info_of,
     spans::{Spans, Subject},
@@ -17,7 +15,6 @@ use crate::streams::groups::SideGroups;
 
 /// Gives the key, the last sequence and the last time of each range that absent segments had, the oldest first.
 /// It reads the newest `segments_max` of them. `present` has the arrival index behind each readable segment.
-#[cfg(feature = "capture")]
 pub(crate) fn each_absent(
     part: &Path,
     present: &BTreeSet<u64>,
@@ -109,7 +106,6 @@ fn is_lost(source: Source, is_unreadable: impl Fn(u64) -> bool) -> bool {
 /// By stream key: the lowest number that it had in damaged or missing segments. A gap counts, because a run can begin with one.
 ///
 /// It opens each segment: a file of zeros can have kept its size and its date.
-#[cfg(feature = "capture")]
 pub(crate) fn read_lowest_lost(parts: &[std::path::PathBuf]) -> Result<BTreeMap<String, u64>, StoreError> {
     let mut all = BTreeMap::new();
     for path in parts {

@@ -5,7 +5,6 @@
 //! [`duplicates`] finds the messages that a part has twice.
 
 pub(crate) mod duplicates;
-#[cfg(feature = "cli")]
 pub(super) mod empty_files;
 pub(crate) mod frames;
 pub(crate) mod lost_segments;

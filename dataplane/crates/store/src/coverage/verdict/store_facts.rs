@@ -112,7 +112,6 @@ pub(super) fn answer_with_notes(path: &Path, notes: &FileNotes, question: &Quest
 }
 
 /// Whether the trading hours are closed at this time. Damage does not count, because that of the newest segments has no known end.
-#[cfg(feature = "cli")]
 pub(crate) fn is_closed_at(path: &Path, time_ns: i64) -> Result<bool, StoreError> {
     let question = Question::between_packets((time_ns, time_ns));
     let mut all = StoreFacts::read(path, &FileNotes::default())?;
@@ -133,14 +132,12 @@ pub(crate) fn scopes(
 }
 
 /// As [`scopes`], for the parts of an archive.
-#[cfg(feature = "cli")]
 pub(crate) fn scopes_listed(parts: &[Part], question: &Question) -> Result<(Vec<Scope>, Option<DayRange>), StoreError> {
     let judge = StoreFacts::listed(parts)?.judge(question)?;
     Ok((judge.scopes(), judge.day().cloned()))
 }
 
 /// Judges the parts of an archive. `has_open_end`: another store can have the later sessions.
-#[cfg(feature = "cli")]
 pub(crate) fn answer_listed(
     parts: &[Part],
     spans: Vec<Span>,
@@ -194,7 +191,6 @@ impl StoreFacts {
         if is_store { Ok(all) } else { Err(StoreError::NoStore(path.into())) }
     }
 
-    #[cfg(feature = "cli")]
     fn listed(parts: &[Part]) -> Result<StoreFacts, StoreError> {
         let mut all = StoreFacts::default();
         parts.iter().try_for_each(|part| all.add_part(part, &FileNotes::default()))?;

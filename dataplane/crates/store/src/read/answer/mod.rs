@@ -21,7 +21,6 @@ use crate::segments::scan::{Damage, ScanMode};
 use crate::segments::stream_totals::{merge, span, stream_place};
 use crate::streams::keys::selects;
 use crate::{MessageFile, QueryResult, Reader, Select, StoreError, StreamInfo, Wanted};
-#[cfg(feature = "cli")]
 use crate::{MissingSegments, QueryCost};
 use crate::{coverage, parts};
 
@@ -507,7 +506,6 @@ impl Answer {
     }
 
     /// Ends the answer with damage, unless each selected message has come once and in the order of its number.
-    #[cfg(feature = "cli")]
     pub(crate) fn check_order(&mut self) {
         self.tally = Some(Tally::of(self));
     }
@@ -580,7 +578,6 @@ impl Answer {
     }
 }
 
-#[cfg(feature = "cli")]
 impl Answer {
     /// The end marks within the selected times, by stream key. A broken manifest has none.
     pub(crate) fn end_marks(&self) -> HashMap<String, sluice_base::wire::framing::marks::Point> {

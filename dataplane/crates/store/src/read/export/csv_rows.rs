@@ -92,7 +92,6 @@ fn push_row(out: &mut Vec<u8>, stream_cell: &str, found: &FoundRecord<'_>) {
 }
 
 /// Appends the [`row`] of each record. `keys` are those of the answer's streams.
-#[cfg(feature = "cli")]
 pub fn rows(out: &mut Vec<u8>, keys: &[String], batch: &crate::Batch<'_>) {
     for of_stream in batch.records.chunk_by(|a, b| a.stream == b.stream) {
         let cell = cell_of(&keys[of_stream[0].stream as usize]);

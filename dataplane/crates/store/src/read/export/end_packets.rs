@@ -35,7 +35,6 @@ pub(super) struct EndPackets {
 }
 
 impl EndPackets {
-    #[cfg(feature = "cli")]
     pub fn of(answer: &crate::Answer) -> EndPackets {
         let marks = answer.end_marks();
         let end = |stream: &crate::StreamInfo| {
@@ -47,7 +46,6 @@ impl EndPackets {
     }
 
     /// Whether one of so many messages from `first` on must come to [`EndPackets::note`].
-    #[cfg(feature = "cli")]
     pub fn awaits(&self, stream: usize, first: u64, messages: u8) -> bool {
         matches!(self.ends.get(stream), Some(Some(end)) if end.last.wrapping_sub(first) < messages.into())
     }

@@ -11,7 +11,6 @@ use sluice_base::wire::framing::envelope::Envelope;
 use sluice_base::wire::tri::{NO_TIME, RecordHeader, RecordKind};
 use sluice_runtime::disk::output::Packing;
 
-#[cfg(feature = "cli")]
 pub use self::all_records::ExportError;
 use self::batched::Batched;
 use crate::read::query::{FoundRecord, QueryResult};
@@ -20,7 +19,6 @@ use crate::segments::scan::Damage;
 use crate::streams::groups::SideGroups;
 use crate::{StoreError, StreamInfo, parse_key};
 
-#[cfg(feature = "cli")]
 mod all_records;
 #[cfg(feature = "parquet")]
 mod arrow_rows;
@@ -33,7 +31,6 @@ mod end_packets;
 /// The CSV line of a record, also for other commands.
 pub mod csv {
     pub use super::csv_rows::hex;
-    #[cfg(feature = "cli")]
     pub use super::csv_rows::{head, row, rows};
 }
 #[cfg(feature = "parquet")]
@@ -144,7 +141,6 @@ trait Rows {
     }
 
     /// Each format gets a loop of its own.
-    #[cfg(feature = "cli")]
     fn put_batch(
         &mut self,
         keys: &[String],
@@ -195,7 +191,6 @@ impl Export {
     }
 
     /// Begins to write the records of an answer. A capture gets them in the order of their numbers. Errors name `path`.
-    #[cfg(feature = "cli")]
     pub fn of(
         answer: &mut crate::Answer,
         format: Format,
@@ -308,7 +303,6 @@ impl Exported {
     }
 
     /// The same for the rows of a table. Their CSV has other columns, and one line for each row.
-    #[cfg(feature = "cli")]
     pub fn read_back_rows(&mut self, format: Format, path: &Path, packing: Packing) -> Result<(), StoreError> {
         if format != Format::Csv {
             return self.read_back(format, path, packing);

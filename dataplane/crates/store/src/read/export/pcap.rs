@@ -153,7 +153,6 @@ impl<W: Write> Capture<W> {
     }
 
     /// As [`Capture::put`] with each record. It writes a stored datagram in one piece, if the batch has all of it.
-    #[cfg(feature = "cli")]
     pub(super) fn put_batch(
         &mut self,
         keys: &[String],
@@ -177,7 +176,6 @@ impl<W: Write> Capture<W> {
         Ok(())
     }
 
-    #[cfg(feature = "cli")]
     fn put_datagram(
         &mut self,
         keys: &[String],

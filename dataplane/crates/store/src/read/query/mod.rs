@@ -295,7 +295,6 @@ impl Search {
     }
 
     /// The same search from its beginning.
-    #[cfg(feature = "cli")]
     pub(super) fn again(self, reader: &Reader) -> Search {
         Search::of_any(reader, self.select, self.others)
     }

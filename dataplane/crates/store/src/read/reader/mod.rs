@@ -131,7 +131,6 @@ impl Reader {
     }
 
     /// Opens one segment of a directory. If a writer runs there, the reserved space behind the last block is not searched.
-    #[cfg(feature = "capture")]
     pub(crate) fn open_segment(path: &Path, is_of_live_store: bool) -> Result<Reader, StoreError> {
         Reader::begin(path, ScanMode::Index, None, false, is_of_live_store)
     }
@@ -463,7 +462,6 @@ impl Reader {
     }
 
     /// Lets its cache take only the share of one among so many readers.
-    #[cfg(feature = "capture")]
     pub(super) fn share_memory(&mut self, readers: usize) {
         self.readers = readers;
         self.blocks = BlockCache::new(readers);

@@ -120,7 +120,6 @@ impl Snapshot {
         self.segments.is_empty()
     }
 
-    #[cfg(feature = "cli")]
     pub(crate) fn has_live_segment(&self) -> bool {
         self.segments.iter().any(|segment| !segment.is_imported)
     }

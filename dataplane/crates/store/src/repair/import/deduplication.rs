@@ -273,14 +273,12 @@ impl SourceRun {
     }
 
     /// Whether the sender has marked the end behind its last message.
-    #[cfg(feature = "cli")]
     pub fn has_end_mark(&self) -> bool {
         self.marks.end.is_some_and(|end| end.next >= self.next)
     }
 
     /// Whether the stored run mixes this run with another: some of its messages equal ours, and others differ and
     /// have a distant time. That happens when the venue restarts its sequence numbers during an outage of the capture.
-    #[cfg(feature = "cli")]
     pub(super) fn meets_two_numberings(&self) -> bool {
         let shifts = self.equal_shift_ns.zip(self.differing_shift_ns);
         let near_ns = crate::read::snapshot::NEAR_NS.unsigned_abs();

@@ -50,7 +50,6 @@ pub struct Repair {
     served: Vec<PathBuf>,
     /// For each of them, the oldest segment that can still get records.
     first_segments: Vec<u64>,
-    #[cfg_attr(not(feature = "cli"), expect(dead_code))]
     lock: Arc<file::Lock>,
 }
 
@@ -80,7 +79,6 @@ impl Repair {
     }
 
     /// The same right for some parts, of which one can be written. Read them only after this.
-    #[cfg(feature = "cli")]
     pub(crate) fn of_parts(&self, parts: &[PathBuf]) -> Result<Repair, StoreError> {
         let served = Vec::from_iter(parts.iter().filter(|part| self.served.contains(part)).cloned());
         assert_eq!(served.is_empty(), self.served.is_empty(), "a running store must not seem stopped");

@@ -12,7 +12,6 @@ mod stored_since;
 
 pub use self::appending::Inbox;
 pub use self::command::Repair;
-#[cfg(feature = "cli")]
 pub(super) use self::format::NEW_NAME;
 pub use self::format::parse_any;
 pub use self::new_file::InboxFile;

@@ -123,7 +123,6 @@ impl StoreView {
     }
 
     /// Keeps the limits after the last delivery. Segments that still wait stay. Returns the number of deleted segments.
-    #[cfg(feature = "cli")]
     pub(super) fn retain_at_end(&self) -> usize {
         use sluice_base::sys::clock;
 

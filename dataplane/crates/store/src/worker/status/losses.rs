@@ -33,7 +33,6 @@ impl StoreView {
     }
 
     /// A feed's gaps stay in the live verdict, because its ring has missed them. After a repair, only the store knows what it lacks.
-    #[cfg(feature = "cli")]
     pub(super) fn name_repair(&self, losses: &mut [Loss]) {
         let repaired_ns = self.coverage.repaired_ns.load(Ordering::Relaxed) as i64;
         for loss in losses.iter_mut().filter(|loss| matches!(loss.kind, LossKind::FeedGap | LossKind::NotRunning)) {

@@ -23,7 +23,6 @@ use crate::retention::{BOUNDS, RetainedTime, Retention};
 use crate::write::segment_files::{Files, Room};
 use crate::{KnownRuns, LostCause};
 
-#[cfg(feature = "cli")]
 pub mod all_parts;
 pub mod counters;
 mod deliveries;

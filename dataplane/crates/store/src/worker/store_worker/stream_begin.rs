@@ -23,7 +23,6 @@ pub(super) struct FeedStart {
 
 impl StoreWorker {
     /// Names the runs that the arbiter of each feed continues.
-    #[cfg(feature = "cli")]
     pub(crate) fn with_stored_runs(mut self, stored: Vec<Option<StoredRuns>>) -> StoreWorker {
         self.starts.iter_mut().zip(stored).for_each(|(start, stored)| start.stored = stored.unwrap_or_default());
         self

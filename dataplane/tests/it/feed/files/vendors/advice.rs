@@ -185,10 +185,7 @@ fn next_steps_repeat_the_arguments_and_can_be_run() {
     files.reverse();
     for (input, repeated) in [(files.join(" "), "day".into()), (files[..6].join(" "), files[..6].join(" "))] {
         let ran = folder.ends(1, &format!("{input} --protocol own.toml"));
-        assert!(
-            ran.next_command().starts_with(&format!("{repeated} --protocol own.toml --time ")),
-            "{ran:?}"
-        );
+        assert!(ran.next_command().starts_with(&format!("{repeated} --protocol own.toml --time ")), "{ran:?}");
         assert_eq!(ran.err, "");
         folder.ends(0, ran.next_command());
     }

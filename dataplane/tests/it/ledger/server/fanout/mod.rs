@@ -3,7 +3,6 @@
 mod connections;
 mod delivery;
 mod end;
-#[cfg(feature = "ledger-tls")]
 mod secure;
 
 use std::io::Read;

@@ -1,8 +1,6 @@
 //! Multicast memberships, receive filters of the NIC, and a watch on the links.
 
-#[cfg(feature = "capture")]
 pub mod igmp;
-#[cfg(feature = "capture")]
 pub mod mld;
 
 use std::io;

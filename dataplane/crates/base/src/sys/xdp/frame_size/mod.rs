@@ -79,7 +79,6 @@ impl FrameRefusal {
     }
 
     /// The same, with the interface in front.
-    #[cfg(feature = "cli")]
     pub fn message(&self, interface: &str) -> String {
         format!("interface {interface:?}: {}", self.what(interface))
     }
@@ -106,7 +105,6 @@ pub(crate) fn zero_copy_refusal(driver: &DriverFacts, mtu: u32, frames: FrameCho
 
 impl FrameRequest {
     /// The frames for AF_XDP sockets. Refuses settings with which the start would fail, or the driver would lose frames.
-    #[cfg(any(feature = "cli", test))]
     pub fn choose(&self, driver: &DriverFacts, mtu: u32) -> Result<FrameChoice, FrameRefusal> {
         let frames = self.sizes(driver, mtu)?;
         let name = &driver.name;

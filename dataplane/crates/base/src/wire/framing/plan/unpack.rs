@@ -12,7 +12,6 @@ const LZ4_RATIO_MAX: usize = 255;
 
 impl Plan {
     /// Whether the header at the start of `payload` marks its packet as compressed.
-    #[cfg(feature = "capture")]
     pub fn is_compressed(&self, payload: &[u8]) -> bool {
         self.compressed.is_some_and(|test| test.finds(payload))
     }
