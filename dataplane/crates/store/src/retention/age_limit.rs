@@ -2,30 +2,41 @@
 
 use sluice_base::units::NANOS_PER_SECOND;
 
-use super::{BOUNDS, RetentionTask};
 use crate::segments::inventory::{Inventory, SWEEP_EVERY_NS};
 
 /// A wall clock that gained this much on the monotonic clock was set, not adjusted: NTP changes it by 0.5 ms in a second, or 43 s in a day.
 const STEP_NS: i64 = 60 * NANOS_PER_SECOND;
 
-impl RetentionTask {
-    /// The name of the limit, if the oldest segment must go because of its age. `doubt` gets a warning about the clock.
-    pub(super) fn over_age(
+/// What the limit knows about the clock.
+#[derive(Debug, Default)]
+pub(super) struct AgeLimit {
+    /// Wall clock minus monotonic clock, when no segment was too old the last time.
+    offset_ns: Option<i64>,
+    /// The wall clock seems to be wrong.
+    doubtful: bool,
+    /// With such a clock, the earliest time of the next deletion, monotonic ns.
+    again_ns: Option<i64>,
+}
+
+impl AgeLimit {
+    /// Whether the oldest segment must go, because it is older than `most` ns. `doubt` gets a warning about the clock.
+    pub(super) fn deletes(
         &mut self,
+        most: i64,
         inventory: &Inventory,
-        utc_ns: i64,
-        monotonic_ns: i64,
+        other_part_has_young: bool,
+        (utc_ns, monotonic_ns): (i64, i64),
         doubt: &mut Option<String>,
-    ) -> Option<&'static str> {
-        let most = self.retention.age_ns_max?;
+    ) -> bool {
         let offset = utc_ns.saturating_sub(monotonic_ns);
         let gained = offset.saturating_sub(*self.offset_ns.get_or_insert(offset));
-        if inventory.oldest_age(utc_ns, monotonic_ns)? <= most {
+        let Some(age_ns) = inventory.oldest_age(utc_ns, monotonic_ns) else { return false };
+        if age_ns <= most {
             (self.doubtful, self.offset_ns) = (false, Some(offset));
-            return None;
+            return false;
         }
         // A part without a writer has only old segments, also with a right clock.
-        if self.others.has_young() && gained <= STEP_NS {
+        if other_part_has_young && gained <= STEP_NS {
             self.doubtful = false;
         } else if !self.doubtful && (gained > STEP_NS || inventory.all_older(most, utc_ns, monotonic_ns)) {
             self.doubtful = true;
@@ -40,11 +51,11 @@ impl RetentionTask {
             ));
         }
         if self.doubtful {
-            if inventory.is_last() || monotonic_ns < self.age_again {
-                return None;
+            if inventory.is_last() || self.again_ns.is_some_and(|again_ns| monotonic_ns < again_ns) {
+                return false;
             }
-            self.age_again = monotonic_ns + SWEEP_EVERY_NS;
+            self.again_ns = Some(monotonic_ns + SWEEP_EVERY_NS);
         }
-        Some(BOUNDS[1])
+        true
     }
 }

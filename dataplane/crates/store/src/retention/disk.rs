@@ -8,8 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use sluice_base::sys::file::Space;
 
-use super::free_space::FreeSpace;
-use super::lacking;
+use super::free_space::{FreeSpace, lacking};
 use super::oldest::{Oldest, try_turn};
 use crate::StoreError;
 

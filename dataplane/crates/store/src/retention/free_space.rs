@@ -8,9 +8,17 @@ use std::io;
 use std::path::Path;
 
 use sluice_base::sys::file::{self, Space};
+use sluice_base::units::NANOS_PER_SECOND;
 
-use super::FREED_AFTER_NS;
 use crate::StoreError;
+
+/// How long deleted bytes count as free, because some file systems free space late.
+pub(super) const FREED_AFTER_NS: i64 = NANOS_PER_SECOND;
+
+/// The bytes that must become free. 0 for a limit above the size of the file system, because no deletion can reach it.
+pub(super) fn lacking(space: &Space, least: u64) -> u64 {
+    if least <= space.total_bytes { least.saturating_sub(space.available_bytes) } else { 0 }
+}
 
 /// The part of a deletion that no reading has shown.
 #[derive(Debug)]

@@ -19,8 +19,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use sluice_base::sys::{clock, file};
 use sluice_base::units::NANOS_PER_SECOND;
 
+use self::age_limit::AgeLimit;
 use self::disk::{Candidates, Shortage};
-use self::free_space::FreeSpace;
+use self::free_space::{FreeSpace, lacking};
 use self::oldest::Oldest;
 use self::shared::{Others, Share};
 use self::waiting::{Guard, Urgency};
@@ -29,9 +30,6 @@ pub use crate::segments::file_list::{PARTIAL_SUFFIX, SEALED_SUFFIX, list};
 use crate::segments::inventory::Inventory;
 pub use crate::segments::inventory::SWEEP_EVERY_NS;
 use crate::segments::originals::remove_beside;
-
-/// How long deleted bytes count as free, because some file systems free space late.
-const FREED_AFTER_NS: i64 = NANOS_PER_SECOND;
 
 /// A store is too short if the limit on free space deletes a segment that is younger than this. It counts as short for as long again.
 const SHORT_NS: i64 = 60 * NANOS_PER_SECOND;
@@ -84,10 +82,7 @@ pub struct RetentionRun {
 #[derive(Debug)]
 pub struct RetentionTask {
     retention: Retention,
-    /// Wall clock minus monotonic clock, when no segment was too old the last time.
-    offset_ns: Option<i64>,
-    doubtful: bool,
-    age_again: i64,
+    age_limit: AgeLimit,
     /// Of a file system that it does not share.
     free_space: FreeSpace,
     /// The disk space of the segments after the last turn.
@@ -112,9 +107,7 @@ impl RetentionTask {
     pub fn new(retention: Retention) -> RetentionTask {
         RetentionTask {
             retention,
-            offset_ns: None,
-            doubtful: false,
-            age_again: i64::MIN,
+            age_limit: AgeLimit::default(),
             free_space: FreeSpace::default(),
             kept_bytes: None,
             guard: None,
@@ -279,7 +272,11 @@ impl RetentionTask {
             let older_on_disk = self.shortage.older(deleted);
             let total = inventory.disk_bytes_without(open) + self.others.bytes().saturating_sub(older);
             let bound = over_bytes(&self.retention, total)
-                .or_else(|| self.over_age(inventory, utc_ns, monotonic_ns, &mut sweep.doubt))
+                .or_else(|| {
+                    let (most, has_young) = (self.retention.age_ns_max?, self.others.has_young());
+                    let clocks = (utc_ns, monotonic_ns);
+                    self.age_limit.deletes(most, inventory, has_young, clocks, &mut sweep.doubt).then_some(BOUNDS[1])
+                })
                 .or_else(|| (missing > older_on_disk).then_some(BOUNDS[2]));
             let Some(bound) = bound else { return Ok(false) };
             if let Some(guard) = &mut self.guard
@@ -351,11 +348,6 @@ pub(super) fn missing(directory: &Path, retention: &Retention) -> Result<u64, St
     let Some(least) = retention.free_bytes_min else { return Ok(0) };
     let space = file::space(directory).map_err(|source| StoreError::io("stat", directory, source))?;
     Ok(lacking(&space, least))
-}
-
-/// 0 for a limit above the size of the file system, because no deletion can reach it.
-fn lacking(space: &file::Space, least: u64) -> u64 {
-    if least <= space.total_bytes { least.saturating_sub(space.available_bytes) } else { 0 }
 }
 
 /// Refuses a limit on free space above the size of the file system.

@@ -5,7 +5,7 @@ use std::panic::RefUnwindSafe;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::FREED_AFTER_NS;
+use super::free_space::FREED_AFTER_NS;
 
 /// Why retention wants to delete a segment, least urgent first.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
