@@ -520,7 +520,7 @@ fn open_view(
 /// waits for readers, and only for registered ones.
 ///
 /// ```
-/// # mod sluice { pub use sluice_ring as ring; }
+/// # mod sluice { pub mod ring { pub use sluice_ring::*; } }
 /// use sluice::ring::{ConsumerSettings, RingConsumer, RingProducer, RingSettings, StartAt};
 ///
 /// let path = std::path::PathBuf::from(format!("/dev/shm/prices-{}", std::process::id()));

@@ -32,7 +32,7 @@ impl<T: FromBytes + IntoBytes + Immutable + 'static> Record for T {}
 /// across two lines. To check it when compiling:
 ///
 /// ```
-/// # mod sluice { pub use sluice_ring as ring; }
+/// # mod sluice { pub mod ring { pub use sluice_ring::*; } }
 /// const _: () = assert!(sluice::ring::fills_lines::<[u64; 7]>(), "a record of 56 bytes takes one line");
 /// ```
 pub const fn fills_lines<T: Record>() -> bool {

@@ -30,7 +30,7 @@ pub enum EventError {
 /// It warns of ledgers without classic events, as [`Event::of_ledger`] does.
 ///
 /// ```no_run
-/// # mod sluice { pub use sluice_ledger as ledger; }
+/// # mod sluice { pub mod ledger { pub use sluice_ledger::*; } }
 /// use sluice::ledger::client::follow::{FollowSettings, Follower};
 /// use sluice::ledger::client::query::Range;
 /// use sluice::ledger::{EventFilter, EventId, Events};
@@ -47,7 +47,7 @@ pub enum EventError {
 /// A filter and an id also work without a stream:
 ///
 /// ```
-/// # mod sluice { pub use sluice_ledger as ledger; }
+/// # mod sluice { pub mod ledger { pub use sluice_ledger::*; } }
 /// use sluice::ledger::{EventFilter, EventId};
 ///
 /// assert_eq!("0270982328656863232-0000000000".parse::<EventId>()?.ledger(), 63_092_990);

@@ -169,8 +169,7 @@ fn a_printed_command_can_be_pasted() {
 
     let refused = sluice(&["store", "info", path_text(&site.path(name))]);
     let refused = String::from_utf8_lossy(&refused.stderr);
-    let words = refused.split('"').find_map(|part| part.strip_prefix("sluice feed")).expect(&refused);
-    let pasted =
-        Process::run(Command::new("sh").args(["-c", &format!("\"$0\" feed{words}"), SLUICE]).stdin(Stdio::null()));
+    let words = refused.split('"').find_map(|part| part.strip_prefix("sluice ")).expect(&refused);
+    let pasted = Process::run(Command::new("sh").args(["-c", &format!("\"$0\" {words}"), SLUICE]).stdin(Stdio::null()));
     assert!(pasted.status.success(), "{pasted:?}");
 }

@@ -42,7 +42,7 @@ mod verdict;
 /// So late fills and repaired messages come after later ones. For sequence order, use `history::HistoryReader` with an empty ring path.
 ///
 /// ```
-/// # mod sluice { pub use {sluice_base::units, sluice_store as store}; }
+/// # mod sluice { pub use sluice_base::units; pub mod store { pub use sluice_store::*; } }
 /// use sluice::store::{Answer, QueryResult, RecordMeta, Selection, SyncSettings, SyncStore};
 /// use sluice::units::{Side, StreamId};
 ///

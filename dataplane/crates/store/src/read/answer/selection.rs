@@ -14,7 +14,7 @@ use crate::{RAW_PREFIX, Reader, Select, StoreError, StreamInfo, UNPLACED_PREFIX,
 /// A selection inside a gap has no record, and is partial:
 ///
 /// ```
-/// # mod sluice { pub use {sluice_base::units, sluice_store as store}; }
+/// # mod sluice { pub use sluice_base::units; pub mod store { pub use sluice_store::*; } }
 /// use sluice::store::{Answer, RecordKind, RecordMeta, Selection, SyncSettings, SyncStore};
 /// use sluice::units::{Side, StreamId};
 ///
