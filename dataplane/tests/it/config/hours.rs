@@ -117,6 +117,7 @@ fn hours_can_be_written_as_on_a_web_page() {
         let written = format!("['Monday{dash}friday\u{a0}9:30{dash}16:00']");
         assert_eq!(open(&written, &format!("['1970-01-02 9:45{dash}24:00']")), plain, "{written}");
     }
+    assert_eq!(open("['Mon 18:00-4:00']", "[]"), open("['Mon 18:00-04:00']", "[]"));
 }
 
 #[test]
@@ -139,6 +140,7 @@ fn a_wrong_value_is_refused_once_with_its_line() {
         ("UTC", "['09:30-16:00']", "[]", 9, "needs weekdays and times"),
         ("UTC", "['Mo-Fr 09:30-16:00']", "[]", 9, "\"Mo\" is not a weekday"),
         ("UTC", "['Mon 09:30 to 16:00']", "[]", 9, "not two times of day"),
+        ("UTC", "['Mon 9:30-4:00']", "[]", 9, "use the 24-hour clock, or write \"9:30-04:00\""),
         ("UTC", "['Mon 09:30-25:00']", "[]", 9, "\"25:00\" is not a time of day"),
         ("UTC", day, "[\n'2026-12-25',\n'2026-02-29']", 12, "\"2026-02-29\" is not a date"),
         ("UTC", day, "['2026-11-27T13:00']", 10, "is not a date"),

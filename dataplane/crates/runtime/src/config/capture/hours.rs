@@ -176,6 +176,15 @@ impl Parse for Times {
         let (from, to) = text.split_once('-').ok_or_else(wrong)?;
         let from_s = from.trim().parse::<TimeOfDay>()?.seconds;
         let to_s = if to.trim() == "24:00" { DAY_S } else { to.trim().parse::<TimeOfDay>()?.seconds };
+
+        // "9:30-4:00" is how people write a day that ends in the afternoon. "18:00-4:00" can only be a night.
+        let (from, to) = (from.trim(), to.trim());
+        if to_s <= from_s && from_s < 13 * 3_600 && to.find(':') == Some(1) {
+            return Err(format!(
+                "{text:?} would end on the next day: use the 24-hour clock, or write \"{from}-0{to}\" for the next morning"
+            ));
+        }
+
         Ok(Times { from_s, to_s: if to_s <= from_s { to_s + DAY_S } else { to_s } })
     }
 }
