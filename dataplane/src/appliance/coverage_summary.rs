@@ -168,7 +168,7 @@ impl<'a> Summary<'a> {
 
     fn more_line(&self, count: usize, unit: &str) -> Option<String> {
         let more = count.checked_sub(LINES_MAX).filter(|more| *more > 0)?;
-        let how = if self.subject != Subject::Captures { "\"sluice DIR --json\"" } else { "--json" };
+        let how = if self.subject != Subject::Captures { "\"sluice STORE --json\"" } else { "--json" };
         Some(format!("  and {}: {how} lists all", counted(more as u64, unit)))
     }
 

@@ -23,6 +23,11 @@ const ADVICE: &[(&[&str], &[&str], &str)] = &[
         "this command is a benchmark. To send a capture, use \"sluice feed play FILE --interface IF\"",
     ),
     (&["store query"], &["--out"], "to write a file, use \"sluice store export PATH --out FILE\""),
+    (
+        &["feed gaps", "store coverage"],
+        &["--table", "--symbol"],
+        "to print messages, use \"sluice store query PATH --table trades\"",
+    ),
     (&["feed gaps"], &["--out"], "to store the messages, use \"sluice feed arbitrate FILE --out DIR\""),
     (&["ring tail"], &["--out"], "to store the records, use \"sluice ring record RING --out DIR\""),
     (&["ledger import", "ledger serve"], &["--out"], "name the directory for the ledgers with --data-dir"),

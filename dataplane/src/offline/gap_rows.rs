@@ -25,14 +25,18 @@ pub struct Source<'a> {
 }
 
 /// The rows on standard output.
-pub struct GapRows(BufWriter<StdoutLock<'static>>);
+pub struct GapRows {
+    out: BufWriter<StdoutLock<'static>>,
+    /// The first and the last selected time, UTC ns. A gap that is known to lie outside gets no row.
+    pub selected_ns: Option<(i64, i64)>,
+}
 
 impl GapRows {
     /// Writes the header, and then the rows of `write`.
     pub fn print(write: impl FnOnce(&mut GapRows) -> io::Result<()>) -> Result<(), Failure> {
-        let mut rows = GapRows(BufWriter::new(io::stdout().lock()));
-        let written = writeln!(rows.0, "group,side,first,last,count,time_before,time_after,stream,run");
-        match written.and_then(|()| write(&mut rows)).and_then(|()| rows.0.flush()) {
+        let mut rows = GapRows { out: BufWriter::new(io::stdout().lock()), selected_ns: None };
+        let written = writeln!(rows.out, "group,side,first,last,count,time_before,time_after,stream,run");
+        match written.and_then(|()| write(&mut rows)).and_then(|()| rows.out.flush()) {
             Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
                 Err(Failure::host(format!("standard output: {error}")))
             }
@@ -41,9 +45,15 @@ impl GapRows {
     }
 
     pub fn row(&mut self, source: &Source<'_>, gap: Range, times: [Option<i64>; 2]) -> io::Result<()> {
+        if let Some((from_ns, to_ns)) = self.selected_ns
+            && (times[0].is_some_and(|before| before > to_ns) || times[1].is_some_and(|after| after < from_ns))
+        {
+            return Ok(());
+        }
+
         let ([before, after], count) = (times.map(|time| time.map(time_text).unwrap_or_default()), gap.count());
         let (Source { group, side, stream, run }, Range { first, last }) = (source, gap);
-        writeln!(self.0, "{},{side},{first},{last},{count},{before},{after},{},{run}", text(group), text(stream))
+        writeln!(self.out, "{},{side},{first},{last},{count},{before},{after},{},{run}", text(group), text(stream))
     }
 }
 

@@ -58,7 +58,12 @@ impl Kind {
                 if path.is_dir() { "a folder of captures" } else { "a capture" },
                 format!(
                     "\"{}\" finds its gaps, \"sluice store query {shown}\" prints its messages",
-                    sluice_store::coverage::verdict_command(path)
+                    // The short form takes such a name for a configuration.
+                    if path.extension() == Some("toml".as_ref()) {
+                        format!("sluice feed gaps {shown}")
+                    } else {
+                        sluice_store::coverage::verdict_command(path)
+                    }
                 ),
             ),
             Kind::DayFile => {

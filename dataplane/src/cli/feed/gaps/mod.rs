@@ -48,6 +48,8 @@ pub struct Args {
     #[command(flatten)]
     pub(crate) question: QuestionArgs,
     /// Print every gap as a row of CSV instead of a table: group, side, first, last, count, and the times before and after it.
+    ///
+    /// --time selects the rows. With --day, the list has all gaps of the files.
     #[arg(long, conflicts_with = "json")]
     pub(crate) csv: bool,
     /// The feed's protocol: a name that `sluice feed protocols` lists, or a file FILE.toml with a [[protocol]]. `auto` detects it from
@@ -98,7 +100,10 @@ pub fn run(args: Args) -> Outcome {
     protocol::check_piped(args.protocol, &read.piped)?;
 
     let print_csv: ListGaps<'_> = &|sessions| {
-        GapRows::print(|rows| sessions.iter().try_for_each(|session| session.write_csv(rows, &settings.named)))
+        GapRows::print(|rows| {
+            rows.selected_ns = settings.question.times;
+            sessions.iter().try_for_each(|session| session.write_csv(rows, &settings.named))
+        })
     };
     let judged = judge(scan, read, args.csv.then_some(print_csv))?;
 

@@ -24,7 +24,9 @@ pub(super) fn print(settings: &Settings, judged: &Judged) {
     if settings.files.is_empty() || settings.files.iter().any(|file| is_pipe(file)) {
         return;
     }
-    let arguments = settings.files.arguments();
+    // A path with a dash at its start would be a flag.
+    let as_path = |path: String| if path.starts_with('-') { format!("./{path}") } else { path };
+    let arguments = Vec::from_iter(settings.files.arguments().into_iter().map(as_path));
     let input = Vec::from_iter(arguments.iter().map(|path| quoted(path))).join(" ") + &typed(&["protocol"]);
     let check = if is_read_as_captures(&arguments[0]) { input.clone() } else { format!("feed gaps {input}") };
 
@@ -36,9 +38,11 @@ pub(super) fn print(settings: &Settings, judged: &Judged) {
         () if are_sides && !report.copies.is_empty() => {
             (format!("feed arbitrate {input} --out merged"), "merge the sides into a store")
         }
-        () if verdict.has_losses() => (format!("{check} --csv"), "list each gap"),
+        () if verdict.has_losses() => (format!("{check}{} --csv", typed(&["time"])), "list each gap"),
         () if is_one && has_trades => (format!("store query {input} --table trades --limit 5"), "show trades"),
-        () if is_one => (format!("store query {input} --json --fields --limit 5"), "show messages"),
+        () if is_one => {
+            (format!("store query {input} --json --fields --limit 5"), "show messages, or try --table trades")
+        }
         () => (format!("feed arbitrate --side-a {input} --out merged"), "store the messages"),
     };
 

@@ -258,6 +258,27 @@ fn a_capture_is_not_complete_without_a_proof() {
 }
 
 #[test]
+fn the_list_of_gaps_has_only_those_of_the_selected_time() {
+    let folder = Folder::new();
+    folder.ends(0, "feed generate --protocol tops --messages 20k --out day.pcapng");
+    folder.ends(0, "feed split day.pcapng --out . --loss-a 2%");
+    let (from, to) = ("2024-03-15T13:29:58.010000000Z", "2024-03-15T13:29:58.020000000Z");
+
+    let all = folder.ends(1, "a.pcap --csv").out;
+    let overlaps = |row: &&str| {
+        let columns = Vec::from_iter(row.split(','));
+        columns[5] <= to && from <= columns[6]
+    };
+    let expected = Vec::from_iter(all.lines().skip(1).filter(overlaps));
+    assert!(!expected.is_empty() && expected.len() < all.lines().count() / 2, "{all}");
+
+    let told = folder.ends(1, &format!("a.pcap --time {from}..{to}")).out;
+    let next =
+        told.lines().find_map(|line| line.strip_prefix("next: sluice ")?.split_once("  #")).expect("a command").0;
+    assert_eq!(Vec::from_iter(folder.ends(1, next).out.lines().skip(1)), expected);
+}
+
+#[test]
 fn each_suggested_command_runs() {
     let folder = Folder::new();
     folder.ends(0, "feed generate --protocol tops --messages 2000 --out iex");
@@ -275,6 +296,11 @@ fn each_suggested_command_runs() {
     // The short form would start the command of this name.
     folder.capture("run", session(1, &[5]));
     assert!(folder.ends(1, "feed gaps run").out.contains("next: sluice feed gaps run --csv"));
+    folder.capture("-lossy", session(1, &[5]));
+    assert!(folder.ends(1, "feed gaps -- -lossy").out.contains("next: sluice ./-lossy --csv"));
+    folder.capture("plain.toml", session(1, &[]));
+    assert!(folder.ends(2, "plain.toml").err.contains("\"sluice feed gaps plain.toml\""));
+    assert!(folder.ends(2, "plain --table trades").err.contains("sluice store query PATH --table"));
 
     folder.judges(0, "merged", &["Complete: 1 channel"]);
     assert!(folder.ends(2, "check plain").err.contains("is a capture, not a configuration"));
