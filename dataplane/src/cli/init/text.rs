@@ -116,7 +116,7 @@ pub fn sections(plan: &Plan, host: &Host, storing: Option<&Storing>) -> String {
     text.section("store");
     text.key("name", &string(STORE_NAME), "");
     text.key("path", &string(&plan.store), "it grows without limit: retain = \"500GB\" deletes the oldest data");
-    if !plan.has_parts {
+    if !plan.has_parts && plan.cpus.len() > 1 {
         text.key("core", &string(&core_name(0)), "");
     }
     if let Some(own) = storing {
@@ -159,8 +159,12 @@ fn interface(text: &mut Text, plan: &Plan, nic: &Nic, index: usize) {
         Ordering::Greater => format!("{name} has {queues}; \"sluice doctor\" shows how to use only {best}"),
     };
     text.section("interface");
-    text.key("name", &string(name), "");
-    text.key("cores", &list(cores.take(nic.queues as usize).map(core_name)), &why);
+    if plan.cpus.len() == 1 {
+        text.key("name", &string(name), &why);
+    } else {
+        text.key("name", &string(name), "");
+        text.key("cores", &list(cores.take(nic.queues as usize).map(core_name)), &why);
+    }
 }
 
 fn feed(text: &mut Text, plan: &Plan, host: &Host, feed: &Feed) {
@@ -169,7 +173,8 @@ fn feed(text: &mut Text, plan: &Plan, host: &Host, feed: &Feed) {
     text.key("protocol", &string(feed.protocol.name()), "the packets were read with this protocol");
     match plan.has_parts {
         true => text.key("cores", &list((0..plan.cpus.len()).map(core_name)), ""),
-        false => text.key("core", &string(&core_name(0)), ""),
+        false if plan.cpus.len() > 1 => text.key("core", &string(&core_name(0)), ""),
+        false => {}
     }
     text.key("store", &string(STORE_NAME), "");
     if let Some(most) = feed.streams_max {
