@@ -42,7 +42,8 @@ fn build(directory: &Path, ring: &str) -> [PathBuf; 3] {
         cc.args(["-std=c11", "-Wall", "-Wextra", "-Werror", "-I"]).arg(root.join("include"));
         cc
     };
-    let in_rust = first("rust.md", "```rust,no_run\n");
+    // Only the crate of the rings is linked, which is quicker.
+    let in_rust = first("rust.md", "```rust,no_run\n") + "mod sluice { pub use sluice_ring as ring; }\n";
     [("read.c", in_c, cc()), ("poll.c", polling, cc()), ("first.rs", in_rust, rustc())].map(
         |(name, text, mut compiler)| {
             let source = directory.join(name);
@@ -71,7 +72,7 @@ fn rustc() -> Command {
     rustc
         .arg("--edition=2024")
         .args(folders.iter().map(|folder| format!("-Ldependency={}", folder.display())))
-        .arg(format!("--extern=sluice={}", library.display()));
+        .arg(format!("--extern=sluice_ring={}", library.display()));
     rustc
 }
 

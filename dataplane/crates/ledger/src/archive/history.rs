@@ -253,6 +253,7 @@ impl History {
     }
 
     /// The network of their run; zeros if it is not known.
+    #[cfg_attr(not(feature = "appliance"), allow(dead_code))]
     pub fn written_network(&self) -> [u8; 8] {
         self.lock_written().network
     }
