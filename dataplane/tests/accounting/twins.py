@@ -125,7 +125,10 @@ def _same_answers(days: Days) -> None:
         rows = map(json.loads, host.run("store", "query", store, "--format", "jsonl").stdout.splitlines())
         return sorted((row["capture_ns"], row["sequence"], row["body"]) for row in rows if row["kind"] == "message")
 
-    host.run("store", "repair", "./original", "./twin", "--protocol", TWIN_FILE, codes=(3,))
+    # A refused source gives 3, unless the store is incomplete. That of a weekly feed lacks the end of its week.
+    code = host.run("./original", codes=(0, 1, 3)).returncode or 3
+    refused = host.run("store", "repair", "./original", "./twin", "--protocol", TWIN_FILE, codes=(code,))
+    require(b"the store has another protocol" in refused.stderr, f"the repair says {refused.stderr!r}")
     require(messages("./twin") == messages("./original"), "the twin stores other messages than its original")
     export = "store", "export", "./twin", "--format", "pcap", "--out", "-"
     require(host.run(*export).stdout == host.run(*export, "--protocol", TWIN_FILE).stdout, "the flag changes an export")
