@@ -19,7 +19,7 @@ pub use sluice_host::doctor;
 pub use sluice_ledger as ledger;
 #[cfg(feature = "ring")]
 pub use sluice_ring as ring;
-#[cfg(feature = "cli")]
+#[cfg(feature = "ledger")]
 pub use sluice_runtime::access;
 #[cfg(feature = "runtime")]
 pub use sluice_runtime::{config, metrics, runtime, values};

@@ -34,11 +34,13 @@ fn clippy() -> Result<(), String> {
     tally::all(["--all-targets", "--test=*"].map(|targets| shell::run(&mut clippy_command(&[targets]))))
 }
 
+/// This variable names a built libFuzzer, so libfuzzer-sys does not compile its own. A check links nothing.
+pub(super) const BUILT_LIBFUZZER: (&str, &str) = ("CUSTOM_LIBFUZZER_PATH", "/dev/null");
+
 /// Clippy for the whole workspace, with these further arguments of cargo.
 pub fn clippy_command(args: &[&str]) -> Command {
     let mut clippy = shell::cargo(&["clippy", "--quiet", "--keep-going", "--workspace", "--all-features"]);
-    // The variable names a built libFuzzer, so libfuzzer-sys does not compile its own. A check links nothing.
-    clippy.env("CUSTOM_LIBFUZZER_PATH", "/dev/null");
+    clippy.env(BUILT_LIBFUZZER.0, BUILT_LIBFUZZER.1);
     clippy.args(args).args(["--", "-D", "warnings"]);
     clippy
 }

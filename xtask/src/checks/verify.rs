@@ -115,10 +115,14 @@ fn take_only_idle_time() -> Result<(), String> {
     shell::quiet(shell::command("chrt").args(["--idle", "--pid", "0"]).arg(thread.file_name().unwrap_or_default()))
 }
 
-/// Checks the program with the demo's features. The step `released-rust` checks each feature of the library.
+/// Checks the program with the demo's features, and the fuzz targets with theirs. The step `released-rust` checks each feature of the library.
 fn features() -> Result<(), String> {
     let args = ["clippy", "--quiet", "-p", "sluice", "--no-default-features", "--features=cli"];
-    shell::run(shell::cargo(&args).args(["--", "-D", "warnings"]))
+    let demo = shell::run(shell::cargo(&args).args(["--", "-D", "warnings"]));
+
+    let mut fuzz = shell::cargo(&["check", "--quiet", "-p", "sluice-fuzz"]);
+    fuzz.env(lint::BUILT_LIBFUZZER.0, lint::BUILT_LIBFUZZER.1);
+    super::tally::all([demo, shell::run(&mut fuzz)])
 }
 
 /// Runs each benchmark with small numbers.
