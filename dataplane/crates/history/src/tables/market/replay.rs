@@ -80,7 +80,8 @@ impl Replay {
         is_after_gap && !stream.has_session && !self.venue.is_cme() && date(head.sent_ns) > date(market.now.sent_ns)
     }
 
-    /// Marks the books as stale at the gap before `head`. That message is then applied as if the capture began with it.
+    /// Ends the day with a loss, because the messages before `head` are missing: the books become stale.
+    /// It also forgets the expected sequence number, so `head` then counts as the first message of a capture.
     pub fn end_day(&mut self, head: &Head, market: &mut Market) {
         let next = self.next.take().expect("a message is before the gap");
         self.lose_after_last(self.gap_cause(next, head.sequence - 1), market);
