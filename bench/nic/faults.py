@@ -97,6 +97,8 @@ def full(bench, plan, rate):
         causes = [store["lost_by_cause"] for store in report.get("stores", [])]
         lost = sum(cause.get("no_space", 0) for cause in causes)
         told = [expected("the store counts the frames without space", lost > 0, no_space=lost)]
+        reported = trial.total(out["verify"].values(), "unwritten")
+        told.append(expected("store verify reports the same number", reported == lost, reported=reported))
         last = max((at for _, at, _ in found.ranges(1)), default=0)
         told.append(expected("the stored data begins with the first frame", last > 1, first_missing=last))
         return all_told(out, found, report) + told

@@ -105,14 +105,20 @@ def read_back(box, store, plan, record):
 
 
 def verify(box, store):
-    """`store verify` of every store: checksums and order."""
+    """`store verify` of every store: checksums and order. It also reports the records that the store could not write."""
     out = {}
     for name in sorted(os.listdir(store)):
         done = subprocess.run(
             [box.asked.sluice, "store", "verify", "--json", os.path.join(store, name)],
             capture_output=True, text=True, check=False,
         )
-        out[name] = {"exit": done.returncode, "told": (done.stdout or done.stderr).strip()[:2000]}
+        report = json.loads(done.stdout or "{}")
+        damage = report.get("damage", [])
+        unwritten = [one for one in damage if one["what"].startswith("lost on this host")]
+        out[name] = {
+            "exit": done.returncode, "told": (done.stdout or done.stderr).strip()[:2000], "unwritten": total(unwritten, "records"),
+            "intact": done.returncode == (3 if unwritten else 0) and damage == unwritten and not report.get("missing"),
+        }
     return out
 
 
@@ -282,7 +288,7 @@ def judge(out):
     wrong = [row for row in out["books"] if row["residue"]]
     unsound = [f"{row['name']}: residue {row['residue']}" for row in wrong]
     unsound += [f"{out['found'][name]} frames {name}" for name in ("wrong", "foreign", "duplicate") if out["found"][name]]
-    unsound += [f"store {name}: verify exit {told['exit']}" for name, told in out["verify"].items() if told["exit"] != 0]
+    unsound += [f"store {name}: verify exit {told['exit']}" for name, told in out["verify"].items() if not told["intact"]]
     unsound += out["damage"] + [f"not as expected: {one['what']}" for one in out["expected"] if not one["holds"]]
     unsound += [f"this host lost {loss['line']}" for loss in out.get("lost_here", []) if loss["reason"] in SPOILT]
     if out["exit"] != 0:
