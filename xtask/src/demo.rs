@@ -111,9 +111,16 @@ fn build() -> Result<(PathBuf, bool), String> {
         println!("Building sluice without optimisation, once. This takes a few minutes.");
     }
     // In the profile of the tests, so that `cargo xtask test` reuses the dependencies. It builds our own crates again with more
-    // features, so here they get the fastest build.
+    // features, so here they get the fastest build: no optimisation, and only the checks of a release.
     let mut cargo = shell::cargo(&["build", "-p", "sluice", "--no-default-features", "--features", "cli"]);
     cargo.args(["base", "feed", "store"].map(|name| format!("--config=profile.dev.package.sluice-{name}.opt-level=0")));
+    for check in ["debug-assertions", "overflow-checks"] {
+        // `*` means all packages outside the workspace.
+        cargo.args([
+            format!("--config=profile.dev.{check}=false"),
+            format!("--config=profile.dev.package.'*'.{check}=true"),
+        ]);
+    }
     Ok((shell::built(cargo.env("CARGO_INCREMENTAL", "0"))?, false))
 }
 
