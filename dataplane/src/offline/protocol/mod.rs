@@ -305,9 +305,14 @@ pub fn advice(samples: &[Sample]) -> Option<String> {
     }
 }
 
+/// These protocols have the same numbers in these packets. Their verdicts can differ, for example by an end mark.
 fn told_alike(alike: &[Protocol]) -> String {
     let names: Vec<&str> = alike.iter().map(|protocol| protocol.name()).collect();
-    if names.is_empty() { String::new() } else { format!(" ({} would give the same result)", names.join(", ")) }
+    if names.is_empty() {
+        String::new()
+    } else {
+        format!(" (the packets also match {}: --protocol chooses)", names.join(", "))
+    }
 }
 
 fn names(fits: &[Fit]) -> String {

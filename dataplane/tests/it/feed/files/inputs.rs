@@ -18,7 +18,7 @@ fn a_day_can_begin_with_hours_of_heartbeats() {
     let folder = Folder::new();
     let beats = (1..=21_000).map(|second| (-second * 1_000_000, frame(1, &[8, 0, 0, 1, 0, 0, 0, 0])));
     folder.capture("day", beats.chain(pitch_day(1, 0)));
-    assert!(folder.ends(1, "day").err.contains("read as cboe-pitch"));
+    assert!(folder.ends(1, "day").err.contains("read as cboe-pitch (the packets also match mitch"));
     assert!(folder.ends(0, "feed arbitrate day --out s").out.contains("200 messages stored"));
     assert!(folder.ends(0, "init day --interface lo --store live").out.contains("239.0.0.1:30000"));
 }
