@@ -19,7 +19,7 @@ use sluice_feed::gap::{GapScanner, StreamGaps};
 use sluice_runtime::config::Trailer;
 use sluice_runtime::config::capture::protocols::own_form;
 use sluice_runtime::metrics::fields::counted;
-use sluice_store::coverage::{self, Question};
+use sluice_store::coverage::{self, DayRange, Question};
 
 use self::load::GroupBursts;
 use self::scan::Scan;
@@ -30,7 +30,7 @@ use super::arbitrate::settings::Settings as MergeSettings;
 use super::capture_file::FileDamage;
 use super::finding::Finding;
 use super::folder::CaptureList;
-use super::gap_rows::RANGES_MAX;
+use super::gap_rows::{GapRows, RANGES_MAX};
 use super::inputs::{self, Inputs, Unread};
 use super::protocol::nothing::Nothing;
 use super::protocol::time_unit;
@@ -114,11 +114,9 @@ fn is_zero(count: &u64) -> bool {
     *count == 0
 }
 
-/// Takes the sessions while they still have the times around each gap.
-pub type ListGaps<'a> = &'a dyn Fn(&[Session<'_>]) -> Result<(), Failure>;
-
 /// Judges a finished first reading. It reads the files again if that reading was not enough.
-pub fn judge(mut scan: Scan<'_>, mut read: Inputs, list_gaps: Option<ListGaps<'_>>) -> Result<Judged, Failure> {
+/// With `prints_csv`, it also prints a row for each gap: only the scan has the times around them.
+pub fn judge(mut scan: Scan<'_>, mut read: Inputs, prints_csv: bool) -> Result<Judged, Failure> {
     let Scan { settings, protocol, .. } = scan;
     let Settings { files, live, named, question, .. } = settings;
     let names = if live.is_some() { live.as_slice() } else { &files[..] };
@@ -167,7 +165,6 @@ pub fn judge(mut scan: Scan<'_>, mut read: Inputs, list_gaps: Option<ListGaps<'_
     let label = |lane: u32| lanes.get(&lane).map_or(String::new(), |file| names[*file].clone());
     let mut sessions = sessions::sessions(joined, merged.as_ref(), &label);
     let resent = sessions::repair(&mut sessions, &resent, &mut channels);
-    list_gaps.iter().try_for_each(|list| list(&sessions))?;
 
     let mut report = Report {
         resent,
@@ -183,12 +180,12 @@ pub fn judge(mut scan: Scan<'_>, mut read: Inputs, list_gaps: Option<ListGaps<'_
     };
     let mut totals = Vec::new();
     let mut all_runs = Vec::new();
-    for session in sessions {
+    for session in &sessions {
         totals.extend(session.describe(ends.remove(&session.key()).unwrap_or_default(), question, &mut all_runs));
         session.report(&mut report.streams, &mut report.copies);
     }
     // The loss on all copies is counted from their lists.
-    let needs_lists = list_gaps.is_some() || !report.copies.is_empty();
+    let needs_lists = prints_csv || !report.copies.is_empty();
     if needs_lists && report.streams.iter().any(|stream| stream.truncated) {
         let text = format!("a stream has more than {RANGES_MAX} gaps: the list has only its last ones");
         findings.push(Finding::fault(text));
@@ -224,8 +221,24 @@ pub fn judge(mut scan: Scan<'_>, mut read: Inputs, list_gaps: Option<ListGaps<'_
     };
     let (verdict, coverage) =
         Verdict::new(totals, all_runs, &reading, settings).map_err(|error| Failure::usage(error.to_string()))?;
+    if prints_csv {
+        print_csv(&sessions, coverage.day.as_ref(), settings)?;
+    }
+
     let channel_notes = channels.notes;
     Ok(Judged { verdict, coverage, report, read, channel_notes, findings, without_feed })
+}
+
+/// Prints the gaps of the selected day or time.
+fn print_csv(sessions: &[Session<'_>], day: Option<&DayRange>, settings: &Settings) -> Result<(), Failure> {
+    GapRows::print(|rows| {
+        rows.selected_ns = match day {
+            Some(DayRange { times_ns: None, .. }) => return Ok(()),
+            Some(day) => day.times_ns,
+            None => settings.question.times,
+        };
+        sessions.iter().try_for_each(|session| session.write_csv(rows, &settings.named))
+    })
 }
 
 /// The warning for a user's description that takes the last sent number in a heartbeat for the next one.

@@ -331,17 +331,22 @@ impl Session<'_> {
     }
 
     /// Adds one entry for each stream or copy, and one for a session with copies.
-    pub fn report(self, streams: &mut Vec<StreamGaps>, several: &mut Vec<Copies>) {
+    pub fn report(&self, streams: &mut Vec<StreamGaps>, several: &mut Vec<Copies>) {
         let session = self.full_name();
         let Session { joined: Joined { gaps, groups, paths, .. }, place, labels, lost, .. } = self;
         let edges = |at: usize| paths.get(at).map_or(Vec::new(), |path| path.1.edges());
         if gaps.copies.is_empty() {
-            return streams.extend(rows(gaps.streams, &edges(0), place, groups.into_iter().collect()));
+            return streams.extend(rows(&gaps.streams, &edges(0), place.clone(), groups.iter().copied().collect()));
         }
         let lost_on_all = lost.values().map(|gaps| intervals::count(gaps)).sum();
-        several.push(Copies { session, copies: labels.clone(), lost_on_all, gaps_on_all: lost.into_iter().collect() });
-        for (at, (copy, label)) in gaps.copies.into_iter().zip(labels).enumerate() {
-            streams.extend(rows(copy.streams, &edges(at), Some(label), vec![copy.route.to()]));
+        several.push(Copies {
+            session,
+            copies: labels.clone(),
+            lost_on_all,
+            gaps_on_all: Vec::from_iter(lost.clone()),
+        });
+        for (at, (copy, label)) in gaps.copies.iter().zip(labels).enumerate() {
+            streams.extend(rows(&copy.streams, &edges(at), Some(label.clone()), vec![copy.route.to()]));
         }
     }
 }
@@ -359,13 +364,13 @@ fn times(runs: &[&Edges]) -> Option<(i64, i64)> {
 }
 
 /// The rows of one copy. They have no times if a merge has found other runs than the first reading.
-fn rows(runs: Vec<StreamGaps>, edges: &[&Edges], copy: Option<String>, groups: Vec<SocketAddr>) -> Vec<StreamGaps> {
+fn rows(runs: &[StreamGaps], edges: &[&Edges], copy: Option<String>, groups: Vec<SocketAddr>) -> Vec<StreamGaps> {
     let are_same = runs.len() == edges.len();
     let row = |(at, gaps)| {
         let (first_capture_ns, last_capture_ns) = are_same.then(|| times(&edges[at..=at])).flatten().unzip();
         StreamGaps { copy: copy.clone(), groups: groups.clone(), first_capture_ns, last_capture_ns, ..gaps }
     };
-    runs.into_iter().enumerate().map(row).collect()
+    runs.iter().cloned().enumerate().map(row).collect()
 }
 
 /// Names each copy by the parts in which they differ.

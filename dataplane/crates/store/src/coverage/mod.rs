@@ -19,7 +19,7 @@ pub(super) use manifest::maintenance::note_pruned;
 pub use manifest::maintenance::repair;
 pub use manifest::notes::{FileProgress, Notes};
 pub use manifest::{maintenance::describe, stored_descriptions::stored_descriptions};
-pub use report::{CAN_DIFFER, CHECKSUM_DAMAGE, Channel, PacketDoubt, Reason, Report, Span};
+pub use report::{CAN_DIFFER, CHECKSUM_DAMAGE, Channel, DayRange, PacketDoubt, Reason, Report, Span};
 pub use time_range::ALL_TIMES;
 pub use verdict::empty_files::remove_refilled;
 pub use verdict::query_warnings::{Shortfall, Warnings, pruned_start, verdict_command, warnings};

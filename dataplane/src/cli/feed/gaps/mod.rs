@@ -18,10 +18,9 @@ use crate::cli::input_flags::{NamedGroups, TrailerArg};
 use crate::cli::question::{OldCheckArg, QuestionArgs, exit_of};
 use crate::cli::{Exit, Failure, Outcome};
 use crate::offline::folder::CaptureList;
-use crate::offline::gap_rows::GapRows;
 use crate::offline::gaps::scan::Scan;
 use crate::offline::gaps::verdict::Verdict;
-use crate::offline::gaps::{Judged, ListGaps, Report, Settings, judge};
+use crate::offline::gaps::{Judged, Report, Settings, judge};
 use crate::offline::inputs::Inputs;
 use crate::offline::protocol::{self, Transport};
 use crate::offline::segments::{Frames, print_left_out, print_trailer};
@@ -49,7 +48,7 @@ pub struct Args {
     pub(crate) question: QuestionArgs,
     /// Print every gap as a row of CSV instead of a table: group, side, first, last, count, and the times before and after it.
     ///
-    /// --time selects the rows. With --day, the list has all gaps of the files.
+    /// --time or --day selects the rows.
     #[arg(long, conflicts_with = "json")]
     pub(crate) csv: bool,
     /// The feed's protocol: a name that `sluice feed protocols` lists, or a file FILE.toml with a [[protocol]]. `auto` detects it from
@@ -99,13 +98,7 @@ pub fn run(args: Args) -> Outcome {
     let read = if live.is_some() { Inputs::default() } else { scan.read_files()? };
     protocol::check_piped(args.protocol, &read.piped)?;
 
-    let print_csv: ListGaps<'_> = &|sessions| {
-        GapRows::print(|rows| {
-            rows.selected_ns = settings.question.times;
-            sessions.iter().try_for_each(|session| session.write_csv(rows, &settings.named))
-        })
-    };
-    let judged = judge(scan, read, args.csv.then_some(print_csv))?;
+    let judged = judge(scan, read, args.csv)?;
 
     let Judged { verdict, report, .. } = &judged;
     let has_feed = report.frames.matched > 0;

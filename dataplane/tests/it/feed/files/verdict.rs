@@ -279,6 +279,25 @@ fn the_list_of_gaps_has_only_those_of_the_selected_time() {
 }
 
 #[test]
+fn the_list_of_gaps_has_only_those_of_the_selected_day() {
+    let folder = Folder::new();
+    let hours = "[feed.hours]\nzone = 'America/Chicago'\nopen = ['Sun-Thu 17:00-16:00']";
+    std::fs::write(folder.path("site.toml"), hours).unwrap();
+    // One packet is lost in each of the sessions of Monday, Tuesday and Wednesday.
+    let kept = (0..4_200).filter(|nth| ![100, 2_000, 4_100].contains(nth));
+    folder.capture("cme", kept.map(|nth: u32| cme_packet(1, 9_000_000 + nth, 30_000_000 * i64::from(nth))));
+    let firsts = |csv: String| Vec::from_iter(csv.lines().skip(1).map(|row| row.split(',').nth(2).unwrap().to_owned()));
+
+    let told = folder.ends(1, "cme --protocol cme-mdp3 --day 2026-09-22 --hours site.toml").out;
+    let next =
+        told.lines().find_map(|line| line.strip_prefix("next: sluice ")?.split_once("  #")).expect("a command").0;
+    assert_eq!(firsts(folder.ends(1, next).out), ["9002000"]);
+
+    let saturday = folder.ends(0, "cme --protocol cme-mdp3 --day 2026-09-19 --hours site.toml --csv");
+    assert!(firsts(saturday.out).is_empty());
+}
+
+#[test]
 fn each_suggested_command_runs() {
     let folder = Folder::new();
     folder.ends(0, "feed generate --protocol tops --messages 2000 --out iex");
