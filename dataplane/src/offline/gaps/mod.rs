@@ -115,7 +115,7 @@ fn is_zero(count: &u64) -> bool {
 }
 
 /// Judges a finished first reading. It reads the files again if that reading was not enough.
-/// With `prints_csv`, it also prints a row for each gap: only the scan has the times around them.
+/// With `prints_csv`, it also prints a row for each gap. The result lacks the times that these rows need.
 pub fn judge(mut scan: Scan<'_>, mut read: Inputs, prints_csv: bool) -> Result<Judged, Failure> {
     let Scan { settings, protocol, .. } = scan;
     let Settings { files, live, named, question, .. } = settings;

@@ -305,13 +305,13 @@ pub fn advice(samples: &[Sample]) -> Option<String> {
     }
 }
 
-/// These protocols have the same numbers in these packets. Their verdicts can differ, for example by an end mark.
+/// Names the other protocols that match. Their verdicts can differ: for example, only one may have an end mark.
 fn told_alike(alike: &[Protocol]) -> String {
     let names: Vec<&str> = alike.iter().map(|protocol| protocol.name()).collect();
     if names.is_empty() {
         String::new()
     } else {
-        format!(" (the packets also match {}: --protocol chooses)", names.join(", "))
+        format!(" (the packets also match {}; you can choose with --protocol)", names.join(", "))
     }
 }
 

@@ -80,8 +80,9 @@ impl Replay {
         is_after_gap && !stream.has_session && !self.venue.is_cme() && date(head.sent_ns) > date(market.now.sent_ns)
     }
 
-    /// Ends the day with a loss, because the messages before `head` are missing: the books become stale.
-    /// It also forgets the expected sequence number, so `head` then counts as the first message of a capture.
+    /// Ends the old day at a gap. `head` is the first message after the gap, and belongs to a later day.
+    /// The lost messages may have changed the order books, so this marks the books as out of date (stale).
+    /// It also forgets the next expected sequence number. So `head` counts as the first message of a capture.
     pub fn end_day(&mut self, head: &Head, market: &mut Market) {
         let next = self.next.take().expect("a message is before the gap");
         self.lose_after_last(self.gap_cause(next, head.sequence - 1), market);
