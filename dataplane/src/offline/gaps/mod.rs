@@ -19,7 +19,7 @@ use sluice_feed::gap::{GapScanner, StreamGaps};
 use sluice_runtime::config::Trailer;
 use sluice_runtime::config::capture::protocols::own_form;
 use sluice_runtime::metrics::fields::counted;
-use sluice_store::coverage::{self, DayRange, Question};
+use sluice_store::coverage::{self, DayRange, Question, Reason};
 
 use self::load::GroupBursts;
 use self::scan::Scan;
@@ -222,7 +222,7 @@ pub fn judge(mut scan: Scan<'_>, mut read: Inputs, prints_csv: bool) -> Result<J
     let (verdict, coverage) =
         Verdict::new(totals, all_runs, &reading, settings).map_err(|error| Failure::usage(error.to_string()))?;
     if prints_csv {
-        print_csv(&sessions, coverage.day.as_ref(), settings)?;
+        print_csv(&sessions, &coverage, settings)?;
     }
 
     let channel_notes = channels.notes;
@@ -230,9 +230,12 @@ pub fn judge(mut scan: Scan<'_>, mut read: Inputs, prints_csv: bool) -> Result<J
 }
 
 /// Prints the gaps of the selected day or time.
-fn print_csv(sessions: &[Session<'_>], day: Option<&DayRange>, settings: &Settings) -> Result<(), Failure> {
+fn print_csv(sessions: &[Session<'_>], coverage: &coverage::Report, settings: &Settings) -> Result<(), Failure> {
+    let needs_hours = coverage.all_spans().any(|span| span.reason == Some(Reason::NeedsHours));
     GapRows::print(|rows| {
-        rows.selected_ns = match day {
+        rows.selected_ns = match &coverage.day {
+            // The times of the day are unknown, so any gap can belong to it.
+            Some(_) if needs_hours => None,
             Some(DayRange { times_ns: None, .. }) => return Ok(()),
             Some(day) => day.times_ns,
             None => settings.question.times,
