@@ -94,7 +94,7 @@ impl<'a> Site<'a> {
         self.switch.nft("delete table netdev outage\n");
     }
 
-    /// Waits until all copies are at most 50 ms behind, on multicast. Returns the seconds that this took.
+    /// Returns the seconds until all copies are at most 50 ms behind. It also waits for the pauses before their return to multicast.
     fn catch_up(&self) -> f64 {
         let began_ns = clock::monotonic_ns();
         let is_level = |mirror: &Mirror<'_>| {
@@ -102,10 +102,11 @@ impl<'a> Site<'a> {
         };
         let is_in_group = |mirror: &Mirror<'_>| mirror.service.until("its status", |_| true)["fallback"] == false;
 
-        until("all mirrors catch up", || {
+        let level_ns = until("all mirrors catch up", || self.mirrors.iter().all(is_level).then(clock::monotonic_ns));
+        until("all mirrors return to the group", || {
             (self.mirrors.iter().all(is_level) && self.mirrors.iter().all(is_in_group)).then_some(())
         });
-        (clock::monotonic_ns() - began_ns) as f64 / 1e9
+        (level_ns - began_ns) as f64 / 1e9
     }
 
     /// Checks each record of each copy, up to those of the next half second.
@@ -142,7 +143,9 @@ fn mirrors_catch_up_in_time_after_each_outage() {
         let mut site = Site::start(&hosts, &switch, queue, HOLD_BACK);
 
         for outage in [Outage::AllPackets, Outage::Restart, Outage::Multicast, Outage::MostDatagrams] {
-            for seconds in [0.1, 0.5, 1.0] {
+            // Each fall-back doubles a mirror's pause. That must not prolong the next outage.
+            let repeats = if matches!(outage, Outage::MostDatagrams) { 3 } else { 0 };
+            for seconds in [0.1, 0.5, 1.0].into_iter().chain(std::iter::repeat_n(1.0, repeats)) {
                 site.interrupt(outage, Duration::from_secs_f64(seconds));
                 let took = site.catch_up();
 

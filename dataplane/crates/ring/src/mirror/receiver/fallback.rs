@@ -69,6 +69,12 @@ pub(super) struct Observation {
     pub(super) is_multicast: bool,
 }
 
+impl Observation {
+    fn is_behind(&self) -> bool {
+        self.copy_age_ns.max(self.backlog.age_ns) > LEVEL_AGE_NS
+    }
+}
+
 #[derive(Clone, Copy, Default)]
 struct Window {
     since_ns: i64,
@@ -90,6 +96,8 @@ pub(super) struct Fallback {
     /// The last change of the route.
     changed: Window,
     pause_ns: i64,
+    /// How much TCP may add to the lag of a mirror in a group. It doubles with the pause, but only until the copy has caught up.
+    added_lag_ns_max: i64,
     /// The head when the datagrams began. Records up to it come as repair on the best path too.
     history_end: u64,
     window: Option<Window>,
@@ -139,6 +147,10 @@ impl Fallback {
     }
 
     fn check_datagrams(&mut self, seen: &Observation, now: i64) {
+        if !seen.is_behind() {
+            self.added_lag_ns_max = 0;
+        }
+
         let stays = seen.is_multicast && !self.group.fails(seen.head, seen.datagram_ns, now);
         let Some((cause, loss)) = self.fault_of_datagrams(seen, now) else { return };
         let cause = if seen.are_datagrams_silent { FallbackCause::Blocked } else { cause };
@@ -169,19 +181,20 @@ impl Fallback {
 
     fn fall_back(&mut self, seen: &Observation, now: i64) {
         self.pause_ns = (2 * self.pause_ns).clamp(PAUSE_NS_MIN, PAUSE_NS_MAX);
+        self.added_lag_ns_max = (2 * self.added_lag_ns_max).clamp(PAUSE_NS_MIN, self.pause_ns);
         self.change(Route::Stream, seen, now);
     }
 
-    /// If the streams of a whole group exceed the source's link, no copy catches up. So a blocked mirror joins again after the pause,
-    /// and each other one when TCP has put it that much further behind.
+    /// If the streams of a whole group exceed the source's link, no copy catches up. So a mirror joins again when TCP has put it
+    /// further behind. A blocked one also does so after the pause.
     fn needs_group(&self, seen: &Observation, now: i64) -> bool {
         let published = seen.head.saturating_sub(self.changed.head);
         let uncopied = published.saturating_sub(seen.records - self.changed.records);
-        let share = match self.cause {
-            Some(FallbackCause::Blocked) => 1.0,
-            _ => uncopied as f64 / published.max(1) as f64,
-        };
-        seen.is_multicast && share * (now - self.changed.since_ns) as f64 >= self.pause_ns as f64
+        let stream_ns = now - self.changed.since_ns;
+        let added_lag_ns = uncopied as f64 / published.max(1) as f64 * stream_ns as f64;
+
+        let ends_block = self.cause == Some(FallbackCause::Blocked) && stream_ns >= self.pause_ns;
+        seen.is_multicast && (ends_block || added_lag_ns >= self.added_lag_ns_max as f64)
     }
 
     /// The fault, and the share of the records that the datagrams lose.
@@ -227,7 +240,7 @@ impl Fallback {
     }
 
     fn has_caught_up(&mut self, seen: &Observation, now: i64) -> bool {
-        if seen.copy_age_ns.max(seen.backlog.age_ns) > LEVEL_AGE_NS {
+        if seen.is_behind() {
             self.behind_ns = now;
         }
         now - self.changed.since_ns >= self.pause_ns && now - self.behind_ns >= LEVEL_NS
@@ -288,5 +301,46 @@ mod tests {
         assert_eq!(route_after_stall(100_000, 140, 80), Route::Stream);
         assert_eq!(route_after_stall(1_000_000, 10, 80), Route::Stream);
         assert_eq!(route_after_stall(1_000_000, 140, 700), Route::Stream);
+    }
+
+    /// The seconds that a mirror of a group waits on a TCP that brings nothing, after each of three outages.
+    fn seconds_on_tcp(catches_up: bool) -> [i64; 3] {
+        let mut fallback = Fallback::new(0, 0);
+        let mut now = 0;
+        let mut check = |age_ns: i64| {
+            now += 100 * NANOS_PER_MILLI;
+            let seen = Observation {
+                next: 1,
+                head: (now / NANOS_PER_MILLI) as u64,
+                copy_age_ns: age_ns,
+                records: 0,
+                repaired_records: 0,
+                backlog: Backlog { age_ns, records: 1_000, missing_records: 750, held_bytes: 0 },
+                round_trip_ns: NANOS_PER_MILLI,
+                capacity: 1 << 20,
+                lone_heartbeats: 0,
+                datagram_ns: Some(now),
+                are_datagrams_silent: false,
+                is_multicast: true,
+            };
+            fallback.check(&seen, now);
+            (fallback.route(), now)
+        };
+
+        [(); 3].map(|()| {
+            if catches_up {
+                check(0);
+            }
+            let [left_ns, joined_ns, _] = [Route::Stream, Route::Trial, Route::Datagrams].map(|route| {
+                (0..100).map(|_| check(NANOS_PER_SECOND)).find(|seen| seen.0 == route).expect("the next route").1
+            });
+            (joined_ns - left_ns) / NANOS_PER_SECOND
+        })
+    }
+
+    #[test]
+    fn a_healed_outage_does_not_prolong_the_next_one() {
+        assert_eq!(seconds_on_tcp(true), [1, 1, 1]);
+        assert_eq!(seconds_on_tcp(false), [1, 2, 4]);
     }
 }
