@@ -143,11 +143,11 @@ fn usual_step(cause: Cause, spans: &[&Span], is_day: bool) -> String {
     match cause {
         Cause::Complete => String::new(),
         Cause::Damaged => {
-            format!("check the disk, and run \"sluice store verify\". {REPAIR}")
+            format!("check the disk, and run \"sluice store verify\"; {REPAIR}")
         }
-        Cause::LostOnThisHost => format!("check the disk's space and speed, or a recorded ring's size. {REPAIR}"),
+        Cause::LostOnThisHost => format!("check the disk's space and speed, or a recorded ring's size; {REPAIR}"),
         Cause::NotRunning => format!("{if_closed}. Otherwise {REPAIR}"),
-        Cause::LostOnAllSides => format!("check the network and the NIC's drops. {REPAIR}"),
+        Cause::LostOnAllSides => format!("check the network and the NIC's drops; {REPAIR}"),
         Cause::LateStart => format!("{REPAIR}. To check only the trading hours, give them with --time"),
         Cause::EndMissing if !has(Reason::NoEndMark) => {
             format!("{if_closed}. Otherwise {REPAIR}")

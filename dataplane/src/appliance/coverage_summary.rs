@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 use sluice_base::units::counted;
-use sluice_store::coverage::{Cause, NO_CAPTURE, Report, Span, State};
+use sluice_store::coverage::{Cause, NO_CAPTURE, Reason, Report, Span, State};
 
 use super::coverage_advice::{self, REPAIR, Subject};
 use super::coverage_times::{is_known, range_text};
@@ -104,7 +104,7 @@ impl<'a> Summary<'a> {
         let time = day_text(self.report).map_or(String::new(), |day| format!(", {day}")) + &time;
         let count = counted(count as u64, "channel");
         let has_state = |spans: &[Span]| spans.iter().any(|span| span.cause.state() == *state);
-        let word = state_text(*state, has_state(spans));
+        let word = state_text(self.report, has_state(spans));
         match (state, channels.iter().filter(|channel| has_state(&channel.spans)).count()) {
             _ if *is_closed => match &self.report.day {
                 Some(day) => format!("Closed: {} is no trading day, so no message is expected.", day.date),
@@ -234,13 +234,18 @@ pub(crate) fn day_text(report: &Report) -> Option<String> {
 }
 
 /// The beginning of a headline. `has_harm`: some packets are damaged or cut.
-pub(crate) fn state_text(state: State, has_harm: bool) -> &'static str {
-    match state {
+pub(crate) fn state_text(report: &Report, has_harm: bool) -> &'static str {
+    match report.state {
         State::Complete => "Complete",
-        State::NotProved if has_harm => "Not proved",
+        State::NotProved if has_harm || report.channels.is_empty() || needs_hours(report) => "Not proved",
         State::NotProved => "No loss found, but not proved complete",
         State::Incomplete => "Incomplete",
     }
+}
+
+/// Whether the times of the asked day are unknown for a channel. The report then has the gaps of the UTC date.
+pub(crate) fn needs_hours(report: &Report) -> bool {
+    report.all_spans().any(|span| span.reason == Some(Reason::NeedsHours))
 }
 
 fn lacks(spans: &[Span]) -> bool {

@@ -19,7 +19,7 @@ use sluice_feed::gap::{GapScanner, StreamGaps};
 use sluice_runtime::config::Trailer;
 use sluice_runtime::config::capture::protocols::own_form;
 use sluice_runtime::metrics::fields::counted;
-use sluice_store::coverage::{self, DayRange, Question, Reason};
+use sluice_store::coverage::{self, DayRange, Question};
 
 use self::load::GroupBursts;
 use self::scan::Scan;
@@ -37,6 +37,7 @@ use super::protocol::time_unit;
 use super::segments::{Frames, LeftOut};
 use super::sides::one_file::Sides;
 use super::{Failure, sides};
+use crate::appliance::coverage_summary::needs_hours;
 
 pub struct Settings {
     pub files: CaptureList,
@@ -231,11 +232,12 @@ pub fn judge(mut scan: Scan<'_>, mut read: Inputs, prints_csv: bool) -> Result<J
 
 /// Prints the gaps of the selected day or time.
 fn print_csv(sessions: &[Session<'_>], coverage: &coverage::Report, settings: &Settings) -> Result<(), Failure> {
-    let needs_hours = coverage.all_spans().any(|span| span.reason == Some(Reason::NeedsHours));
     GapRows::print(|rows| {
         rows.selected_ns = match &coverage.day {
-            // The times of the day are unknown, so any gap can belong to it.
-            Some(_) if needs_hours => None,
+            Some(_) if needs_hours(coverage) => {
+                let days = coverage.channels.iter().filter_map(|channel| channel.day.as_ref());
+                days.map(|day| day.widest_ns).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)))
+            }
             Some(DayRange { times_ns: None, .. }) => return Ok(()),
             Some(day) => day.times_ns,
             None => settings.question.times,

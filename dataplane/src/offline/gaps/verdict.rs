@@ -159,7 +159,7 @@ fn line(topic: &str, text: &str) -> String {
 }
 
 fn headline(report: &Report, sessions: &[Totals], harmed: Harmed, asked: Option<(i64, i64)>) -> String {
-    let word = coverage_summary::state_text(report.state, harmed.cut + harmed.damaged > 0);
+    let word = coverage_summary::state_text(report, harmed.cut + harmed.damaged > 0);
     let protocols: BTreeSet<&str> = sessions.iter().map(|session| session.protocol).collect();
     let channels = report.channels.len();
     let mut parts = Vec::from_iter(protocols.into_iter().map(String::from));

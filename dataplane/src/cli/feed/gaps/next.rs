@@ -20,7 +20,7 @@ struct Step {
 
 /// Prints nothing for an input that cannot be read again.
 pub(super) fn print(settings: &Settings, judged: &Judged) {
-    let Judged { verdict, report, read, .. } = judged;
+    let Judged { verdict, coverage, report, read, .. } = judged;
     if settings.files.is_empty() || settings.files.iter().any(|file| is_pipe(file)) {
         return;
     }
@@ -38,7 +38,9 @@ pub(super) fn print(settings: &Settings, judged: &Judged) {
         () if are_sides && !report.copies.is_empty() => {
             (format!("feed arbitrate {input} --out merged"), "merge the sides into a store")
         }
-        () if verdict.has_losses() => (format!("{check}{} --csv", typed(&["time", "day", "hours"])), "list each gap"),
+        () if verdict.has_losses() && !coverage.complete => {
+            (format!("{check}{} --csv", typed(&["time", "day", "hours"])), "list each gap")
+        }
         () if is_one && has_trades => (format!("store query {input} --table trades --limit 5"), "show trades"),
         () if is_one => {
             (format!("store query {input} --json --fields --limit 5"), "show messages, or try --table trades")

@@ -298,6 +298,41 @@ fn the_list_of_gaps_has_only_those_of_the_selected_day() {
 }
 
 #[test]
+fn a_day_of_unknown_times_hides_no_gap() {
+    let folder = Folder::new();
+    // CME has no end mark. The packets reach from 21 to 23 September, and one is lost on each of the first two dates.
+    let kept = (0..4_200).filter(|nth| ![100, 2_000].contains(nth));
+    folder.capture("cme", kept.map(|nth: u32| cme_packet(1, 9_000_000 + nth, 30_000_000 * i64::from(nth))));
+    folder.ends(0, "feed arbitrate cme --protocol cme-mdp3 --out merged");
+
+    for input in ["cme --protocol cme-mdp3", "merged"] {
+        for (date, lost) in [(21, Some("9000100")), (22, Some("9002000")), (23, None), (24, None)] {
+            let (code, word) = if lost.is_some() { (1, "Incomplete: ") } else { (3, "Not proved: ") };
+            let command = format!("{input} --day 2026-09-{date}");
+            let told = folder.ends(code, &command).out;
+            assert!(told.starts_with(word) && told.contains("--hours"), "{command}: {told}");
+
+            let rows = folder.ends(code, &format!("{command} --csv")).out;
+            let firsts = rows.lines().skip(1).map(|row| row.split(',').nth(2).unwrap());
+            assert_eq!(Vec::from_iter(firsts), Vec::from_iter(lost), "{command}");
+        }
+    }
+
+    assert!(folder.ends(3, "cme --protocol cme-mdp3 --day 2026-09-20").out.starts_with("Not proved: "));
+    assert!(folder.ends(2, "store query merged --day 2026-09-24").err.contains("--hours"));
+}
+
+#[test]
+fn a_selection_without_gaps_does_not_offer_their_list() {
+    let folder = Folder::new();
+    let kept = (0..400).filter(|&nth| nth != 300);
+    folder.capture("cme", kept.map(|nth: u32| cme_packet(1, 9_000_000 + nth, 30_000_000 * i64::from(nth))));
+
+    let told = folder.ends(0, "cme --protocol cme-mdp3 --time 2026-09-21T14:30..15:00").out;
+    assert!(!told.contains("--csv"), "{told}");
+}
+
+#[test]
 fn each_suggested_command_runs() {
     let folder = Folder::new();
     folder.ends(0, "feed generate --protocol tops --messages 2000 --out iex");

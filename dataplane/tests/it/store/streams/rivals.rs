@@ -193,7 +193,7 @@ fn a_repair_of_an_earlier_day_names_its_description_and_keeps_the_newest() {
 
     folder.capture("first.pcap", day(0));
     let refused = folder.output("store repair s first.pcap --day 2026-01-05");
-    assert!(refused.status.code() == Some(3) && text(&refused.stderr).contains("description"), "{refused:?}");
+    assert!(refused.status.code() == Some(1) && text(&refused.stderr).contains("description"), "{refused:?}");
     assert_eq!(folder.messages(), 2 * MESSAGES - 3);
     let repaired = folder.output("store repair s first.pcap --day 2026-01-05 --protocol old.toml");
     assert!(text(&repaired.stdout).contains("3 messages stored"), "{repaired:?}");

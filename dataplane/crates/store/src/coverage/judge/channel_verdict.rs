@@ -66,7 +66,7 @@ pub(super) fn judge_channel(mut case: Case, context: &Context<'_>) -> ChannelVer
 
     let (proof, spans) = case.needs_proof.then(|| prove(&case, asked, context)).unzip();
     let Case { channel, expected, day, .. } = case;
-    let judged = proof.as_ref().and_then(|proof| proof.cut).or(day.as_ref().map_or(Some(asked), ChannelDay::records));
+    let judged = proof.as_ref().and_then(|proof| proof.cut).or(day.as_ref().map_or(Some(asked), ChannelDay::judged));
     let listed = channel.into_report(judged, spans.unwrap_or_default());
     let listed = report::Channel { day: day.as_ref().map(ChannelDay::report), ..listed };
     ChannelVerdict { listed, is_expected: expected.overlaps(asked), expected, open, proof }

@@ -33,14 +33,15 @@ pub(super) struct DayEnds<'a> {
 impl DayEnds<'_> {
     /// The span of a trading day whose end is lost, or cannot be judged.
     pub(super) fn of_day(&self, day: &ChannelDay) -> Option<Span> {
-        let is_expected = self.expected.overlaps(day.times);
         match &day.basis {
             Basis::Hours(hours) => self.in_hours(hours, day.times),
             Basis::Runs => self.of_run(self.numberings.iter().rposition(|numbering| numbering.begins_on(day.date))?),
-            Basis::NoRun if is_expected => {
+            Basis::NoRun if self.expected.overlaps(day.times) => {
                 Some(without_run(day.times, self.now_ns > day.times.to_ns, "no session begins on this UTC date"))
             }
-            Basis::Unknown if is_expected => Some(not_proved(None, day.times, NEEDS_HOURS).because(Reason::NeedsHours)),
+            _ if day.needs_hours_for(self.expected) => {
+                Some(not_proved(None, day.times, NEEDS_HOURS).because(Reason::NeedsHours))
+            }
             _ => None,
         }
     }

@@ -151,7 +151,7 @@ impl<'a> Judge<'a> {
             groups: channel.groups.clone(),
             keys: channel.keys().map(String::from).collect(),
             times: day.as_ref().map_or(Some(self.asked), ChannelDay::records).map(Into::into),
-            needs_hours: day.as_ref().is_some_and(|day| day.needs_hours() && expected.overlaps(day.times)),
+            needs_hours: day.as_ref().is_some_and(|day| day.needs_hours_for(expected)),
         };
         self.cases.iter().map(scope).collect()
     }

@@ -104,6 +104,17 @@ impl ChannelDay {
         matches!(self.basis, Basis::Unknown)
     }
 
+    /// Whether the day is unknown, and the channel can have a part of it. A night session begins on the date before.
+    pub(super) fn needs_hours_for(&self, expected: &TimeSet) -> bool {
+        let from_ns = self.times.from_ns.saturating_sub(DAY_NS);
+        self.needs_hours() && expected.overlaps(TimeRange::new(from_ns, self.times.to_ns))
+    }
+
+    /// The times whose gaps count. An unknown day has those of its UTC date, or no day would show them.
+    pub(super) fn judged(&self) -> Option<TimeRange> {
+        self.records().or(self.needs_hours().then_some(self.times))
+    }
+
     /// The times in which the channel needs a proof.
     pub(super) fn open(&self) -> TimeSet {
         match &self.basis {

@@ -123,10 +123,8 @@ fn the_last_day_follows_from_the_hours_and_not_from_the_data() {
 #[test]
 fn a_day_without_hours_and_end_marks_is_unknown() {
     let report = day(&kept(NO_MARKS, |_| true), 1, None);
-    assert_eq!(
-        Vec::from_iter(report.all_spans().map(|span| (span.cause, &*span.detail))),
-        [(Cause::NotProved, NEEDS_HOURS)]
-    );
+    let doubts = report.all_spans().filter(|span| span.cause != Cause::Complete);
+    assert_eq!(Vec::from_iter(doubts.map(|span| (span.cause, &*span.detail))), [(Cause::NotProved, NEEDS_HOURS)]);
 }
 
 #[test]
