@@ -38,6 +38,13 @@ struct Mirror<'a> {
     copy: Shm,
 }
 
+/// Both in seconds.
+struct Recovery {
+    /// Until all copies have caught up.
+    took: f64,
+    lag_max: f64,
+}
+
 struct Site<'a> {
     mirrors: Vec<Mirror<'a>>,
     server: Option<Process>,
@@ -94,19 +101,24 @@ impl<'a> Site<'a> {
         self.switch.nft("delete table netdev outage\n");
     }
 
-    /// Returns the seconds until all copies are at most 50 ms behind. It also waits for the pauses before their return to multicast.
-    fn catch_up(&self) -> f64 {
+    /// Waits until all copies are at most 50 ms behind, and then until all are on multicast.
+    fn catch_up(&self) -> Recovery {
         let began_ns = clock::monotonic_ns();
-        let is_level = |mirror: &Mirror<'_>| {
-            inspect(mirror.copy.path()).expect("a ring").header.write_seq + RATE / 20 > self.writer.written()
+        let lag = |mirror: &Mirror<'_>| {
+            let copied = inspect(mirror.copy.path()).expect("a ring").header.write_seq;
+            self.writer.written().saturating_sub(copied) as f64 / RATE as f64
+        };
+        let mut lag_max = 0f64;
+        let mut is_level = || {
+            let seconds = self.mirrors.iter().map(lag).fold(0.0, f64::max);
+            lag_max = lag_max.max(seconds);
+            seconds < 0.05
         };
         let is_in_group = |mirror: &Mirror<'_>| mirror.service.until("its status", |_| true)["fallback"] == false;
 
-        let level_ns = until("all mirrors catch up", || self.mirrors.iter().all(is_level).then(clock::monotonic_ns));
-        until("all mirrors return to the group", || {
-            (self.mirrors.iter().all(is_level) && self.mirrors.iter().all(is_in_group)).then_some(())
-        });
-        (level_ns - began_ns) as f64 / 1e9
+        let level_ns = until("all mirrors catch up", || is_level().then(clock::monotonic_ns));
+        until("all mirrors return to the group", || (is_level() && self.mirrors.iter().all(is_in_group)).then_some(()));
+        Recovery { took: (level_ns - began_ns) as f64 / 1e9, lag_max }
     }
 
     /// Checks each record of each copy, up to those of the next half second.
@@ -147,12 +159,16 @@ fn mirrors_catch_up_in_time_after_each_outage() {
             let repeats = if matches!(outage, Outage::MostDatagrams) { 3 } else { 0 };
             for seconds in [0.1, 0.5, 1.0].into_iter().chain(std::iter::repeat_n(1.0, repeats)) {
                 site.interrupt(outage, Duration::from_secs_f64(seconds));
-                let took = site.catch_up();
+                let Recovery { took, lag_max } = site.catch_up();
 
-                // The formula of docs/reference/service.md.
-                let limit = 2.0 * (seconds * mirrors as f64 / 4.0) + 2.0;
-                println!("{mirrors} mirrors, queue {queue}, {outage:?} for {seconds} s: {took:.1} s of {limit:.1} s");
-                assert!(took <= limit);
+                // The limits of docs/reference/service.md.
+                println!(
+                    "{mirrors} mirrors, queue {queue}, {outage:?} for {seconds} s: {took:.1} s, lag {lag_max:.1} s"
+                );
+                match outage {
+                    Outage::MostDatagrams => assert!(lag_max <= seconds + 2.0),
+                    _ => assert!(took <= 2.0 * (seconds * mirrors as f64 / 4.0) + 2.0),
+                }
                 site.read_on();
             }
             if matches!(outage, Outage::AllPackets | Outage::Restart) {
