@@ -101,24 +101,31 @@ impl<'a> Site<'a> {
         self.switch.nft("delete table netdev outage\n");
     }
 
-    /// Waits until all copies are at most 50 ms behind, and then until all are on multicast.
-    fn catch_up(&self) -> Recovery {
-        let began_ns = clock::monotonic_ns();
-        let lag = |mirror: &Mirror<'_>| {
-            let copied = inspect(mirror.copy.path()).expect("a ring").header.write_seq;
-            self.writer.written().saturating_sub(copied) as f64 / RATE as f64
-        };
-        let mut lag_max = 0f64;
-        let mut is_level = || {
-            let seconds = self.mirrors.iter().map(lag).fold(0.0, f64::max);
-            lag_max = lag_max.max(seconds);
-            seconds < 0.05
-        };
-        let is_in_group = |mirror: &Mirror<'_>| mirror.service.until("its status", |_| true)["fallback"] == false;
+    /// The seconds by which the slowest copy is behind.
+    fn lag(&self) -> f64 {
+        let copied = self.mirrors.iter().map(|mirror| inspect(mirror.copy.path()).expect("a ring").header.write_seq);
+        self.writer.written().saturating_sub(copied.min().expect("a mirror")) as f64 / RATE as f64
+    }
 
-        let level_ns = until("all mirrors catch up", || is_level().then(clock::monotonic_ns));
-        until("all mirrors return to the group", || (is_level() && self.mirrors.iter().all(is_in_group)).then_some(()));
-        Recovery { took: (level_ns - began_ns) as f64 / 1e9, lag_max }
+    /// Waits until all copies are at most 50 ms behind, and then until all are on multicast. It checks each record.
+    fn catch_up(&mut self) -> Recovery {
+        let began_ns = clock::monotonic_ns();
+        let mut lag_max = 0f64;
+        until("all mirrors catch up", || {
+            let lag = self.lag();
+            lag_max = lag_max.max(lag);
+            (lag < 0.05).then_some(())
+        });
+        let took = (clock::monotonic_ns() - began_ns) as f64 / 1e9;
+
+        // A mirror's pause can be longer than the ring, so the readers must go on.
+        let is_in_group = |mirror: &Mirror<'_>| mirror.service.until("its status", |_| true)["fallback"] == false;
+        until("all mirrors return to the group", || {
+            let have_returned = self.mirrors.iter().all(is_in_group);
+            self.read_on();
+            have_returned.then_some(())
+        });
+        Recovery { took, lag_max }
     }
 
     /// Checks each record of each copy, up to those of the next half second.
@@ -143,7 +150,6 @@ fn mirrors_recover_from_a_common_outage() {
 
     site.interrupt(Outage::AllPackets, Duration::from_millis(500));
     site.catch_up();
-    site.read_on();
     assert!(site.sum("naks") > 0);
 }
 
@@ -161,15 +167,14 @@ fn mirrors_catch_up_in_time_after_each_outage() {
                 site.interrupt(outage, Duration::from_secs_f64(seconds));
                 let Recovery { took, lag_max } = site.catch_up();
 
-                // The limits of docs/reference/service.md.
                 println!(
                     "{mirrors} mirrors, queue {queue}, {outage:?} for {seconds} s: {took:.1} s, lag {lag_max:.1} s"
                 );
-                match outage {
-                    Outage::MostDatagrams => assert!(lag_max <= seconds + 2.0),
-                    _ => assert!(took <= 2.0 * (seconds * mirrors as f64 / 4.0) + 2.0),
-                }
-                site.read_on();
+
+                // The limits of docs/reference/service.md.
+                let on_tcp = if matches!(outage, Outage::MostDatagrams) { 8.0 } else { 0.0 };
+                assert!(took <= 2.0 * (seconds * mirrors as f64 / 4.0) + 2.0 + on_tcp);
+                assert!(lag_max <= seconds + 2.0);
             }
             if matches!(outage, Outage::AllPackets | Outage::Restart) {
                 assert_eq!(site.sum("fallbacks"), 0);
@@ -187,7 +192,6 @@ fn a_mirror_with_a_slow_port_gets_tcp_and_returns() {
     site.mirrors[0].service.until("TCP", |mirror| mirror["transport"] == "tcp");
     shell(&switch, "tc qdisc del dev port1 root");
     site.catch_up();
-    site.read_on();
 }
 
 #[test]

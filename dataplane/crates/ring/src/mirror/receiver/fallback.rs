@@ -29,6 +29,8 @@ const LEVEL_NS: i64 = NANOS_PER_SECOND;
 /// The first and the longest time between two trials. Datagrams that work for the longest time reset it.
 const PAUSE_NS_MIN: i64 = NANOS_PER_SECOND;
 const PAUSE_NS_MAX: i64 = 60 * NANOS_PER_SECOND;
+/// Streams that just fill the link of a group neither catch up nor fall behind. So a lagging one counts as lacking this share of the feed.
+const UNCOPIED_SHARE_MIN: f64 = 1.0 / 8.0;
 /// Time for the first datagram of a trial. A join passes several routers.
 const TRIAL_NS: i64 = 2 * NANOS_PER_SECOND;
 /// TCP gets this long to reach half the rate of the datagrams. CUBIC needs 7 s for 10 Mbit/s at a round trip of 140 ms (RFC 9438, 4.2).
@@ -191,10 +193,11 @@ impl Fallback {
         let published = seen.head.saturating_sub(self.changed.head);
         let uncopied = published.saturating_sub(seen.records - self.changed.records);
         let stream_ns = now - self.changed.since_ns;
-        let added_lag_ns = uncopied as f64 / published.max(1) as f64 * stream_ns as f64;
+        let share = uncopied as f64 / published.max(1) as f64;
+        let added_lag_ns = share.max(UNCOPIED_SHARE_MIN) * stream_ns as f64;
 
         let ends_block = self.cause == Some(FallbackCause::Blocked) && stream_ns >= self.pause_ns;
-        seen.is_multicast && (ends_block || added_lag_ns >= self.added_lag_ns_max as f64)
+        seen.is_multicast && (ends_block || (seen.is_behind() && added_lag_ns >= self.added_lag_ns_max as f64))
     }
 
     /// The fault, and the share of the records that the datagrams lose.
@@ -303,17 +306,18 @@ mod tests {
         assert_eq!(route_after_stall(1_000_000, 140, 700), Route::Stream);
     }
 
-    /// The seconds that a mirror of a group waits on a TCP that brings nothing, after each of three outages.
-    fn seconds_on_tcp(catches_up: bool) -> [i64; 3] {
+    /// The seconds that a mirror of a group lags on a TCP that brings this share of the feed, after each of three outages.
+    fn seconds_on_tcp(percent: u64, catches_up: bool) -> [i64; 3] {
         let mut fallback = Fallback::new(0, 0);
         let mut now = 0;
         let mut check = |age_ns: i64| {
             now += 100 * NANOS_PER_MILLI;
+            let head = (now / NANOS_PER_MILLI) as u64;
             let seen = Observation {
                 next: 1,
-                head: (now / NANOS_PER_MILLI) as u64,
+                head,
                 copy_age_ns: age_ns,
-                records: 0,
+                records: head * percent / 100,
                 repaired_records: 0,
                 backlog: Backlog { age_ns, records: 1_000, missing_records: 750, held_bytes: 0 },
                 round_trip_ns: NANOS_PER_MILLI,
@@ -332,7 +336,7 @@ mod tests {
                 check(0);
             }
             let [left_ns, joined_ns, _] = [Route::Stream, Route::Trial, Route::Datagrams].map(|route| {
-                (0..100).map(|_| check(NANOS_PER_SECOND)).find(|seen| seen.0 == route).expect("the next route").1
+                (0..1_000).map(|_| check(NANOS_PER_SECOND)).find(|seen| seen.0 == route).expect("the next route").1
             });
             (joined_ns - left_ns) / NANOS_PER_SECOND
         })
@@ -340,7 +344,12 @@ mod tests {
 
     #[test]
     fn a_healed_outage_does_not_prolong_the_next_one() {
-        assert_eq!(seconds_on_tcp(true), [1, 1, 1]);
-        assert_eq!(seconds_on_tcp(false), [1, 2, 4]);
+        assert_eq!(seconds_on_tcp(0, true), [1, 1, 1]);
+        assert_eq!(seconds_on_tcp(0, false), [1, 2, 4]);
+    }
+
+    #[test]
+    fn a_mirror_that_tcp_only_keeps_at_its_lag_returns_to_the_group() {
+        assert_eq!(seconds_on_tcp(100, true), [8, 8, 8]);
     }
 }
