@@ -16,6 +16,7 @@ use sluice_store::{
     SyncSettings, SyncStore, whole_file,
 };
 
+use super::arbitrate::output::FLUSH_NS_OF_FILES;
 use super::capture_file::has_cpus;
 use super::shown::failure;
 use super::{Exit, Failure, listen_for_stop, styled_bar};
@@ -282,6 +283,7 @@ pub(crate) fn store(path: &Path, out: &Path, zstd: i32) -> Result<Stored, Failur
         settings.zstd_level = zstd;
     }
     if let (_, Some(bytes)) = day.file.progress() {
+        settings.flush_ns = FLUSH_NS_OF_FILES;
         settings.segment_bytes = bytes.saturating_mul(8).clamp(SEGMENT_BYTES_MIN, settings.segment_bytes);
     }
     let mut store = SyncStore::create(out, settings).map_err(failure)?;

@@ -33,6 +33,8 @@ const SEGMENT_BYTES_MIN: u64 = 16 << 20;
 /// Time between two syncs of the store, and the blocks of 1 MiB that the merge can fill during one.
 const SYNC_EVERY_NS: i64 = 50_000_000;
 const BLOCKS: usize = 32;
+/// No block of imported files ends by its age. Each block takes an arrival index, which must not depend on the host's speed.
+pub const FLUSH_NS_OF_FILES: i64 = i64::MAX;
 
 /// The destination of the merged messages: a store, or nowhere.
 pub struct Output {
@@ -104,7 +106,10 @@ pub fn open_output(
     input_bytes: Option<u64>,
     mornings: Mornings,
 ) -> Result<Output, StoreError> {
-    let settings = store_settings(zstd, input_bytes);
+    let mut settings = store_settings(zstd, input_bytes);
+    if input_bytes.is_some() {
+        settings.flush_ns = FLUSH_NS_OF_FILES;
+    }
     Ok(output_of(path.map(|path| Target::open(path, settings, mornings)).transpose()?))
 }
 
