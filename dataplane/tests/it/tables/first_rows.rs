@@ -4,10 +4,14 @@ use std::fs;
 use std::io::Read;
 use std::net::Ipv4Addr;
 use std::path::Path;
+use std::time::Duration;
+
+use nix::sys::signal::Signal;
+use sluice::internal::sys::clock;
 
 use super::run;
 use crate::support::frames::Udp;
-use crate::support::mold;
+use crate::support::{Process, mold};
 
 /// Each packet comes with its time in ms, its side and its sequence. It has one Order Delete of ITCH 5.0.
 fn capture(packets: impl Iterator<Item = (u32, u8, u64)>) -> Vec<u8> {
@@ -62,4 +66,24 @@ fn a_limit_beyond_the_first_try_gets_its_rows_and_the_packets_of_a_slow_side() {
     flate2::read::GzEncoder::new(&file[..], flate2::Compression::fast()).read_to_end(&mut packed).expect("packed");
     fs::write(folder.path().join("day.pcap"), packed).expect("written");
     check_limits(folder.path(), 0, &[(10, 0), (5_000, 0), (11_000, 0), (1_000_000, 0)]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn pauses_do_not_change_the_arrival_indexes_of_a_capture() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let file = capture((1..=100_000).map(|sequence| (sequence, 1, sequence.into())));
+    fs::write(folder.path().join("day.pcap"), file).expect("written");
+    let words = "store query day.pcap --protocol moldudp64";
+    let (unpaused, _) = run(folder.path(), 0, words);
+
+    // Each pause is longer than a live store keeps a block open. The times between them double, so some fall into the import.
+    let query = Process::sluice_in(folder.path(), &Vec::from_iter(words.split(' ')));
+    for running_ms in [10, 20, 40, 80, 160, 320] {
+        clock::sleep(Duration::from_millis(running_ms));
+        query.signal(Signal::SIGSTOP);
+        clock::sleep(Duration::from_millis(1_100));
+        query.signal(Signal::SIGCONT);
+    }
+    assert!(query.finish().stdout == unpaused.as_bytes());
 }
