@@ -11,6 +11,7 @@ use sluice::internal::sys::clock;
 
 use super::run;
 use crate::support::frames::Udp;
+use crate::support::wait::until;
 use crate::support::{Process, mold};
 
 /// Each packet comes with its time in ms, its side and its sequence. It has one Order Delete of ITCH 5.0.
@@ -28,6 +29,13 @@ fn capture(packets: impl Iterator<Item = (u32, u8, u64)>) -> Vec<u8> {
         file.extend(frame);
     }
     file
+}
+
+/// Side B is 4 s late, and fills the gaps of side A.
+fn with_slow_side() -> Vec<u8> {
+    let side_a = (1..=12_000).filter(|sequence| sequence % 50 != 7).map(|sequence| (sequence, 1, sequence.into()));
+    let side_b = (1..=12_000).map(|sequence| (sequence + 4_000, 2, sequence.into()));
+    capture(side_a.chain(side_b))
 }
 
 /// Checks that each limit gives the first rows of the whole answer, and its exit code.
@@ -58,9 +66,7 @@ fn a_limit_is_partial_only_for_a_loss_before_its_last_row() {
 #[test]
 fn a_limit_beyond_the_first_try_gets_its_rows_and_the_packets_of_a_slow_side() {
     let folder = tempfile::tempdir().expect("a folder");
-    let side_a = (1..=12_000).filter(|sequence| sequence % 50 != 7).map(|sequence| (sequence, 1, sequence.into()));
-    let side_b = (1..=12_000).map(|sequence| (sequence + 4_000, 2, sequence.into()));
-    let file = capture(side_a.chain(side_b));
+    let file = with_slow_side();
 
     let mut packed = Vec::new();
     flate2::read::GzEncoder::new(&file[..], flate2::Compression::fast()).read_to_end(&mut packed).expect("packed");
@@ -72,14 +78,19 @@ fn a_limit_beyond_the_first_try_gets_its_rows_and_the_packets_of_a_slow_side() {
 #[ignore = "slow"]
 fn pauses_do_not_change_the_arrival_indexes_of_a_capture() {
     let folder = tempfile::tempdir().expect("a folder");
-    let file = capture((1..=100_000).map(|sequence| (sequence, 1, sequence.into())));
-    fs::write(folder.path().join("day.pcap"), file).expect("written");
+    fs::write(folder.path().join("day.pcap"), with_slow_side()).expect("written");
     let words = "store query day.pcap --protocol moldudp64";
     let (unpaused, _) = run(folder.path(), 0, words);
 
-    // Each pause is longer than a live store keeps a block open. The times between them double, so some fall into the import.
     let query = Process::sluice_in(folder.path(), &Vec::from_iter(words.split(' ')));
-    for running_ms in [10, 20, 40, 80, 160, 320] {
+    until("the import has begun, or the query has ended", || {
+        let files = fs::read_dir(format!("/proc/{}/fd", query.id())).into_iter().flatten().flatten();
+        let names = Vec::from_iter(files.filter_map(|file| fs::read_link(file.path()).ok()));
+        (names.is_empty() || names.iter().any(|name| name.to_string_lossy().contains(".tri"))).then_some(())
+    });
+
+    // Each pause is longer than a live store keeps a block open. The times between them double, so one falls into a block.
+    for running_ms in [2, 4, 8, 16, 32, 64] {
         clock::sleep(Duration::from_millis(running_ms));
         query.signal(Signal::SIGSTOP);
         clock::sleep(Duration::from_millis(1_100));
