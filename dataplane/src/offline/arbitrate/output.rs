@@ -33,7 +33,7 @@ const SEGMENT_BYTES_MIN: u64 = 16 << 20;
 /// Time between two syncs of the store, and the blocks of 1 MiB that the merge can fill during one.
 const SYNC_EVERY_NS: i64 = 50_000_000;
 const BLOCKS: usize = 32;
-/// No block of imported files ends by its age. The end of a block can shift the arrival indexes, which must not depend on the host.
+/// An import of files writes a block only when it is full. With a time limit, a slow host would give records other arrival indexes.
 pub const FLUSH_NS_OF_FILES: i64 = i64::MAX;
 
 /// The destination of the merged messages: a store, or nowhere.

@@ -81,7 +81,7 @@ impl Replay {
     }
 
     /// Ends the old day at a gap. `head` is the first message after the gap, and belongs to a later day.
-    /// The lost messages may have changed the order books, so this marks the books as out of date (stale).
+    /// The gap can contain orders, so the order books may now be wrong. They get the state `stale`.
     /// It also forgets the next expected sequence number. So `head` counts as the first message of a capture.
     pub fn end_day(&mut self, head: &Head, market: &mut Market) {
         let next = self.next.take().expect("a message is before the gap");

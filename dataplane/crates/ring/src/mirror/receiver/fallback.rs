@@ -29,7 +29,8 @@ const LEVEL_NS: i64 = NANOS_PER_SECOND;
 /// The first and the longest time between two trials. Datagrams that work for the longest time reset it.
 const PAUSE_NS_MIN: i64 = NANOS_PER_SECOND;
 const PAUSE_NS_MAX: i64 = 60 * NANOS_PER_SECOND;
-/// Streams that just fill the link of a group neither catch up nor fall behind. So a lagging one counts as lacking this share of the feed.
+/// If the TCP streams of a group exactly fill the link, their lag stays the same forever.
+/// So we assume that a lagging stream misses at least this share of the feed. Its mirror then tries the group again after 8 s.
 const UNCOPIED_SHARE_MIN: f64 = 1.0 / 8.0;
 /// Time for the first datagram of a trial. A join passes several routers.
 const TRIAL_NS: i64 = 2 * NANOS_PER_SECOND;

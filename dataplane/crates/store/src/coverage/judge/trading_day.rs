@@ -110,7 +110,7 @@ impl ChannelDay {
         self.needs_hours() && expected.overlaps(TimeRange::new(from_ns, self.times.to_ns))
     }
 
-    /// The times whose gaps count. An unknown day has those of its UTC date, or no day would show them.
+    /// The time in which gaps count. If the trading day is unknown, this is the UTC date, so that each gap appears under some day.
     pub(super) fn judged(&self) -> Option<TimeRange> {
         self.records().or(self.needs_hours().then_some(self.times))
     }
