@@ -13,7 +13,7 @@
 //! | `mirrors` | readers of rings and their copies in each language: 200 seeds with several faults |
 //! | `outages` | 8 and 16 multicast mirrors behind one link: each kind of outage, with a release build and a limit on the time to catch up |
 //! | `features` | a check of the library with the feature `runtime` alone. `cargo xtask released` checks the features of the manual |
-//! | `dist` | the release package on a minimal Debian |
+//! | `dist` | the release package on a minimal Debian, and in a guest with a real driver |
 //! | `scripts` | all scripts of bench/nic in their short form |
 //! | `soak` | many rounds of load and faults, to find leaks of memory and file descriptors |
 
@@ -178,7 +178,10 @@ fn accounting(flags: &[String]) -> Result<(), String> {
 fn dist(_: &Args) -> Result<String, String> {
     let xtask = std::env::current_exe().map_err(|error| format!("cannot find this program: {error}"))?;
     shell::run(shell::command(&xtask).arg("dist"))?;
-    tests(shell::command(&xtask).args(["install", "--release"]))
+    all([
+        ("install", tests(shell::command(&xtask).args(["install", "--release"]))),
+        ("vm", tests(shell::command(&xtask).arg("vm"))),
+    ])
 }
 
 fn scripts(_: &Args) -> Result<String, String> {

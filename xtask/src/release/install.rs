@@ -259,7 +259,6 @@ fn first_start(root: &Root, document: &Document, checks: &mut Checks) -> Result<
     checks.hold("the service is enabled and active", enabled(root).and_then(|()| active(root)))?;
     follow(root, document, &["Seeing that it works"], checks)?;
     checks.hold("the sandbox works", process::confined(root))?;
-    checks.hold("the service has the unit's limits", process::limits(root))?;
     checks.hold("the service feeds the watchdog", process::feeds_the_watchdog(root))
 }
 

@@ -90,7 +90,8 @@ const HOSTS: [Trial; 7] = [
 ];
 
 /// The trials of the unit. No driver or kernel changes their result, so the table of drivers omits them.
-const UNIT: [Trial; 3] = [
+const UNIT: [Trial; 4] = [
+    trial("unit: the limits of the process", |service, _| unit::limits(service)),
     trial("unit: a command runs out of memory", |service, _| unit::child_without_memory(service)),
     trial("unit: a crash leaves no dump", |service, _| unit::crash(service)),
     trial("unit: the archive's disk is missing", |service, _| unit::missing_archive(service)),

@@ -1,10 +1,15 @@
-//! Trials of the systemd unit. They need a kernel of their own: one kills for lack of memory, and one sets `core_pattern`.
+//! Trials of the systemd unit. They need a kernel of their own, to raise hard limits, to run out of memory, and to set
+//! `core_pattern`.
 
 use super::hosts::{between, reason};
 use super::service::{CONFIG, STORE, Service, Setup};
 use super::trials::{contains, require};
 
 const DROP_IN: &str = "/run/systemd/system/sluice.service.d/trial.conf";
+
+/// The soft and the hard value of each limit that the unit sets, as in /proc/PID/limits.
+const LIMITS: [&str; 3] =
+    ["Max locked memory unlimited unlimited ", "Max open files 65536 65536 ", "Max core file size 1 1 "];
 
 /// An `on_seal` command. Its first run takes all memory that it can get.
 const GROW: &str = "install /dev/stdin /usr/local/bin/grow <<'END'
@@ -34,6 +39,12 @@ fn delivered(service: &mut Service<'_>) -> Result<(), String> {
 
 fn restarts(count: u32) -> String {
     format!("[ $(systemctl show --value -p NRestarts sluice) = {count} ]")
+}
+
+pub fn limits(service: &mut Service<'_>) -> Result<String, String> {
+    service.start(Setup::default())?;
+    let limits = service.guest.run("tr -s ' ' </proc/$(systemctl show --value -p MainPID sluice)/limits")?;
+    contains(&limits, &LIMITS).map(|()| "all are set".into())
 }
 
 pub fn child_without_memory(service: &mut Service<'_>) -> Result<String, String> {
