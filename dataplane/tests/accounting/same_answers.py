@@ -32,7 +32,7 @@ from judgement import STATES, Judgement, time_flag
 from readers import CODES, LATE_FILL
 from sandbox import WAIT_SECONDS_MAX, ProgramError, exit_code, require, wait
 from traffic import Packet
-from venues import SECOND
+from venues import BEAT, SECOND
 from week import MINUTE
 
 ANSWER_SERVER = "127.0.0.1", 17_000
@@ -213,13 +213,14 @@ class Asker:
         return frozenset(beside)
 
     def _lacks_time(self, times: range) -> bool:
-        """Tell whether the verdict is `Incomplete`. Only an excuse allows that for a time with a sent packet."""
+        """Tell whether the verdict is `Incomplete`. Only an excuse allows that for a time with a message or a mark."""
         judgement = Judgement(self._host, [f"./{self._store}"], times)
         spans = (span for owner in (judgement.json, *judgement.json["channels"]) for span in owner["spans"])
         for span in (span for span in spans if span["cause"] not in ("complete", "not_proved", "silent")):
             # A packet comes some seconds after its full minute.
             inside = range(span["from_ns"] or 0, (span["to_ns"] or times.stop) - MINUTE)
-            has_packet = any(packet.minute_ns in inside for packet in self._sent)
+            # These heartbeats lie outside the hours, where the job asks for nothing. Those of Cboe have no number.
+            has_packet = any(packet.minute_ns in inside and packet.kind is not BEAT for packet in self._sent)
             require(self.excuse or not has_packet, f"{judgement}: a false loss: {span}")
         return STATES[judgement.code] == "incomplete"
 
