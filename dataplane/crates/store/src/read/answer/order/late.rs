@@ -137,11 +137,12 @@ impl Late {
             let is_trusted = trusted.is_some_and(|(stream, part, arrival)| {
                 (stream, part) == (piece.stream, piece.location.part) && meet(piece.arrivals, (arrival, arrival))
             });
-            if piece.highest < run.next() || self.is_unasked(&piece, run) {
+            let is_unasked = self.is_unasked(&piece, run);
+            if piece.highest < run.next() || (is_unasked && run.place(piece.highest) < end) {
                 continue;
             }
 
-            if run.place(run.next()) >= end || (is_trusted && piece.location.block.is_some()) {
+            if is_unasked || run.place(run.next()) >= end || (is_trusted && piece.location.block.is_some()) {
                 kept.push(Reverse(piece));
             } else if piece.location.block.is_some() {
                 self.add(piece, run, true);
@@ -167,7 +168,7 @@ impl Late {
     }
 
     fn is_unasked(&self, piece: &Piece, run: &Run) -> bool {
-        !run.has_begun && piece.latest_ns < self.scope.since_ns
+        !run.has_begun && Some(piece.latest_ns).max(run.gap_ns) < Some(self.scope.since_ns)
     }
 
     /// Reads the lowest late message of a session that its run has not passed. After an error, the call can be repeated.

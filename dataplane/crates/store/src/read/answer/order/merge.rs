@@ -125,10 +125,14 @@ impl Merge {
     pub fn choose(&mut self, usual: &Usual, parts: &mut impl Parts) -> Result<Turn, StoreError> {
         let RecordHeader { kind, sequence, capture_ns, .. } = usual.header;
         let is_gap = matches!(kind, RecordKind::Gap | RecordKind::Lost);
-        let run = &self.runs.all[usual.stream];
+        let run = &mut self.runs.all[usual.stream];
         let is_stale_mark = (is_gap || kind == RecordKind::StreamBegin) && usual.last < run.unexplained();
         if (kind == RecordKind::Message && sequence < run.next()) || (is_stale_mark && self.marks.is_for_ring) {
             return Ok(Turn::Passed);
+        }
+
+        if is_gap {
+            run.gap_ns = Some(capture_ns);
         }
 
         let can_wait = is_gap && usual.stored_at.is_some() && usual.last <= run.highest;

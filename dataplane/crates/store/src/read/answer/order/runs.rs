@@ -40,6 +40,8 @@ pub(super) struct Run {
     /// The caller has had a record of it.
     pub has_begun: bool,
     pub is_open: bool,
+    /// The capture time of its last gap in the usual reading. The fills of a gap can be much older.
+    pub gap_ns: Option<i64>,
 }
 
 impl Run {

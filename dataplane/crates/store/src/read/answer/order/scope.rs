@@ -9,7 +9,7 @@ pub trait Parts {
 
 pub struct Scope {
     pub parts: Vec<PartScope>,
-    /// A run that has not begun needs no block that ends before this capture time.
+    /// A run that has not begun needs no block that ends before this capture time, unless it has a later gap.
     pub since_ns: i64,
     /// Each run gets its beginning, its gaps and its end in their places among its messages, as in a ring.
     /// Otherwise each such record comes once as it is stored, and a gap after its fills.
