@@ -112,8 +112,10 @@ impl<H: Host> Reader<H> {
             return Ok(false);
         }
         let end = lost.last.map_or(first, |last| last.saturating_add(1));
-        let is_stored = self.store.sequences(key).is_some_and(|(_, highest)| highest >= end);
-        if !is_stored && lost.last.is_none() && !self.live.has_stream(stream) {
+        let highest = self.store.sequences(key).map(|(_, highest)| highest);
+        let is_stored = highest >= Some(end);
+        // Only a message above its beginning can show a loss without a known end.
+        if lost.last.is_none() && highest < Some(first.max(lost.first)) && !self.live.has_stream(stream) {
             return Ok(false);
         }
         // The damage of an emptied part comes first. The stream must not pass the messages that other parts still have.
