@@ -3,7 +3,7 @@
 use sluice_base::wire::feed_record::FeedMeta;
 use sluice_store::coverage::Cause;
 use sluice_store::scan::{Damage, LostSequences};
-use sluice_store::{RecordKind, Select};
+use sluice_store::{RecordKind, Select, StoreError};
 
 use super::head::Head;
 use super::{Host, Reader};
@@ -101,7 +101,7 @@ impl<H: Host> Reader<H> {
         let stream = self.streams.index_of(key);
         let next = self.streams.next(stream);
         // 0 stands for an unknown beginning.
-        let first = next.unwrap_or(lost.first.max(1));
+        let first = next.map_or_else(|| self.lowest_unread(key, lost.first.max(1)), Ok)?;
         if let Some(last) = lost.last.filter(|last| *last < first) {
             // Either the reader has passed these messages, or they are late fills or doubled.
             return Ok(self.streams.is_below_floor(stream, last));
@@ -140,6 +140,22 @@ impl<H: Host> Reader<H> {
             self.queue_gap(stream, first, last);
         }
         Ok(true)
+    }
+
+    /// The number at which a stream begins whose first record is lost. Late fills below it are stored behind the damage.
+    fn lowest_unread(&mut self, key: &str, first_lost: u64) -> Result<u64, StoreError> {
+        let mut lowest = first_lost;
+        for records in self.store.all_mut() {
+            let Some((stream, _)) = records.stream(key).filter(|(_, info)| info.late_fills > 0) else { continue };
+            let offset = records.next_arrival();
+            records.find(Select::Sequence { stream, first: 0, last: first_lost - 1 }, |found| {
+                if is_late(&found.header) && found.arrival >= offset && found.header.capture_ns >= self.since_ns {
+                    lowest = lowest.min(found.header.sequence);
+                }
+                None::<()>
+            })?;
+        }
+        Ok(lowest)
     }
 
     /// Whether the next message of a stream in some part is below `end`.
