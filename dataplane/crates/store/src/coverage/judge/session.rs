@@ -191,13 +191,17 @@ impl Session {
         self.id == later.id && later.first == self.next && is_near && !is_after_end
     }
 
-    /// Whether `other` has only heartbeats from the time in which this session waited for its first message.
-    /// A repair can bring the first heartbeat of another host, which may have heard it a moment earlier. Both runs are still one.
+    /// Whether `other` has only heartbeats from the time in which this session waited for one of its messages.
+    /// A repair can bring the first heartbeat of another host, which may have heard it a moment earlier.
+    /// It can also continue this run beyond the heartbeats that a restarted capture has heard. Both runs are still one.
     pub(super) fn has_waited_with(&self, other: &Session, heartbeat_ns: i64) -> bool {
         let has_only_heartbeats = other.busy.is_none() && other.end_ns.is_none();
-        let is_before_messages =
-            self.busy.is_some_and(|busy| other.times.to_ns <= busy.from_ns.saturating_add(heartbeat_ns));
-        self.id == other.id && self.first == other.first && has_only_heartbeats && is_before_messages
+        let is_before_message = self.busy.is_some_and(|busy| match other.first == self.first {
+            true => other.times.to_ns <= busy.from_ns.saturating_add(heartbeat_ns),
+            // Even a moment after the last message, a lower number can be that of a restart.
+            false => (self.first..self.next).contains(&other.first) && busy.hull(other.times) == busy,
+        });
+        self.id == other.id && has_only_heartbeats && is_before_message
     }
 
     /// A repair can store a lost morning as a run of its own, although the later run has a gap for these numbers.
