@@ -412,7 +412,7 @@ impl<'a, 'b> ChannelPlan<'a, 'b> {
             all
         });
         let heard = marks.iter().filter_map(times_of_marks).fold(times, hull);
-        let Losses { mut windows, stored, mut compared, last_overlap } = self.losses(runs, heard);
+        let Losses { mut windows, stored, mut compared, last_overlap, of_gaps } = self.losses(runs, heard);
 
         // Without trading hours, the store's first day is a UTC date. The session of the day before can reach into it.
         let (from_ns, to_ns) = moved(times, self.wanted.offset_ns.saturating_neg());
@@ -502,8 +502,18 @@ impl<'a, 'b> ChannelPlan<'a, 'b> {
         let has_overlap = fetch.windows.iter().any(|window| !window.overlaps.is_empty());
         if !has_overlap && (fetch.compared.is_empty() || !fetch.may_be_loop()) {
             fetch.windows.extend(last_overlap);
-            fetch.windows.sort_by_key(|window| window.numbers);
         }
+        // It also fills only the gaps of such a run. If the source has gaps too, no common message need lie beside that gap.
+        for (run, overlap) in of_gaps.into_iter().filter(|_| !fills_only && !self.wanted.compares_stored) {
+            let shows_run = |window: &Window<'_>| {
+                common(window.numbers, overlap.numbers).is_some()
+                    || window.overlaps.iter().any(|own| own.key == overlap.key)
+            };
+            if !fetch.windows.iter().any(shows_run) {
+                fetch.windows.push(Window::of_overlap(run, overlap));
+            }
+        }
+        fetch.windows.sort_by_key(|window| window.numbers);
         Some(fetch)
     }
 
@@ -552,6 +562,16 @@ impl<'a, 'b> ChannelPlan<'a, 'b> {
                 }
             }
 
+            for own in &like {
+                let Some(gaps) = self.all_gaps.get(own.key.as_str()) else { continue };
+                if windows.iter().any(|window| gaps.has(window.missing[0].0) || gaps.has(window.missing[0].1)) {
+                    let last = run.stretches.iter().zip(&copies).rev().find_map(|(&stretch, copies)| {
+                        Overlap::last(*copies.iter().rfind(|(key, _)| *key == own.key)?, stretch)
+                    });
+                    losses.of_gaps.extend(last.map(|overlap| (run, overlap)));
+                }
+            }
+
             // If the stored messages are read anyway, a long window costs nothing.
             let distance_max = if self.wanted.compares_stored { u64::MAX } else { MESSAGES_PER_REQUEST };
             losses.windows.extend(join_near(windows, distance_max));
@@ -569,4 +589,6 @@ struct Losses<'a> {
     compared: Vec<(&'a Run, Numbers)>,
     /// The last messages that both copies have.
     last_overlap: Option<Window<'a>>,
+    /// The same for each stored run whose gaps the windows fill.
+    of_gaps: Vec<(&'a Run, Overlap)>,
 }

@@ -11,7 +11,7 @@ use super::deduplication::{Piece, Session, SourceRun};
 use super::rivals::{is_in_tai, is_on_time};
 use super::{Held, RecordKind, RecordMeta, RunEnd, StoreError, Summary};
 use crate::coverage::verdict::lost_segments::LostStream;
-use crate::read::snapshot::blocks::{is_far, since};
+use crate::read::snapshot::blocks::{Entry, is_far, since};
 use crate::read::snapshot::{Extent, NEAR_NS, Page, Snapshot};
 use crate::repair::CLOCKS_APART_NS;
 use crate::{NO_TIME, stream_key};
@@ -88,7 +88,7 @@ impl SourceRun {
             let is_piece = self.proved.contains(&found.run)
                 || found.is_mixed()
                 || self.is_copy(found, (&first, &last), session)
-                || (!session.matched.contains(&found.run) && self.surrounds(&found.extent, &messages));
+                || (!session.matched.contains(&found.run) && self.surrounds(found, &messages));
             if found.is_divided_otherwise && (is_piece || i64::try_from(found.shift_ns).is_ok_and(is_in_tai)) {
                 self.divided_otherwise = Some(found.run);
                 return Ok(());
@@ -219,17 +219,20 @@ impl SourceRun {
         found.equal > found.different && (shift_ns == 0 || (is_free && (is_same_time || has_other_clock)))
     }
 
-    /// Whether a stored run lies in a gap of this one, by its numbers and by its times. One sender has one run at a time.
-    fn surrounds(&self, extent: &Extent, messages: &[&Held]) -> bool {
-        let behind = messages.partition_point(|held| held.meta.sequence < extent.base);
-        let before = behind.checked_sub(1).map_or(&self.last, |at| &messages[at].meta);
-        let Some(after) = messages.get(behind).map(|held| &held.meta) else { return false };
+    /// Whether the messages of a stored run lie in gaps of this one, by their numbers and by their times. One sender has one run at a time.
+    fn surrounds(&self, found: &Compared, messages: &[&Held]) -> bool {
+        let is_in_gap = |stored: &Entry| {
+            let behind = messages.partition_point(|held| held.meta.sequence < stored.sequence);
+            let before = behind.checked_sub(1).map_or(&self.last, |at| &messages[at].meta);
+            let Some(after) = messages.get(behind).map(|held| &held.meta) else { return false };
 
-        [before.kind, extent.first.kind] == [RecordKind::Message; 2]
-            && before.sequence < extent.base
-            && extent.next <= after.sequence
-            && since(&extent.first, before) < 0
-            && since(&extent.last, after) > 0
+            [before.kind, stored.kind] == [RecordKind::Message; 2]
+                && before.sequence < stored.sequence
+                && stored.sequence < after.sequence
+                && since(stored, before) < 0
+                && since(stored, after) > 0
+        };
+        found.equal + found.different == 0 && is_in_gap(&found.extent.first) && is_in_gap(&found.extent.last)
     }
 
     /// Whether the capture began in the middle of this run.
