@@ -82,6 +82,10 @@ NAMED = {
         is_noticed_late=True,
         first_source_drops=0.3,
     ),
+    # Short runs lie between the restarts, and the first source has no common message beside their gaps.
+    "lossy-source": Plot(
+        (Night(),), ("07:53", "08:33", "13:03"), (("00:00", "06:23"),), is_killed=True, first_source_drops=0.3
+    ),
     "shuffled": Plot(
         (Night(),), ("08:03", "12:03"), (("10:33", "11:33"),), step_minutes=10, is_imported_backwards=True
     ),

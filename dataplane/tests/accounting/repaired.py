@@ -73,10 +73,10 @@ SAME_NAME, TABLES = "same-name", "tables"
 # The days of a story, by their number.
 DAYS = {1: (TUESDAY,), 2: (MONDAY, TUESDAY), 3: (MONDAY, TUESDAY, WEDNESDAY)}
 # These need no strace.
-DEFAULT_SEEDS = 6, 69, 90, 368, 380
+DEFAULT_SEEDS = 6, 69, 90, 210, 230, 308, 368, 380, 397, 399
 METADATA = "segments.manifest", "segments.spans", "segments.index"
 # After lost metadata and lost records, a reader names what it lacks.
-NAMES_A_LOSS = re.compile(r"missing|damage|not a segment|not proved|lost on|lost all")
+NAMES_A_LOSS = re.compile(r"missing|damage|not a segment|not proved|lost on|lost all|nor in the store")
 
 
 class Story(NamedTuple):
@@ -97,6 +97,7 @@ NAMED_STORIES = (
     Story("moldudp64", "backup", "stopped", 1),
     Story("moldudp64", "rounds", "stopped", 3),
     Story("cboe-pitch", "rounds", "parts", 3),
+    Story("cboe-pitch", "lossy-source", "live", 2),
     Story("moldudp64", "shuffled", "stopped", 3),
     Story("moldudp64", "emptied", "live", 1),
     Story("moldudp64", "one-bit", "live", 1),
@@ -350,6 +351,7 @@ class SiteWithPlot(Site):
         self._kept = [packet for packet in self._sent if packet not in lost]
         self._never_stored = {label for packet in lost for label in packet.labels}
         self._first_lost = frozenset(self._never_stored)
+        self._has_missed_end = any(packet.kind == END for packet in lost)
         self._labels_of_tuesday = {label for packet in tuesday for label in packet.labels}
 
     def play(self) -> Iterator[Breach]:
@@ -551,6 +553,10 @@ class SiteWithPlot(Site):
             target = mixed / file.relative_to(evening)
             if is_whole or not target.exists():
                 shutil.copy2(file, target)
+
+        # End marks are only in the metadata. The backup lacks those that the job has brought, so it must run again.
+        if is_whole and self._has_missed_end:
+            self._host.run(*self._job(name), codes=(0, 1, INCOMPLETE))
 
         yield from self._asker(name).everything(name)
 
