@@ -1,8 +1,8 @@
 //! Reads the messages at the ends of runs. The totals of a segment have their numbers, but not their times.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use sluice_base::wire::tri::{RangeClass, StampSource};
+use sluice_base::wire::tri::{RangeClass, RecordKind, StampSource};
 
 use crate::read::query::Search;
 use crate::read::query::narrow::blocks_with;
@@ -28,7 +28,7 @@ pub(crate) struct Edges {
     pub highest: Edge,
 }
 
-/// The record of an [`Edge`].
+/// The record of an [`Edge`], or of a stream's end.
 #[derive(Clone, Copy)]
 pub(crate) struct Stored {
     pub part: usize,
@@ -126,6 +126,28 @@ pub(crate) fn read_all(parts: &mut [&mut Reader], edges: &[Edge]) -> Result<Vec<
         }
     }
     Ok(stored)
+}
+
+/// Reads the ends that a repair or an import has stored for some streams of one segment. `marks` has their lowest marks.
+pub(crate) fn read_imported_ends(reader: &mut Reader, marks: &[Edge]) -> Result<Vec<Stored>, StoreError> {
+    let Edge { part, segment, .. } = marks[0];
+    let Ok(index) = reader.index(segment) else { return Ok(Vec::new()) };
+    let ranges = marks.iter().filter_map(|mark| index.ranges.get(mark.id as usize));
+    let mut blocks = BTreeSet::from_iter(ranges.flat_map(|ranges| blocks_with(index, ranges, 0, 0)));
+    blocks.retain(|&block| index.index.blocks[block as usize].stamp_source == StampSource::File);
+
+    let selects = Vec::from_iter(marks.iter().map(|mark| Select::Sequence { stream: mark.stream, first: 0, last: 0 }));
+    reader.at_all_times(|reader| {
+        let mut ends = Vec::new();
+        for block in blocks {
+            let mut search = Search::of_block(&selects, reader, segment, block);
+            while let Some(step) = search.next(reader)? {
+                let found = step.iter().flat_map(Batch::iter).filter(|own| own.header.kind == RecordKind::StreamEnd);
+                ends.extend(found.map(|own| Stored::of(part, &own)));
+            }
+        }
+        Ok(ends)
+    })
 }
 
 /// `wanted` has the indexes of the block's edges, sorted by stream and sequence.

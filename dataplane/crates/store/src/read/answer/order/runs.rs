@@ -1,6 +1,6 @@
 //! The runs of a merge: their order within a session, how far each has come, and which of their segments a repair has displaced.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use sluice_base::units::NANOS_PER_MILLI;
 use sluice_base::wire::tri::RangeClass;
@@ -122,10 +122,19 @@ impl Runs {
 ///
 /// A live capture's clock can be set back, so its own messages never count. A mistake here costs speed, or order between sessions.
 fn displaced(parts: &mut [&mut Reader], runs: &[RunExtent]) -> Result<HashSet<(usize, usize, u32)>, StoreError> {
+    if runs.len() < 2 {
+        return Ok(HashSet::new());
+    }
+
     let by_key: HashMap<&str, &RunExtent> = runs.iter().map(|run| (&*run.key, run)).collect();
+    let mut ends = further_ends(parts, &by_key)?;
+    ends.extend(runs.iter().filter_map(|run| run.last));
+    let imported_ends =
+        BTreeSet::from_iter(ends.iter().filter(|end| end.is_imported).map(|end| (end.part, end.arrival)));
+
     let mut known_times = vec![Vec::new(); parts.len()];
-    for message in runs.iter().flat_map(|run| [run.first, run.last]).flatten() {
-        known_times[message.part].push((message.arrival, message.capture_ns));
+    for record in runs.iter().filter_map(|run| run.first).chain(ends) {
+        known_times[record.part].push((record.arrival, record.capture_ns));
     }
     for (times, reader) in known_times.iter_mut().zip(&*parts) {
         let summaries = reader.segments().iter().map(|segment| &segment.summary);
@@ -139,31 +148,55 @@ fn displaced(parts: &mut [&mut Reader], runs: &[RunExtent]) -> Result<HashSet<(u
     };
     let is_displaced = |message: Stored| is_behind(message.part, message.arrival, message.capture_ns);
 
-    // The totals show a segment that reaches behind earlier ones. Within a segment, only the end of a run shows a repair.
-    let (mut displaced, mut unread) = (HashSet::new(), Vec::new());
+    // The totals show a segment that reaches behind earlier ones. Within a segment, a repair stores each stream after the end of another.
+    let (mut displaced, mut unread, mut firsts) = (HashSet::new(), Vec::new(), Vec::new());
     for (part, reader) in parts.iter().enumerate() {
         for (totals, Edges { lowest, highest }) in Edges::in_segments(part, reader, RangeClass::Data) {
-            let Some(run) = by_key.get(&*totals.key).filter(|_| runs.len() > 1) else { continue };
+            let Some(run) = by_key.get(&*totals.key) else { continue };
             let summary = &reader.segments()[lowest.segment].summary;
-            let imported_end = run.last.filter(|last| last.is_imported && run.edges().highest == highest);
-            if imported_end.is_none() && !is_behind(part, summary.arrivals.0, summary.time_span.0) {
+            let next_end = imported_ends.range((part, summary.arrivals.0)..).next();
+            let has_end = next_end.is_some_and(|end| *end <= (part, summary.arrivals.1));
+            if !has_end && !is_behind(part, summary.arrivals.0, summary.time_span.0) {
                 continue;
             }
 
-            let first = run.first.filter(|_| run.edges().lowest == lowest);
-            if imported_end.is_some_and(is_displaced) || first.is_some_and(|own| !own.is_imported || is_displaced(own))
-            {
+            if run.last.is_some_and(|last| last.is_imported && run.edges().highest == highest && is_displaced(last)) {
                 displaced.insert((part, lowest.segment, lowest.id));
-            } else if first.is_none() {
+            } else if run.first.is_some() && run.edges().lowest == lowest {
+                firsts.push((lowest, run.first));
+            } else {
                 unread.push(lowest);
             }
         }
     }
 
-    for (edge, first) in unread.iter().zip(edges::read_all(parts, &unread)?) {
-        if first.is_some_and(|first| !first.is_imported || is_displaced(first)) {
+    firsts.extend(unread.iter().copied().zip(edges::read_all(parts, &unread)?));
+    for (edge, first) in firsts {
+        // If the segment has a second copy, the reading has found the first one.
+        let begin = parts[edge.part].segments()[edge.segment].summary.arrivals.0;
+        if first.is_some_and(|first| !first.is_imported || first.arrival < begin || is_displaced(first)) {
             displaced.insert((edge.part, edge.segment, edge.id));
         }
     }
     Ok(displaced)
+}
+
+/// The imported ends of streams in other segments than their last messages. Fills leave one, and so does a source that lacks the rest.
+fn further_ends(parts: &mut [&mut Reader], by_key: &HashMap<&str, &RunExtent>) -> Result<Vec<Stored>, StoreError> {
+    let mut ends = Vec::new();
+    for (part, reader) in parts.iter_mut().enumerate() {
+        // The record of an end has the sequence 0.
+        let marks = Edges::in_segments(part, reader, RangeClass::Mark).filter(|(_, edges)| edges.lowest.sequence == 0);
+        let further = Vec::from_iter(marks.filter_map(|(totals, Edges { lowest, .. })| {
+            let run = by_key.get(&*totals.key)?;
+            let (last, has_fills) = (run.edges().highest, totals.class(RangeClass::Late).records > 0);
+            let may_be_imported = has_fills || run.last.is_some_and(|last| last.is_imported);
+            (may_be_imported && (last.part, last.segment) != (part, lowest.segment)).then_some(lowest)
+        }));
+
+        for of_segment in further.chunk_by(|a, b| a.segment == b.segment) {
+            ends.extend(edges::read_imported_ends(reader, of_segment)?);
+        }
+    }
+    Ok(ends)
 }
