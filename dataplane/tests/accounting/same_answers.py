@@ -313,6 +313,14 @@ class Asker:
             for packet, later in zip(own, own[2:], strict=False):
                 due_ns.update(dict.fromkeys(packet.labels, later.minute_ns))
 
+            # Under one session name, the next day's first numbers could be those of a lost morning. They wait together.
+            rest = [packet for packet in own if packet.minute_ns >= self._outage.stop]
+            if rest and len({packet.payload[:MOLD_SESSION_BYTES] for packet in own}) == 1:
+                day, first = rest[0].day, rest[0].numbers.start
+                if all(packet.minute_ns + 1 >= self._outage.start for packet in own if packet.day == day):
+                    held = [packet for packet in rest if packet.day == day + 1 and packet.numbers.start < first]
+                    due_ns.update({label: due_ns[held[-1].labels[0]] for packet in held for label in packet.labels})
+
         def due(label: int) -> int:
             return self._packets[label].minute_ns if label in self.first_lost else due_ns.get(label, ALL.stop)
 
