@@ -73,7 +73,7 @@ SAME_NAME, TABLES = "same-name", "tables"
 # The days of a story, by their number.
 DAYS = {1: (TUESDAY,), 2: (MONDAY, TUESDAY), 3: (MONDAY, TUESDAY, WEDNESDAY)}
 # These need no strace.
-DEFAULT_SEEDS = 6, 69, 90, 210, 230, 308, 368, 380, 397, 399
+DEFAULT_SEEDS = 6, 25, 42, 69, 90, 207, 210, 230, 245, 308, 368, 380, 397, 399
 METADATA = "segments.manifest", "segments.spans", "segments.index"
 # After lost metadata and lost records, a reader names what it lacks.
 NAMES_A_LOSS = re.compile(r"missing|damage|not a segment|not proved|lost on|lost all|nor in the store")
