@@ -121,6 +121,16 @@ fn the_oldest_segments_may_go_but_not_all_of_them() {
 }
 
 #[test]
+fn pruned_time_ends_at_the_same_moment_before_and_after_the_next_writer() {
+    let folder = Folder::with(3);
+    fs::remove_file(folder.segment(1)).unwrap();
+    assert_eq!(coverage::kept_from(&folder.store()).unwrap(), Some(100 * SECOND + 1));
+
+    folder.write(301..=400).close().unwrap();
+    assert_eq!(coverage::kept_from(&folder.store()).unwrap(), Some(100 * SECOND + 1));
+}
+
+#[test]
 fn a_broken_manifest_hides_no_record_and_is_repaired() {
     let others = [1, 3, 5].map(Folder::with);
     for case in 0..9 {

@@ -139,12 +139,7 @@ impl ManifestWriter {
         let taken = std::mem::replace(&mut self.known, kept);
         self.outdated += taken.len();
         let edges = taken.into_values().chain(Some(self.state.newest).filter(|edge| edge.number < number));
-        let edges = Vec::from_iter(edges.chain([self.state.pruned]));
-        self.state.pruned = edges.iter().copied().max_by_key(|edge| edge.number).unwrap_or_default();
-
-        // The old times of a repair must not move the end of the pruned time back. A future time was a wrong clock.
-        let past = edges.iter().map(|edge| edge.to_ns).filter(|&to_ns| to_ns <= clock::utc_ns());
-        self.state.pruned.to_ns = past.fold(self.state.pruned.to_ns, i64::max);
+        self.state.pruned = SegmentEnd::of_pruned(&Vec::from_iter(edges.chain([self.state.pruned])));
     }
 
     /// Keeps the description of a user's own protocol. Returns whether it is new.

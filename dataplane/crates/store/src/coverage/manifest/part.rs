@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use sluice_base::sys::file;
+use sluice_base::sys::{clock, file};
 use sluice_base::wire::tri::SegmentInfo;
 
 use super::fact::{Fact, Kind};
 use super::file::{Manifest, ManifestState, SegmentEnd};
 use super::restored_times::RestoredTimes;
 use super::segment_facts::{self, Content, tag_of};
-use super::spans::{self, Head, Spans};
+use super::spans::{self, Head, Spans, Subject};
 use crate::StoreError;
 use crate::retention::delivered;
 use crate::segments::file_list::{self, PARTIAL_SUFFIX, SegmentFile, has_writer_name, number_in};
@@ -23,6 +23,15 @@ use crate::segments::segment::{open, retry_on_shortage};
 pub(crate) type Name = (u64, u32);
 
 impl SegmentEnd {
+    /// The end of all these pruned segments together.
+    pub(super) fn of_pruned(edges: &[SegmentEnd]) -> SegmentEnd {
+        let last = edges.iter().copied().max_by_key(|edge| edge.number).unwrap_or_default();
+
+        // The old times of a repair must not move the end of the pruned time back. A future time was a wrong clock.
+        let past = edges.iter().map(|edge| edge.to_ns).filter(|&to_ns| to_ns <= clock::utc_ns());
+        SegmentEnd { to_ns: past.fold(last.to_ns, i64::max), ..last }
+    }
+
     pub(crate) fn name(&self) -> Name {
         (self.number, self.tag)
     }
@@ -209,12 +218,24 @@ impl Part {
     pub(crate) fn start(&self) -> Option<SegmentEnd> {
         let known = self.found.whole().into_iter().flat_map(|manifest| [manifest.pruned, manifest.newest]);
         let noted = known.chain([SegmentEnd::default()]).find(|edge| edge.number.checked_add(1) == Some(self.floor));
-        noted.or_else(|| self.start_at_seal())
+        noted.or_else(|| {
+            let spans = self.spans()?;
+            self.start_in_spans(&spans).or_else(|| self.start_at_seal(&spans))
+        })
+    }
+
+    /// What the next writer will note, if the manifest is behind and the spans still have the last pruned segment.
+    fn start_in_spans(&self, spans: &Spans) -> Option<SegmentEnd> {
+        let segments = spans.heads.all.iter().map(|head| head.subject).filter(Subject::is_segment);
+        let edges = segments.map(|subject| subject.edge).chain(self.found.whole().map(|manifest| manifest.pruned));
+        let end = SegmentEnd::of_pruned(&Vec::from_iter(edges.filter(|edge| edge.number < self.floor)));
+        // A segment without a readable block has no end.
+        (end.number + 1 == self.floor && end.arrival_next > 0).then_some(end)
     }
 
     /// Where the oldest segment began at its seal. If a salvage has taken its first records, they must not count as pruned.
-    fn start_at_seal(&self) -> Option<SegmentEnd> {
-        let (spans, mut bytes) = (self.spans()?, Vec::new());
+    fn start_at_seal(&self, spans: &Spans) -> Option<SegmentEnd> {
+        let mut bytes = Vec::new();
         let is_oldest = |head: &&Head| {
             let (number, _) = head.subject.edge.name();
             head.subject.is_segment() && number == self.floor && self.files.contains_key(&head.subject.edge.name())
