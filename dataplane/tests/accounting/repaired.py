@@ -76,7 +76,7 @@ DAYS = {1: (TUESDAY,), 2: (MONDAY, TUESDAY), 3: (MONDAY, TUESDAY, WEDNESDAY)}
 DEFAULT_SEEDS = 6, 25, 42, 69, 90, 207, 210, 230, 245, 308, 368, 380, 397, 399
 METADATA = "segments.manifest", "segments.spans", "segments.index"
 # After lost metadata and lost records, a reader names what it lacks.
-NAMES_A_LOSS = re.compile(r"missing|damage|not a segment|not proved|lost on|lost all|nor in the store")
+NAMES_A_LOSS = re.compile(r"missing|damage|not a segment|not proved|lost on|lost all|nor in the store|other store")
 
 
 class Story(NamedTuple):
