@@ -62,6 +62,8 @@ class Plot(NamedTuple):
     first_source_drops: float = 0
     # Whether the files between the stops are imported in the reverse order.
     is_imported_backwards: bool = False
+    # The file that `NO_METADATA` deletes. Without a name, it is any of them.
+    lost_metadata: str = ""
 
 
 NAMED = {
@@ -95,6 +97,21 @@ NAMED = {
     "uploaded": Plot((Night(((Harm.DELETED, LAST),)),), ("15:03",), (("15:15", "15:25"),), is_down_at_night=True),
     # A kill leaves the next segment's number unused. A start then renames the empty file, which the job must remove.
     "emptied": Plot((Night(((Harm.EMPTIED, LAST),)),), ("15:53",), is_down_at_night=True, is_killed=True),
+    # Without the spans, a repair cannot know the runs of a lost segment. It gives the messages to others, and the segment returns.
+    "unlisted-day": Plot(
+        (Night(((Harm.DELETED, FIRST),), (Mishap.NO_METADATA, Mishap.BACKUP)),),
+        is_noticed_late=True,
+        lost_metadata="segments.spans",
+    ),
+    "unlisted-morning": Plot(
+        (Night(((Harm.DELETED, FIRST),), (Mishap.NO_METADATA, Mishap.SEGMENTS_BACK)),),
+        ("09:03",),
+        drops=0.2,
+        step_minutes=10,
+        source_ahead_ns=3_000_000,
+        is_noticed_late=True,
+        lost_metadata="segments.spans",
+    ),
 }
 
 

@@ -102,6 +102,8 @@ NAMED_STORIES = (
     Story("moldudp64", "emptied", "live", 1),
     Story("moldudp64", "one-bit", "live", 1),
     Story("moldudp64", "uploaded", "live", 1),
+    Story("cboe-pitch", "unlisted-day", "stopped", 3),
+    Story("cme-mdp3", "unlisted-morning", "stopped", 3),
 )
 
 
@@ -145,6 +147,8 @@ def all_stories() -> list[Story]:
     stories += (Story(*own) for own in product(KINDS_OF_NUMBERING, LOSSES, WAYS, (1, 3)))
     stories += (Story(*own, 3) for own in product(KINDS_OF_NUMBERING, DAMAGE, WAYS) if "imported" not in own)
     stories += (Story(protocol, "damaged-day", "running", 3) for protocol in VENUES)
+    stories += (Story(protocol, "unlisted-morning", "stopped", 3) for protocol in VENUES)
+    stories += (Story(protocol, "unlisted-day", way, 3) for protocol in KINDS_OF_NUMBERING for way in ("parts", "live"))
     stories += (Story(protocol, "noon", "whole", days) for protocol in KINDS_OF_NUMBERING for days in (1, 3))
     stories += (Story(SAME_NAME, loss, way, 3) for loss in LOSSES for way in ("running", "live"))
     stories += (Story(TABLES, loss, way, 2) for loss in same_tables.LOSSES for way in WAYS[:3])
@@ -517,7 +521,7 @@ class SiteWithPlot(Site):
                 shutil.copy2(file, self._store / file.relative_to(morning))
             self._has_lost_metadata = True
         if Mishap.NO_METADATA in night.mishaps and (files := self._metadata(self._store)):
-            file = self._random.choice(files)
+            file = self._random.choice([own for own in files if self._plot.lost_metadata in ("", own.name)])
             print(f"deleted: {file.relative_to(self._store)}", file=sys.stderr)
             file.unlink()
             self._has_lost_metadata = True

@@ -4,8 +4,9 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use sluice_base::wire::tri::RangeClass;
+use sluice_base::wire::tri::{RangeClass, StampSource};
 
+use crate::coverage::verdict::stream_spans::DISORDER_NS;
 use crate::segments::holes::{Extent, Hole};
 use crate::segments::scan::{LostSequences, whole_file};
 use crate::segments::summary::{SegmentSummary, StreamTotals};
@@ -55,6 +56,10 @@ pub(crate) struct Overlaps {
     is_mixed: bool,
     /// A segment has more messages of a stream than numbers.
     has_repeats: bool,
+    /// The latest capture time so far.
+    latest_ns: Option<i64>,
+    /// A segment has times that the earlier ones have passed, as that of a repair does.
+    goes_back: bool,
     streams: HashMap<Arc<str>, SeenStream>,
     found: Vec<Hole>,
 }
@@ -95,6 +100,11 @@ impl Overlaps {
         self.is_mixed |= self.last.is_some_and(is_out_of_order);
         self.last = Some((number, last.saturating_add(1)));
 
+        let (from_ns, to_ns) = summary.time_span;
+        let held_ns = if summary.stamp_source == StampSource::File { 0 } else { DISORDER_NS };
+        self.goes_back |= self.latest_ns >= Some(from_ns.saturating_add(held_ns));
+        self.latest_ns = self.latest_ns.max(Some(to_ns));
+
         let repeated = |totals: &StreamTotals| {
             let known = self.streams.get(&totals.key)?;
             let in_order = totals.class(RangeClass::Data).span().filter(|span| known.in_order.meets(*span));
@@ -125,7 +135,7 @@ impl Overlaps {
 
     /// Whether some message can be stored a second time. Segments of two stores have their own report.
     pub(crate) fn may_have_refills(&self, has_late_fills: bool) -> bool {
-        !self.is_mixed && (has_late_fills || self.has_repeats || !self.found.is_empty())
+        !self.is_mixed && (has_late_fills || self.goes_back || self.has_repeats || !self.found.is_empty())
     }
 
     pub(crate) fn finish(self) -> Vec<Hole> {

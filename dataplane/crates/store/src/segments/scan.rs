@@ -78,13 +78,13 @@ pub enum DamageKind {
     Verdict(Cause),
     /// This host has lost only raw frames or unplaced packets, and no message.
     OnlyFrames,
-    /// Two records have different messages under one number. Their files are sound.
+    /// Two records have different messages under one number, or one message in two runs. Their files are sound.
     StoredTwice,
     Other,
 }
 
 impl Damage {
-    /// Whether two copies of a message differ.
+    /// Whether two copies of a message differ, or are in two runs.
     #[doc(hidden)]
     pub fn is_of_second_copies(&self) -> bool {
         self.kind == DamageKind::StoredTwice

@@ -285,6 +285,46 @@ fn only_their_bytes_decide_about_second_copies() {
     }
 }
 
+/// A repair has stored messages 1 to 6 as another run. Its source's clock is ahead by `ahead_ns`.
+fn with_second_run(content: u8, ahead_ns: i64) -> Site {
+    let site = Site::new();
+    site.segment(FIRST_DAY).messages(1..=9).close();
+    let mut repair = site.segment(Stream { key: "moldudp64/SESSION001/r1", start_ns: START_NS + ahead_ns, content });
+    repair.store.set_clock(StampSource::File, 0);
+    repair.messages(1..=6).close();
+    site
+}
+
+#[test]
+fn a_message_in_two_runs_of_one_time_comes_once_and_gives_3() {
+    for ahead_ns in [0, -2_000_000, 2_000_000] {
+        let site = with_second_run(0, ahead_ns);
+        for command in ["query", "verify"] {
+            let output = sluice(&["store", command, site.path()]);
+            let (printed, said) = (text(&output.stdout), text(&output.stderr));
+            assert_eq!(output.status.code(), Some(3), "{command}: {said}");
+            assert_eq!(said.matches(&format!("is stored twice, also in {MONDAY}")).count(), 1, "{said}");
+            assert!(command == "verify" || printed.matches(",message,").count() == 9, "{printed}");
+        }
+        assert_eq!(export(&site).0, Some(3));
+
+        for (run, rows) in [(MONDAY, 9), ("moldudp64/SESSION001/r1", 6)] {
+            let output = sluice(&["store", "query", site.path(), "--stream", run]);
+            assert_eq!((output.status.code(), text(&output.stdout).matches(",message,").count()), (Some(0), rows));
+        }
+    }
+}
+
+#[test]
+fn a_run_with_other_bytes_or_a_later_loop_is_no_copy() {
+    // The equal loop begins 1 ms before the end of the stored one.
+    for (content, ahead_ns) in [(1, 0), (0, 7_000_000)] {
+        let output = sluice(&["store", "query", with_second_run(content, ahead_ns).path()]);
+        let rows = text(&output.stdout).matches(",message,").count();
+        assert_eq!((output.status.code(), rows), (Some(0), 15), "{}", text(&output.stderr));
+    }
+}
+
 #[test]
 fn a_segment_that_returns_after_another_part_got_its_fills_gives_3() {
     let site = Site::new();

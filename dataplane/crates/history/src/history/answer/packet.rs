@@ -27,6 +27,7 @@ pub(super) fn each_message(
     let parts = readers.len();
     for (key, part) in keys().flat_map(|key| (0..parts).map(move |part| (key, part))) {
         let Some(stream) = readers[part].stream_with_key(key) else { continue };
+        readers[part].keeps_runs_apart = true;
         let mut query = readers[part].query(Select::Sequence { stream, first, last });
         while let Some(step) = query.step()? {
             let found = match step {

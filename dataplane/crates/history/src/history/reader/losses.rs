@@ -60,7 +60,7 @@ impl<H: Host> Reader<H> {
     pub(super) fn note_damage(&mut self, index: usize, damage: &Damage, now_ns: i64) -> Result<(), HistoryError> {
         self.has_lost_records = true;
 
-        // Nothing is missing, but one of two copies is wrong.
+        // Nothing is missing, but one of two copies is wrong, or in the wrong run.
         if damage.is_of_second_copies() {
             self.note_loss(self.store.path.clone(), damage.to_string());
             return Ok(());

@@ -27,7 +27,7 @@ use crate::streams::number_set::NumberSet;
 use crate::{LostCause, RAW_PREFIX, SegmentSummary, StoreError};
 
 /// Two captures of the same messages differ by less, also if one has TAI.
-const SAME_TIME_NS: i64 = 60_000_000_000;
+pub(super) const SAME_TIME_NS: i64 = 60_000_000_000;
 const END: Position = (u64::MAX, 0);
 
 /// Records of one segment whose arrival indexes follow each other.

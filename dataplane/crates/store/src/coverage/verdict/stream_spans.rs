@@ -12,7 +12,7 @@ use crate::streams::keys::can_recover;
 use crate::streams::number_set::NumberSet;
 
 /// A message can be a little older than the one before it, because it was held. More is a step of the clock.
-const DISORDER_NS: i64 = 1_000_000_000;
+pub(crate) const DISORDER_NS: i64 = 1_000_000_000;
 
 /// What one fact says of some sequences.
 #[derive(Clone, Debug)]

@@ -138,6 +138,8 @@ pub(super) struct Search {
     pub(super) skips_fills: bool,
     /// It returns second copies without a comparison.
     shows_copies: bool,
+    /// The last segment whose second copies it has reported.
+    stored_twice_in: Option<usize>,
     pub(super) cost: QueryCost,
 }
 
@@ -343,6 +345,7 @@ impl Search {
             stored: Vec::new(),
             skips_fills: false,
             shows_copies: false,
+            stored_twice_in: None,
             cost: QueryCost::default(),
         }
     }
@@ -577,7 +580,13 @@ impl Search {
         let arrival = header.arrival_first.wrapping_add(before);
         let mut compared = copies::Compared::default();
         if checked.is_ok() && !self.shows_copies && reader.duplicates.is_near(arrival) {
-            compared = copies::compare(reader, block.segment, index, (&self.bytes, arrival))?;
+            let selects = [&[self.select], &self.others[..]].concat();
+            compared = copies::compare(reader, &selects, block.segment, &block.index, (&self.bytes, arrival))?;
+            if compared.damage.as_ref().is_some_and(Damage::is_of_second_copies)
+                && self.stored_twice_in.replace(block.segment) == Some(block.segment)
+            {
+                compared.damage = None;
+            }
         }
 
         block.chunks.next();

@@ -94,6 +94,9 @@ pub struct Reader {
     wanted: Option<Wanted>,
     /// Queries of all streams return the unplaced packets and the other records together.
     pub selects_both: bool,
+    /// Queries compare no message with those of other runs, because the caller does.
+    #[doc(hidden)]
+    pub keeps_runs_apart: bool,
     /// If set, queries of all streams return the raw frames of only these streams.
     pub(super) shown_frames: Option<Vec<String>>,
     /// For each stream, the capture times that queries return. Empty if that is all times.
@@ -192,6 +195,7 @@ impl Reader {
             ordered: 0,
             wanted: None,
             selects_both: false,
+            keeps_runs_apart: false,
             shown_frames: None,
             selected_times: Vec::new(),
             passed: SkippedTotals::default(),
