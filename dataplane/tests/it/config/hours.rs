@@ -114,7 +114,7 @@ fn hours_can_be_written_as_on_a_web_page() {
     };
     let plain = open("['Mon-Fri 09:30-16:00']", "['1970-01-02 09:45-24:00']");
     for dash in ["-", "\u{2010}", "\u{2011}", " \u{2013} ", "\u{2014}", "\u{2212}"] {
-        let written = format!("['Monday{dash}friday\u{a0}9:30{dash}16:00']");
+        let written = format!("['Monday{dash}friday,\u{a0}9:30{dash}16:00']");
         assert_eq!(open(&written, &format!("['1970-01-02 9:45{dash}24:00']")), plain, "{written}");
     }
     assert_eq!(open("['Mon 18:00-4:00']", "[]"), open("['Mon 18:00-04:00']", "[]"));

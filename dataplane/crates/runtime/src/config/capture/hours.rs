@@ -205,7 +205,7 @@ impl Parse for Session {
         let (days, times) =
             text.split_at(text.find(|c: char| c.is_ascii_digit()).filter(|at| *at > 0).ok_or_else(wrong)?);
         let mut weekdays = Vec::new();
-        for range in days.split(',') {
+        for range in days.trim_end().split_terminator(',') {
             let (first, last) = range.split_once('-').unwrap_or((range, range));
             let (first, last) = (Weekday::parse(first)?, Weekday::parse(last)?);
             for day in first.cycle_forward().take(last.since(first) as usize + 1) {
