@@ -22,12 +22,11 @@ pub struct Records {
     /// `A..B`, `A..` or one number. Needs --stream, unless the store contains only one stream.
     #[arg(long, value_name = "A..B", conflicts_with_all = ["time", "day"], value_parser = range, allow_hyphen_values = true)]
     pub sequence: Option<(u64, u64)>,
-    /// Select these capture times, including both ends.
+    /// Select these capture times, including both ends, such as "2026-07-15 09:30 America/New_York..10:00".
     ///
     /// `A..B`, `A..`, `..B`, or one time. Write a time as RFC 3339, as a date and a time in UTC, or as seconds, ms, us or ns since
-    /// 1970. A date, a month or a year alone means that whole period. If B has no date, it takes the date of A.
-    ///
-    /// For local time, add the name of a zone: "2026-07-15 09:30 America/New_York..10:00".
+    /// 1970. A date, a month or a year alone means that whole period. If B has no date, it takes the date of A. For local time, add the
+    /// name of a zone.
     #[arg(long, value_name = "A..B", value_parser = time_range, allow_hyphen_values = true)]
     pub time: Option<TimeRange>,
     #[command(flatten)]
