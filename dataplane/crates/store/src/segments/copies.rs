@@ -6,8 +6,7 @@ use std::sync::Arc;
 
 use sluice_base::wire::tri::{RangeClass, StampSource};
 
-use crate::coverage::verdict::stream_spans::DISORDER_NS;
-use crate::segments::holes::{Extent, Hole};
+use crate::segments::holes::{DISORDER_NS, Extent, Hole};
 use crate::segments::scan::{LostSequences, whole_file};
 use crate::segments::summary::{SegmentSummary, StreamTotals};
 

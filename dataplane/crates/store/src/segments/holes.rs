@@ -5,6 +5,9 @@ use sluice_base::wire::tri::{RangeClass, SegmentIndex};
 use crate::segments::scan::{Damage, LostSequences};
 use crate::segments::summary::{SegmentSummary, StreamTotals};
 
+/// A message can be a little older than the one before it, because it was held. More is a step of the clock.
+pub(crate) const DISORDER_NS: i64 = 1_000_000_000;
+
 /// A place in a store: the number of a segment, and a byte in it.
 pub(crate) type Position = (u64, u64);
 

@@ -11,5 +11,5 @@ pub(crate) mod lost_segments;
 pub(crate) mod missing;
 pub(super) mod query_warnings;
 pub(crate) mod store_facts;
-pub(crate) mod stream_spans;
+mod stream_spans;
 mod writer_notes;

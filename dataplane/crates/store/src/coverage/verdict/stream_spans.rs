@@ -7,12 +7,9 @@ use crate::coverage::judge::Run;
 use crate::coverage::manifest::fact::{Fact, Kind};
 use crate::coverage::ranges::around;
 use crate::coverage::report::Span;
-use crate::segments::holes::times_between;
+use crate::segments::holes::{DISORDER_NS, times_between};
 use crate::streams::keys::can_recover;
 use crate::streams::number_set::NumberSet;
-
-/// A message can be a little older than the one before it, because it was held. More is a step of the clock.
-pub(crate) const DISORDER_NS: i64 = 1_000_000_000;
 
 /// What one fact says of some sequences.
 #[derive(Clone, Debug)]
