@@ -110,7 +110,7 @@ pub(super) fn compare(
             // Readers order a session by its runs, and begin a new book at a restart. Two runs of one time mislead both.
             (true, false) => Some(format!(
                 "message {number} of {key} is stored twice, also in {original_key}, so the order of these runs is not proved: \
-                 select one of them with --stream"
+                 --stream {original_key} selects the first copies"
             )),
             _ => None,
         }
