@@ -341,7 +341,11 @@ impl Arbiter {
         let pause_ns = claim.capture_ns.saturating_sub(stored.last_ns);
         let same = stored.is_recent(session.protocol, claim.first, claim.capture_ns, self.stream_slots.resume_max_ns);
         let begins = claim.reset || (claim.first <= FIRST_MAX && claim.first < stored.next);
-        let begins = begins || stored.needs_comparison(claim.first, segment.count == 0, pause_ns);
+        // Equal messages can be those of another loop. Only the store has the times that show this.
+        let may_be_loop = segment.send_ns.is_none() && !session.protocol.names_session() && segment.count > 0;
+        let begins = begins
+            || stored.needs_comparison(claim.first, segment.count == 0, pause_ns)
+            || (stored.is_compared && may_be_loop && claim.first < stored.next);
         if same && !begins && goes_on(self, owner, stored.next) {
             self.sessions[at].session.runs.number_from(stored.run);
             return Beginning { continues: Some(stored.next), owner };

@@ -96,6 +96,18 @@ fn equal_loops_are_told_apart_by_their_times() {
 }
 
 #[test]
+fn files_that_are_cut_inside_equal_loops_without_send_times_lose_nothing() {
+    let packet = |at: u32| pitch(at % 10 + 1, 1, i64::from(at / 10) * 3 * SECOND + i64::from(at % 10) * SECOND / 10);
+    for files in [[0..25, 25..60], [25..60, 0..25], [45..70, 15..45], [0..20, 25..60]] {
+        let folder = Folder::new();
+        for packets in files.clone() {
+            folder.store_frames("arbitrate", "cboe-pitch", packets.map(packet));
+        }
+        assert_eq!(numbers(&folder).0.len(), files.iter().map(|packets| packets.len()).sum::<usize>(), "{files:?}");
+    }
+}
+
+#[test]
 fn other_bytes_with_a_stored_number_are_kept() {
     let folder = Folder::new();
     let changed = |numbers: std::ops::Range<usize>| {

@@ -84,10 +84,14 @@ impl SourceRun {
             all.extend(self.compare(run, &messages, times[0], snapshot)?);
         }
         all.sort_by_key(|found| (found.shift_ns, session.matched.contains(&found.run)));
+        let is_near = |Compared { extent, .. }: &&Compared| {
+            since(&extent.first, &last) >= -NEAR_NS && since(&extent.last, &first) <= NEAR_NS
+        };
+        let restarts_often = all.iter().filter(is_near).count() > 1;
         for found in &all {
             let is_piece = self.proved.contains(&found.run)
                 || found.is_mixed()
-                || self.is_copy(found, (&first, &last), session)
+                || self.is_copy(found, (&first, &last), restarts_often, session)
                 || (!session.matched.contains(&found.run) && self.surrounds(found, &messages));
             if found.is_divided_otherwise && (is_piece || i64::try_from(found.shift_ns).is_ok_and(is_in_tai)) {
                 self.divided_otherwise = Some(found.run);
@@ -205,8 +209,14 @@ impl SourceRun {
         Ok(Some(found))
     }
 
-    /// Whether the equal messages were sent once, and not in two runs.
-    fn is_copy(&self, found: &Compared, (first, last): (&RecordMeta, &RecordMeta), session: &Session) -> bool {
+    /// Whether the equal messages were sent once, and not in two runs. If the sender `restarts_often`, only the times can show that.
+    fn is_copy(
+        &self,
+        found: &Compared,
+        (first, last): (&RecordMeta, &RecordMeta),
+        restarts_often: bool,
+        session: &Session,
+    ) -> bool {
         let Compared { extent, shift_ns, .. } = *found;
         let overlaps = |piece: &Piece| piece.stored.start < extent.next && extent.base < piece.stored.end;
         let is_free = !session.matched.contains(&found.run) && !self.pieces.iter().any(overlaps);
@@ -215,7 +225,8 @@ impl SourceRun {
         let is_same_time = shift_ns <= stored_ns.max(last.capture_ns.abs_diff(first.capture_ns)) / 2;
         let has_other_clock = first.send_ns == NO_TIME
             && found.different == 0
-            && (self.session.protocol.names_session() || (self.is_joined() && shift_ns <= NEAR_NS as u64));
+            && (self.session.protocol.names_session()
+                || (self.is_joined() && !restarts_often && shift_ns <= NEAR_NS as u64));
         found.equal > found.different && (shift_ns == 0 || (is_free && (is_same_time || has_other_clock)))
     }
 
