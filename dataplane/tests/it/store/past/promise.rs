@@ -311,6 +311,7 @@ fn a_message_in_two_runs_of_one_time_comes_once_and_gives_3() {
         for (run, rows) in [(MONDAY, 9), ("moldudp64/SESSION001/r1", 6)] {
             let output = sluice(&["store", "query", site.path(), "--stream", run]);
             assert_eq!((output.status.code(), text(&output.stdout).matches(",message,").count()), (Some(0), rows));
+            site.expect(NO_RING, &["--from", "oldest", "--stream", run], 0, &format!("1..{rows}"));
         }
     }
 }

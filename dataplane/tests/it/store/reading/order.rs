@@ -24,7 +24,10 @@ fn append(path: &Path, records: &[RecordMeta]) {
     (0..).zip(KEYS).for_each(|(stream, key)| store.stream_begin_key(StreamId(stream), key));
     for record in records {
         let words = if record.kind == RecordKind::Gap { 1 } else { 40 };
-        store.append(record, &record.sequence.to_le_bytes().repeat(words)).unwrap();
+        let mut body = record.sequence.to_le_bytes().repeat(words);
+        // The times of fills are random, so only their bytes can tell the runs apart.
+        body[0] ^= if words > 1 { record.stream.0 as u8 } else { 0 };
+        store.append(record, &body).unwrap();
     }
     store.close().unwrap();
 }

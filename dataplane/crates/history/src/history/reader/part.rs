@@ -54,10 +54,11 @@ pub(super) struct Part {
     /// Its directory was there at the last refresh.
     pub exists: bool,
     peek_ns: i64,
+    is_for_one_run: bool,
 }
 
 impl Part {
-    fn new(path: PathBuf, number: Option<usize>) -> Part {
+    fn new(path: PathBuf, number: Option<usize>, is_for_one_run: bool) -> Part {
         Part {
             path,
             records: None,
@@ -70,6 +71,7 @@ impl Part {
             compared_ns: None,
             exists: false,
             peek_ns: 0,
+            is_for_one_run,
         }
     }
 
@@ -78,7 +80,7 @@ impl Part {
         self.peek_ns = 0;
         let refreshed = match &mut self.records {
             Some(records) => records.refresh(),
-            None => StoredRecords::open(&self.path).map(|records| {
+            None => StoredRecords::open(&self.path, self.is_for_one_run).map(|records| {
                 // A part that was missing can come back.
                 let offset = if self.saved.arrival <= records.end() { self.saved.arrival } else { 0 };
                 self.records.insert(records).seek(offset);
@@ -213,12 +215,14 @@ pub(super) struct Store {
     /// Segments and streams at the last search for doubled streams.
     compared: usize,
     pub is_complete: bool,
+    /// The caller gets only one run, so a copy in another run must not replace its messages.
+    is_for_one_run: bool,
 }
 
 impl Store {
-    pub fn new(path: &Path) -> Store {
+    pub fn new(path: &Path, is_for_one_run: bool) -> Store {
         let (path, parts, reported) = (path.into(), Vec::new(), HashSet::new());
-        Store { path, parts, turn: 0, check_ns: 0, reported, compared: 0, is_complete: true }
+        Store { path, parts, turn: 0, check_ns: 0, reported, compared: 0, is_complete: true, is_for_one_run }
     }
 
     /// The part with this number. Adds it if it is new.
@@ -226,7 +230,8 @@ impl Store {
         if let Some(known) = self.parts.iter().position(|part| part.saved.part == number) {
             return Ok(known);
         }
-        let mut part = Part::new(number.map_or(self.path.clone(), |number| parts::path(&self.path, number)), number);
+        let path = number.map_or(self.path.clone(), |number| parts::path(&self.path, number));
+        let mut part = Part::new(path, number, self.is_for_one_run);
         part.refresh()?;
         assert_eq!(number.is_none(), self.parts.len() == OWN, "the store's own directory is its first part");
         self.parts.push(part);

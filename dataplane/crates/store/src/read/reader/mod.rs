@@ -94,7 +94,7 @@ pub struct Reader {
     wanted: Option<Wanted>,
     /// Queries of all streams return the unplaced packets and the other records together.
     pub selects_both: bool,
-    /// Queries compare no message with those of other runs, because the caller does.
+    /// Queries compare no message with those of other runs, because the caller uses only one, or compares them itself.
     #[doc(hidden)]
     pub keeps_runs_apart: bool,
     /// If set, queries of all streams return the raw frames of only these streams.
