@@ -97,7 +97,7 @@ NAMED = {
     "uploaded": Plot((Night(((Harm.DELETED, LAST),)),), ("15:03",), (("15:15", "15:25"),), is_down_at_night=True),
     # A kill leaves the next segment's number unused. A start then renames the empty file, which the job must remove.
     "emptied": Plot((Night(((Harm.EMPTIED, LAST),)),), ("15:53",), is_down_at_night=True, is_killed=True),
-    # Without the spans, a repair cannot know the runs of a lost segment. It gives the messages to others, and the segment returns.
+    # Without the spans, a repair gives the messages of a lost segment to other runs. That segment then returns.
     "unlisted-day": Plot(
         (Night(((Harm.DELETED, FIRST),), (Mishap.NO_METADATA, Mishap.BACKUP)),),
         is_noticed_late=True,
