@@ -110,7 +110,7 @@ fn doubtful_arguments_get_a_warning_or_a_refusal() {
     warns(&["--from", "2024-03-15..2024-03-16"], "uses only the beginning");
     site.expect(NO_RING, &["--from", "1710509400s"], 0, "1..100");
     site.segment(Stream { key: "moldudp64/SESSION001/r1", ..SECOND_DAY }).messages(1..=5).close();
-    site.segment(Stream { key: "moldudp64/SESSION001/r10", ..SECOND_DAY }).messages(1..=7).close();
+    site.segment(Stream { key: "moldudp64/SESSION001/r10", content: 1, ..SECOND_DAY }).messages(1..=7).close();
     site.expect(NO_RING, &["--from", "3"], 2, "");
     site.expect(NO_RING, &["--from", "3", "--stream", "moldudp64/SESSION001/r1"], 0, "3..5");
     site.segment(Stream { key: IEX, ..SECOND_DAY }).messages(1..=2).close();
